@@ -18,6 +18,7 @@ import redis
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
 from comitia.net.operators.status import Status
+from comitia.net.ports import free_block
 
 ROOT = Path(__file__).parents[2]
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "src"), "NO_COLOR": "1"}
@@ -238,3 +239,8 @@ def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:
         assert time.monotonic() < deadline_s, f"waited {within_s} s in vain for {what}"
         time.sleep(0.05)
     return result
+
+
+def first_port() -> int:
+    """Return a free `--port` for `comitia up` with up to four nodes."""
+    return free_block([4, 249, *(door + node for door in range(0, 500, 100) for node in range(4))])

@@ -19,26 +19,11 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import ENVIRONMENT, comitia, running, wait
+from processes import ENVIRONMENT, comitia, first_port, running, wait
 from replicated_logs import every_log
 
 from comitia.cli import _nodes, doctor
 from comitia.net.ports import free_ports
-
-
-def first_port() -> int:
-    """A port that is free, as are those of all three nodes, below the range clients draw from."""
-    for port in range(20_000 + os.getpid() % 9000, 32_000, 7):
-        with contextlib.ExitStack() as stack:
-            try:
-                for offset in (0, 1, 2, 100, 101, 102, 200, 201, 202):
-                    sock = stack.enter_context(socket.socket())
-                    sock.bind(("127.0.0.1", port + offset))
-            except OSError:
-                continue
-            return port
-    raise AssertionError("no free ports")
-
 
 started: list[subprocess.Popen[str]] = []
 

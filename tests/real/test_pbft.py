@@ -6,7 +6,6 @@ import asyncio
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import ENVIRONMENT, Cluster, Load, comitia, running, serving, wait
+from processes import ENVIRONMENT, Cluster, Load, comitia, first_port, running, serving, wait
 from test_linearizable import Clients
 from test_redis_py import differences
 
@@ -206,7 +205,7 @@ def test_a_replica_that_lost_its_disk_takes_part_again(tmp_path: Path, authentic
 
 @pytest.mark.slow
 def test_up_serves_clients_by_a_gateway_and_no_replica_writes_by_itself(tmp_path: Path) -> None:
-    port = free_block(210)
+    port = first_port()
     words = ["up", "--protocol", "pbft", "--data", str(tmp_path / "data"), "--port", str(port)]
     with subprocess.Popen(
         [sys.executable, "-m", "comitia", *words], env=ENVIRONMENT, stdout=subprocess.PIPE
@@ -243,19 +242,6 @@ def answered(client: redis.Redis) -> bool:
         return bool(client.ping())
     except redis.RedisError:
         return False
-
-
-def free_block(size: int) -> int:
-    """Return a port after which `size` others are free as well."""
-    for port in range(20_000 + os.getpid() % 10_000, 60_000, size):
-        try:
-            for each in (port, port + 1, port + 100, port + 101, port + 200, port + 203):
-                with socket.socket() as sock:
-                    sock.bind(("127.0.0.1", each))
-        except OSError:
-            continue
-        return port
-    raise AssertionError("no free ports")
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import asyncio
 import contextlib
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -14,9 +15,10 @@ from hatch import Hatch
 from pantry import Pantry
 
 from comitia.cli.up import command as up
+from comitia.cli.up import doors_of, usual_doors
 from comitia.machines.redis.command import LEVEL
 from comitia.net.config import Config, ConfigError
-from comitia.net.ports import free_ports
+from comitia.net.ports import free_block, free_ports
 from comitia.protocols.raft import PROTOCOL
 from comitia.serve import fronts
 from comitia.service.process import Member
@@ -113,7 +115,7 @@ def test_what_was_put_under_a_lease_goes_with_it(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("doors", "told"),
-    [("hach=1", "there are hatch"), ("hatch=x", "want the first node's port")],
+    [("hach=1", "beside the Redis port there are"), ("hatch=x", "want the first node's port")],
 )
 def test_comitia_up_refuses_a_door_that_it_cannot_open(
     doors: str, told: str, tmp_path: Path
@@ -125,5 +127,27 @@ def test_comitia_up_refuses_a_door_that_it_cannot_open(
 
 def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
     config = Config(data=str(tmp_path), doors={"hach": "127.0.0.1:0"})
-    with pytest.raises(ConfigError, match="'hach' here, only redis, hatch"):
+    with pytest.raises(ConfigError, match=r"'hach' here, only redis, .*hatch"):
         Member(config, *fronts.front_of(PROTOCOL))
+
+
+def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:
+    port = free_block([300, 301, 400, 401])
+    both = ["zookeeper", "etcd"]
+    assert usual_doors(both, port, 2, []) == {"zookeeper": port + 300, "etcd": port + 400}
+    assert usual_doors(both, port, 2, [port + 401]) == {"zookeeper": port + 300}
+    with socket.create_server(("127.0.0.1", port + 301)):
+        assert usual_doors(both, port, 2, []) == {"etcd": port + 400}
+    assert f"no zookeeper: port {port + 301} is not free" in capsys.readouterr().out
+    assert usual_doors(both, 65280, 3, []) == {}
+    assert doors_of("etcd=off,hatch=5", ["hatch"]) == {"etcd": None, "hatch": 5}
+
+
+def test_a_door_has_a_setting_of_its_own_which_a_protocol_without_it_refuses() -> None:
+    config = Config(protocol="abd", etcd="127.0.0.1:2379", doors={"zookeeper": "127.0.0.1:2181"})
+    ports = {name: at.port for name, at in config.listens().items()}
+    assert ports == {"redis": 7001, "etcd": 2379, "zookeeper": 2181}
+    with pytest.raises(ConfigError, match="etcd: with abd there is no front door 'etcd' here"):
+        config.opened(["redis", "zookeeper"])
+    with pytest.raises(ConfigError, match=r"^zookeeper: "):
+        Config(zookeeper="nonsense").check()

@@ -36,8 +36,10 @@ from comitia.net.protection import Unprotected, check_protected
 )
 @click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
 @click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served.")
+@click.option("--zookeeper", metavar="HOST:PORT", help="Where ZooKeeper clients are served.")
+@click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
 @click.option(
-    "--doors", metavar="NAME=HOST:PORT,...", help="Where clients of other front doors are served."
+    "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."
 )
 @click.option("--peer", metavar="HOST:PORT", help="Where other nodes reach this one.")
 @click.option(
@@ -56,7 +58,7 @@ from comitia.net.protection import Unprotected, check_protected
 @click.option(
     "--advertise-doors",
     metavar="NAME=HOST:PORT,...",
-    help="Where clients reach --doors, if those are other addresses.",
+    help="Where clients reach the front doors, if those are other addresses.",
 )
 @click.option("--members", metavar="1=HOST:PORT,...", help="The founding members' peer addresses.")
 @click.option("--keys", help="The folder of this node's key, for pbft: see `comitia keys`.")

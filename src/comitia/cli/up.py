@@ -28,6 +28,8 @@ FIRST_PAUSE_S, LAST_PAUSE_S = 1.0, 60.0
 STEADY_S = 60.0
 DASHBOARD = 249
 """The distance of the dashboard's port from the first Redis port."""
+USUAL = {"zookeeper": 300, "etcd": 400}
+"""The distance of a front door's ports from the Redis ports, unless --doors says otherwise."""
 
 
 class Stop(Exception):
@@ -69,14 +71,15 @@ class Stop(Exception):
     show_default=True,
     type=click.IntRange(1, 65535 - 249),
     help="The first node's Redis port.  Ports for peers begin 100 above it, those for HTTP 200; "
-    "the dashboard's is 249 above.",
+    "the dashboard's is 249 above; ZooKeeper's begin 300 above it, and etcd's 400.",
 )
 @click.option(
     "--doors",
     default="",
     envvar="COMITIA_DOORS",
     metavar="NAME=PORT,...",
-    help="Other front doors, each with the first node's port; those of the others follow it.",
+    help="Moves a front door to another port of the first node, or closes it: "
+    "zookeeper=2181,etcd=off.",
 )
 @click.option("--chaos", is_flag=True, help="The dashboard may kill and pause nodes.")
 @click.option(
@@ -118,7 +121,7 @@ def command(
     gated = served.lies is not None
     try:
         settings["options"] = options_of(served, options)
-        further = doors_of(doors, further_doors(served))
+        chosen = doors_of(doors, further_doors(served))
         entry.password = password_in(password_file or "", os.environ) or ""
     except ConfigError as error:
         raise click.ClickException(str(error)) from error
@@ -131,10 +134,13 @@ def command(
     if password_file is not None:
         settings["password_file"] = password_file
     cluster = LocalCluster(Path(data), ports, settings)
-    cluster.doors = further
+    cluster.doors = {name: at for name, at in chosen.items() if at is not None}
     gateway = LocalGateway(cluster, port) if gated else None
-    others = [cluster.door(name, id) for name in further for id in ports]
-    check_ports([port, *(each for at in ports.values() for each in at), *others])
+    others = [cluster.door(name, id) for name in cluster.doors for id in ports]
+    used = [port, *(each for at in ports.values() for each in at), *others]
+    check_ports(used)
+    unnamed = [name for name in further_doors(served) if name not in chosen]
+    cluster.doors |= usual_doors(unnamed, port, size, used)
     for number in STOPPING:
         signal.signal(number, _stop)
     try:
@@ -151,16 +157,34 @@ def command(
     click.echo(" stopped; the data are in " + data if clean else " some nodes had to be killed")
 
 
-def doors_of(text: str, offered: Collection[str]) -> dict[str, int]:
-    """Return the ports in `name=port,name=port`, each of an `offered` door.  Raises ConfigError."""
-    found = {}
+def doors_of(text: str, offered: Collection[str]) -> dict[str, int | None]:
+    """Return the ports in `name=port,name=off`, each of an `offered` door.  Raises ConfigError."""
+    found: dict[str, int | None] = {}
     for name, port in pairs(text).items():
-        if name not in offered:
+        if port == "off" and (name in offered or name in USUAL):
+            found[name] = None
+        elif name not in offered:
             there = f"there are {', '.join(offered)}" if offered else "there is none"
             raise ConfigError(f"--doors {name}={port}: beside the Redis port {there}")
-        if not port.isdecimal() or not 0 < int(port) < 65536 - 49:
-            raise ConfigError(f"--doors {name}={port}: want the first node's port")
-        found[name] = int(port)
+        elif not port.isdecimal() or not 0 < int(port) < 65536 - 49:
+            raise ConfigError(f"--doors {name}={port}: want the first node's port, or off")
+        else:
+            found[name] = int(port)
+    return found
+
+
+def usual_doors(names: Iterable[str], port: int, size: int, used: Sequence[int]) -> dict[str, int]:
+    """Return the first port of each door whose usual ports are free.
+
+    The user has not asked for these doors, so the cluster also starts without them, and says so.
+    """
+    found = {}
+    for name in (name for name in names if name in USUAL):
+        wanted = range(port + USUAL[name], port + USUAL[name] + size)
+        if taken := [each for each in wanted if each in used or why_taken(each)]:
+            click.echo(f"  no {name}: port {taken[0]} is not free; choose one: --doors {name}=PORT")
+        else:
+            found[name] = wanted[0]
     return found
 
 
@@ -239,15 +263,24 @@ def check_served(name: str) -> Protocol:
 def check_ports(ports: Iterable[int]) -> None:
     """Raise ClickException when a port is taken."""
     for port in ports:
-        with socket.socket() as sock:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                sock.bind(("127.0.0.1", port))
-            except OSError as error:
-                raise click.ClickException(
-                    f"port {port} is taken ({error.strerror}); is a cluster running "
-                    "already? Else choose others: comitia up --port PORT"
-                ) from error
+        if reason := why_taken(port):
+            raise click.ClickException(
+                f"port {port} is taken ({reason}); is a cluster running "
+                "already? Else choose others: comitia up --port PORT"
+            )
+
+
+def why_taken(port: int) -> str | None:
+    """Return why no node can listen at `port`; None if one can."""
+    with socket.socket() as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            sock.bind(("127.0.0.1", port))
+        except OverflowError:
+            return "ports end at 65535"
+        except OSError as error:
+            return error.strerror
+    return None
 
 
 def show(cluster: LocalCluster, gateway: LocalGateway | None = None) -> None:

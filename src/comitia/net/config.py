@@ -21,6 +21,8 @@ repeat commands that may have been executed; and longer than most elections take
 SHORTEST_TIMEOUT_MS = 100
 TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
+DOORS = ("redis", "zookeeper", "etcd")
+"""Front doors that have a setting of their own."""
 
 
 class ConfigError(Error, ValueError):
@@ -48,9 +50,13 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """
     redis: str = "127.0.0.1:7001"
     """The address on which this node serves Redis clients."""
+    zookeeper: str = ""
+    """The address on which this node serves ZooKeeper clients; without it, the node serves none."""
+    etcd: str = ""
+    """The address on which this node serves etcd clients; without it, the node serves none."""
     doors: dict[str, str] = {}
-    """The addresses on which the other front doors serve clients, by name; `redis` may be one of
-    them, in place of the setting `redis`.
+    """The addresses of front doors, by name; an entry takes the place of the setting `redis`,
+    `zookeeper` or `etcd`.
     """
     peer: str = "127.0.0.1:7101"
     """The address on which this node accepts connections from other nodes."""
@@ -126,20 +132,23 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     def listens(self) -> dict[str, Address]:
         """Return the addresses on which the front doors listen, by name."""
-        redis = {} if "redis" in self.doors else {"redis": self.address("redis", self.redis)}
-        return redis | {name: self.address("doors", at) for name, at in self.doors.items()}
+        own = {name: getattr(self, name) for name in DOORS if name not in self.doors}
+        found = {name: self.address(name, at) for name, at in own.items() if at}
+        return found | {name: self.address("doors", at) for name, at in self.doors.items()}
 
     def opened(self, offered: Collection[str]) -> dict[str, Address]:
         """Return the addresses on which a node opens front doors, out of those `offered`.
 
         Raises ConfigError if the configuration names another.
         """
-        for name in self.doors:
-            if name not in offered:
+        listens = self.listens()
+        for name in listens:
+            if name not in offered and (name != "redis" or name in self.doors):
                 raise ConfigError(
-                    f"doors: there is no front door {name!r} here, only {', '.join(offered)}"
+                    f"{'doors' if name in self.doors else name}: with {self.protocol} there is no "
+                    f"front door {name!r} here, only {', '.join(offered)}"
                 )
-        return {name: at for name, at in self.listens().items() if name in offered}
+        return {name: at for name, at in listens.items() if name in offered}
 
     def served_at(self, door: str = "redis") -> Address | None:
         """Return a front door's address for clients on other machines; None without access."""

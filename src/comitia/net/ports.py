@@ -11,7 +11,8 @@ from __future__ import annotations
 import random
 import socket
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from itertools import takewhile
 from pathlib import Path
 
 LOWEST = 10_000
@@ -34,6 +35,19 @@ def free_ports(count: int) -> list[int]:
             found.append(holder.getsockname()[1])
             _held.append(holder)
     raise OSError(f"no {count} free ports on 127.0.0.1 from {LOWEST}")
+
+
+def free_block(distances: Collection[int]) -> int:
+    """Return a port such that those at `distances` from it are free, as `comitia up` needs them.
+
+    Raises OSError if there is none.
+    """
+    for first in filter(None, _candidates()):
+        holders = list(takewhile(bool, (_hold(first + each) for each in distances)))
+        _held.extend(filter(None, holders))
+        if len(holders) == len(distances):
+            return first
+    raise OSError(f"no block of free ports on 127.0.0.1 from {LOWEST}")
 
 
 def _candidates() -> Iterator[int]:
