@@ -20,7 +20,7 @@ def command() -> None:
     """
 
 
-@command.command()
+@command.command(epilog="Example: comitia trace check run.jsonl --spec Outbox.tla")
 @click.argument("trace", type=click.File(encoding="utf-8"))
 @click.option(
     "--spec",
