@@ -15,6 +15,7 @@ from comitia.machines.together import Together
 from comitia.net.intake import Intake
 from comitia.service.beside import OUTDATED, Beside
 from comitia.service.expiry import Expiry
+from comitia.service.front import Front
 
 OPEN = [b"OPEN", b"a", b"1000", b"-"]
 
@@ -27,7 +28,7 @@ def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.Monk
         cluster, told = Cluster(lambda: Together(Redis(), {b"LOCKS": Coordination})), []
         cluster.knows[3] = 0
         service = cluster.hosts[1].service
-        behind = Beside(service, b"LOCKS", needs=LEVEL)
+        behind = Beside(service, b"LOCKS", needs=LEVEL, guard=Front(service, {}))
         behind.write([OPEN], 1, told.append)
         await asyncio.sleep(0)
         assert told == [[OUTDATED]]

@@ -79,7 +79,7 @@ def _of_log(reads: Reads, timeout_ms: int) -> RedisFront:
     front = RedisFront(service)
     service.measures.vocabulary = Several(service.measures.vocabulary, machine.others)
     for name, each in FURTHER.items():
-        behind = Beside(service, name.encode(), each.needs)
+        behind = Beside(service, name.encode(), each.needs, front)
         front.doors[name] = each.door(behind, machine.others[name.encode()])
     return front
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from typing import Protocol
 
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
@@ -18,15 +19,28 @@ OUTDATED = NotExecuted(
 )
 
 
+class Guard(Protocol):
+    """Knows the passwords of a member: see `comitia.service.front.Front`."""
+
+    @property
+    def protected(self) -> bool:
+        """Return whether clients need a password."""
+
+    def admits(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether a user with this password may do everything; raises Guessing."""
+
+
 class Beside:
     """A `Backend` for one machine of `comitia.machines.together`."""
 
-    def __init__(self, service: Service, name: bytes, needs: int) -> None:
+    def __init__(self, service: Service, name: bytes, needs: int, guard: Guard) -> None:
         """The log knows the machine by `name`; only members with the features `needs` have it.
 
         Until all members have them, as during an upgrade, writes are refused.
         """
         self._service, self._name, self._needs = service, name, needs
+        self.guard = guard
+        """Decides which clients the front door lets in."""
 
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""

@@ -69,6 +69,11 @@ class Front:
         """Operators need one of these passwords."""
         self._passwords = [password.encode() for password in passwords]
 
+    @property
+    def protected(self) -> bool:
+        """Return whether clients need a password."""
+        return bool(self._passwords)
+
     def admits(self, user: str, password: str, source: str = "") -> bool:
         """Return whether a user with this password, from the host `source`, may operate the
         cluster.
