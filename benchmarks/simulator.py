@@ -1,4 +1,4 @@
-"""How many events a second the simulator handles: three-node Raft, every promise on, one core.
+"""How many events a second the simulator handles: three-node Raft, every invariant on, one core.
 
     python benchmarks/simulator.py [SEEDS]
 

@@ -55,7 +55,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "One write of a hundred to the disk of {{ $labels.instance }} takes over 100 ms"
-          action: "`comitia doctor` measures the disk; who else uses it?"
+          action: "`comitia doctor` measures the disk; does another program use it?"
       - alert: ComitiaLeaderChanges
         expr: max by (job) (increase(comitia_leader_changes_total[15m])) > 5
         labels: {severity: warning}

@@ -10,6 +10,7 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 MOVED = {
+    "comitia.kernel.promise": "comitia.kernel.invariant",
     "comitia.net.process": "comitia.service.process",
     "comitia.serve.backend": "comitia.service.backend",
     "comitia.serve.expiry": "comitia.service.expiry",
@@ -40,6 +41,12 @@ _ROOMS = {
 }
 for _room, _names in _ROOMS.items():
     MOVED |= {f"comitia.net.{name}": f"comitia.net.{_room}.{name}" for name in _names.split()}
+
+_PROTOCOLS = """
+    abd byzantine caspaxos commit multipaxos paxos pbft raft redlock two_generals viewstamped zab
+"""
+for _name in _PROTOCOLS.split():
+    MOVED[f"comitia.protocols.{_name}.promises"] = f"comitia.protocols.{_name}.invariants"
 
 
 class Former(MetaPathFinder, Loader):

@@ -88,7 +88,7 @@ class Simulate:
         self.seeds = range(seeds) if seed is None else range(seed, seed + 1)
 
     def __call__(self, protocol: Protocol) -> Tally:
-        """Run every seed; fail the test with the story of the first seed that breaks a promise."""
+        """Run every seed; fail the test with the story of the first that breaks an invariant."""
         self.called = True
         tally = Tally()
         for seed in self.seeds:
@@ -105,7 +105,7 @@ class Simulate:
         pytest.fail("\n".join(lines), pytrace=False)
 
     def kills(self, protocol: Protocol, mutant: Mutant) -> Failure:
-        """Fail unless one of the seeds breaks a promise of the mutant; return the failure."""
+        """Fail unless one of the seeds breaks an invariant of the mutant; return the failure."""
         self.called = True
         return kill(protocol, mutant, len(self.seeds), self.settings)
 

@@ -11,13 +11,13 @@ from comitia.kernel import (
     ZERO,
     Ballot,
     Broken,
+    Invariant,
     Message,
     Model,
     Network,
     Node,
     NodeId,
     Out,
-    Promise,
     Slot,
     Symmetry,
     Timer,
@@ -120,7 +120,7 @@ class Stubborn(Proposer):
         return b""
 
 
-class Agreement(Promise):
+class Agreement(Invariant):
     """No two different values are decided."""
 
     def __init__(self) -> None:

@@ -7,12 +7,12 @@ from functools import partial
 from comitia.check import breadth_first, space_of
 from comitia.kernel import (
     Broken,
+    Invariant,
     Message,
     Model,
     Node,
     NodeId,
     Out,
-    Promise,
     Propose,
     Request,
     Slot,
@@ -43,7 +43,7 @@ class Herald(Node):
         out.deliver(1, message.value)
 
 
-class Asked(Promise):
+class Asked(Invariant):
     """Nothing is delivered that nobody asked for."""
 
     def __init__(self) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from comitia.check import Outcome, System, SystemSpace, World, WrongModel, breadth_first
-from comitia.kernel import Message, Model, Node, NodeId, Out, Promise, Propose
+from comitia.kernel import Invariant, Message, Model, Node, NodeId, Out, Propose
 
 Pair = tuple[int, int]
 
@@ -125,7 +125,7 @@ PINGS = Model({1: partial(Pinger, 1, 2), 2: partial(Pinger, 2, 1)})
         ({"within": lambda node: node.m}, "`within` raises AttributeError"),
         ({"ends": lambda up: up[3]}, "`ends` raises KeyError: 3"),
         ({"sometimes": {"x": lambda up: up[3]}}, "raises KeyError: 3"),
-        ({"promises": (Promise(),)}, "`promises` are classes: Promise"),
+        ({"promises": (Invariant(),)}, "`promises` are classes: Invariant"),
     ],
 )
 def test_a_model_that_says_nothing_is_refused(wrong: dict[str, Any], why: str) -> None:

@@ -77,8 +77,8 @@ def test_a_message_that_seemed_stale_may_be_told() -> None:
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ((4, "propose"), "line 6: no way to tell n4 propose; it may be told"),
-        ((3, Prepare, 5), r"no way to tell n3 Prepare from n5; it may be told Prepare\(n=Ballot"),
+        ((4, "propose"), "line 6: no way to tell n4 propose; it can receive"),
+        ((3, Prepare, 5), r"no way to tell n3 Prepare from n5; it can receive Prepare\(n=Ballot"),
     ],
 )
 def test_a_line_that_is_no_step_is_refused(line: Line, says: str) -> None:

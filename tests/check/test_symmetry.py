@@ -11,7 +11,7 @@ import pytest
 
 from comitia.check import System, SystemSpace, World, WrongModel, breadth_first
 from comitia.check.symmetry import NotSymmetric
-from comitia.kernel import Broken, Model, Node, NodeId, Out, Promise, Symmetry
+from comitia.kernel import Broken, Invariant, Model, Node, NodeId, Out, Symmetry
 from comitia.kernel.model import Rename
 
 from .synod import Proposer, synod
@@ -49,7 +49,7 @@ class Candidate(Node):
             self.voted = True
 
 
-class FirstNeverVotes(Promise):
+class FirstNeverVotes(Invariant):
     """A promise about one of several nodes that are said to be alike."""
 
     def on_step(self, node: Candidate, nodes: Mapping[NodeId, Candidate]) -> None:

@@ -188,7 +188,7 @@ def test_who_refuses_the_others_says_why(tmp_path: Path) -> None:
 
 def test_a_slow_disk_is_named() -> None:
     assert slow_disks({"n1": 2.0, "n2": 180.4, "n3": 0.0}) == [
-        "n2: its disk is slow, one sync of ten takes 180 ms or more: who else uses it? "
+        "n2: its disk is slow, one sync of ten takes 180 ms or more: does another program use it? "
         "`comitia doctor` there measures it"
     ]
 

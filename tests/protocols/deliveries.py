@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from comitia.kernel import Broken, Promise
+from comitia.kernel import Broken, Invariant
 
 
-def same_in_order(promise: Promise) -> None:
+def same_in_order(promise: Invariant) -> None:
     """Check that `promise` wants the same values in the same places, and no place skipped."""
     for node in (1, 2):
         promise.on_deliver(node, 1, b"x")

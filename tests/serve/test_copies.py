@@ -1,4 +1,4 @@
-"""Who keeps copies of what it reads is told of changes, as by a redis-server; and never less."""
+"""A client that caches keys is notified of every change that a redis-server would report."""
 
 from __future__ import annotations
 

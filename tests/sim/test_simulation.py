@@ -13,7 +13,7 @@ import pytest
 from primary import DURABLE, FORGETFUL, Append, Durable
 
 from comitia.history.trace import write_trace
-from comitia.kernel import Broken, Promise
+from comitia.kernel import Broken, Invariant
 from comitia.sim.adversary import Adversary
 from comitia.sim.faults import ALL, EXTREME, draw_plan, parse_faults
 from comitia.sim.mutants import Survived, kill, replaced
@@ -177,7 +177,7 @@ def test_what_keeps_a_cluster_from_recovering_is_shrunk_to_its_cause() -> None:
 
 
 def test_promises_are_asked_of_honest_nodes_only() -> None:
-    class LogsStayShort(Promise):
+    class LogsStayShort(Invariant):
         watch = ("log",)
 
         def on_step(self, node: Any, nodes: Any) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from primary import DURABLE, FORGETFUL, Ask, Durable, tutorial_code
 
-from comitia.kernel import Promise
+from comitia.kernel import Invariant
 from comitia.sim.faults import parse_faults
 from comitia.sim.run import Settings
 from comitia.sim.story import story
@@ -101,7 +101,7 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
         def on_timer(self, timer: str, out: Any) -> None:
             {}[timer]
 
-    class Careless(Promise):
+    class Careless(Invariant):
         def on_deliver(self, node: int, slot: int, value: bytes) -> None:
             assert not value
 

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli.sim import command
-from comitia.kernel import Broken, Codec, Message, Node, NodeId, Out, Promise, Protocol, View
+from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Out, Protocol, View
 from comitia.protocols import load
 from comitia.sim.faults import ALL, parse_faults
 from comitia.sim.run import Settings, simulate
@@ -56,7 +56,7 @@ class Idle(Place):
         pass
 
 
-class Exclusion(Promise):
+class Exclusion(Invariant):
     """At most one node is inside."""
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:

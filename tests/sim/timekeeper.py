@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from comitia.kernel import Broken, Codec, Message, Node, NodeId, Promise, Protocol, View
+from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Protocol, View
 from comitia.kernel.clock import LOOK_MS, Clock
 
 BIRTH_MS = 1_700_000_000_000
@@ -87,7 +87,7 @@ class Timekeeper(Node):
         out.broadcast((id for id in self.voters if id != self.id), shows)
 
 
-class TimeToLiveIsElapsedTime(Promise):
+class TimeToLiveIsElapsedTime(Invariant):
     """No key ends early and none lives long, whichever members are asked.
 
     Both hold when all stamps go on as true time does since the first one, within what elapsed

@@ -27,7 +27,7 @@ def test_a_protocol_cites_its_paper_and_says_what_it_leaves_out(folder: Path) ->
     assert "**Left out**" in text
     assert "**Differs**" in text
     assert (folder / "messages.py").exists()
-    assert (folder / "promises.py").exists()
+    assert (folder / "invariants.py").exists()
 
 
 CHINESE = [ROOT / "README.zh-CN.md", *sorted((ROOT / "docs").glob("*.zh.md"))]
@@ -54,14 +54,11 @@ def test_test_modules_have_different_names() -> None:
     )
 
 
-FREE_BEGINNINGS = 122
-"""Docstrings in src whose first word hides the actor.  Lower this number when the count falls."""
-
-
-def test_no_more_docstrings_than_before_begin_without_their_actor() -> None:
-    begins = re.compile(r'^ *"""(?:Who|Whom|What|Whoever|How|Of)\b', re.M)
-    count = sum(len(begins.findall(path.read_text())) for path in (ROOT / "src").rglob("*.py"))
-    assert count <= FREE_BEGINNINGS, (
-        'name the actor (client, leader, member, host, batch) instead of beginning with "Who", '
-        '"What", "How" or "Of"'
-    )
+def test_no_docstring_begins_without_its_actor() -> None:
+    begins = re.compile(r'^ *"""((?:Who|Whom|What|Whoever|Of)\b.*)', re.M)
+    found = [
+        f"{path.relative_to(ROOT)}: {text}"
+        for path in (ROOT / "src").rglob("*.py")
+        for text in begins.findall(path.read_text())
+    ]
+    assert found == [], "name the actor: client, leader, member, host, batch"

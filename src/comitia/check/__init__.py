@@ -22,7 +22,7 @@ from comitia.check.story import Beat, Story
 from comitia.check.system import System, SystemSpace
 from comitia.check.walk import DepthFirst, RandomWalks, depth_first, random_walks
 from comitia.check.world import World
-from comitia.kernel import Codec, Model, Promise
+from comitia.kernel import Codec, Invariant, Model
 
 __all__ = [
     "Beat",
@@ -54,7 +54,7 @@ __all__ = [
 
 def space_of(
     what: Model | System,
-    promises: Sequence[Callable[[], Promise]] = (),
+    promises: Sequence[Callable[[], Invariant]] = (),
     codec: Codec | None = None,
 ) -> Space:
     """Return what a search explores; `promises` and `codec` are those of the protocol that `what`

@@ -16,7 +16,7 @@ from comitia.check.recorder import Envelope
 from comitia.check.script import Scripts
 from comitia.check.space import WrongModel
 from comitia.check.stale import Stale
-from comitia.kernel import Codec, Fate, Model, Network, Node, NodeId, Promise
+from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 
 CRASH, STOP = 1, 1 << 8
 """One crash and one stop, in the part of a state that counts how many are still allowed."""
@@ -37,7 +37,7 @@ class Move(NamedTuple):
     sends: tuple[tuple[int, int], ...]
     """(index of the node, number of the bundle)."""
     loud: int | None
-    """The information for promises, numbered by the observers."""
+    """The information for invariants, numbered by the observers."""
     face: int
     error: str
     event: Event
@@ -76,7 +76,7 @@ class Cast:
     def __init__(
         self,
         model: Model,
-        promises: Sequence[Callable[[], Promise]],
+        promises: Sequence[Callable[[], Invariant]],
         drop_stale: bool,
         codec: Codec | None = None,
     ) -> None:
@@ -97,7 +97,7 @@ class Cast:
         self.envelopes: Numbers[Envelope] = Exact()
         self.scripts = Scripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
-        # Where any message may be late for ever, losing it adds nothing that a promise could
+        # Where any message may be late for ever, losing it adds nothing that an invariant could
         # notice.
         self._lossy = model.lossy and bool(model.network == Network.FIFO or asks_of_runs(model))
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)

@@ -14,8 +14,8 @@ from immutables import Map
 from comitia.kernel import (
     Broken,
     DeliveriesAgree,
+    Invariant,
     NodeId,
-    Promise,
     Propose,
     Read,
     ReadsAreCurrent,
@@ -24,7 +24,7 @@ from comitia.kernel import (
 from comitia.kernel.model import Script
 
 
-class Contract(Promise):
+class Contract(Invariant):
     """Remembers values that clients have proposed."""
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
@@ -75,16 +75,16 @@ class Refusal(Contract):
         self.slots = Map({new.get(value, value): slot for value, slot in self.slots.items()})
 
 
-def unsaid(promises: Sequence[Promise], clients: Sequence[Script]) -> list[Promise]:
+def unsaid(promises: Sequence[Invariant], clients: Sequence[Script]) -> list[Invariant]:
     """Return the parts of this contract that `promises` leave out."""
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))
-    more: list[Promise] = []
-    if not any(isinstance(promise, DeliveriesAgree) for promise in promises):
+    more: list[Invariant] = []
+    if not any(isinstance(invariant, DeliveriesAgree) for invariant in promises):
         more.append(Agreement())
     if proposed:
         more.append(Refusal(proposed))
     reads = any(isinstance(request, Read) for request in asked)
-    if reads and not any(isinstance(promise, ReadsAreCurrent) for promise in promises):
+    if reads and not any(isinstance(invariant, ReadsAreCurrent) for invariant in promises):
         more.append(ReadsAreCurrent())
     return more

@@ -7,7 +7,7 @@ holds fixed values in their place, and it repeats every step of the twin on the 
 must say the same and lead to the same twin.
 
 Sound: by induction over the steps, all nodes that one twin represents can take the same steps and
-say the same for ever.  Promises see the twin, so they may not look at dead attributes.
+say the same for ever.  Invariants see the twin, so they may not look at dead attributes.
 """
 
 from __future__ import annotations

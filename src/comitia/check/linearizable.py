@@ -23,7 +23,7 @@ from typing import Any, ClassVar
 from immutables import Map
 
 from comitia.history import UNKNOWN, AppendLog, Model, Operation, check
-from comitia.kernel import Broken, NodeId, Promise, Propose, Record, Request, Slot
+from comitia.kernel import Broken, Invariant, NodeId, Propose, Record, Request, Slot
 from comitia.kernel import Read as ReadUpTo
 
 
@@ -42,7 +42,7 @@ class Call(Record):
     """The ids of the operations that had returned when this one was called."""
 
 
-class Linearizable(Promise):
+class Linearizable(Invariant):
     """Clients get the answers that a single object would give if it were asked in some order."""
 
     sequential: ClassVar[Model]

@@ -1,6 +1,6 @@
-"""Promises inside a search: their memories are part of a state, and their verdicts are cached.
+"""Invariants inside a search: their memories are part of a state, and their verdicts are cached.
 
-The memories of all promises in one state form one *record*, which is numbered; promises without
+The memories of all invariants in one state form one *record*, which is numbered; invariants without
 memory therefore add nothing to the state.
 """
 
@@ -12,7 +12,7 @@ from typing import Any
 from comitia.check.contract import unsaid
 from comitia.check.packing import Exact, Numbers
 from comitia.check.space import Violation, WrongModel
-from comitia.kernel import Broken, Node, NodeId, Promise
+from comitia.kernel import Broken, Invariant, Node, NodeId
 from comitia.kernel.blame import RAISED, culprit
 from comitia.kernel.laws import changeable
 from comitia.kernel.model import Script
@@ -21,16 +21,16 @@ FORGET = 1 << 20
 """The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
 
 _BEFORE = ("request", "restart")
-"""The hooks that promises hear before the step; the others come after it."""
+"""The hooks that invariants hear before the step; the others come after it."""
 
 _HOOKS = ("on_request", "on_restart", "on_step", "on_deliver", "on_answer")
 
 
 class Observers:
-    """The promises of a model."""
+    """The invariants of a model."""
 
     def __init__(
-        self, promises: Sequence[Callable[[], Promise]], clients: Sequence[Script] = ()
+        self, promises: Sequence[Callable[[], Invariant]], clients: Sequence[Script] = ()
     ) -> None:
         """`clients`: the requests in the model, see `comitia.check.contract`."""
         for make in promises:
@@ -44,27 +44,27 @@ class Observers:
             hook: [
                 k
                 for k, p in enumerate(first)
-                if getattr(type(p), hook) is not getattr(Promise, hook)
+                if getattr(type(p), hook) is not getattr(Invariant, hook)
             ]
             for hook in _HOOKS
         }
-        self._watch = [type(promise).watch for promise in first]
+        self._watch = [type(invariant).watch for invariant in first]
         self._memories: list[Numbers[Any]] = [Numbers() for _ in first]
-        self._promises: list[list[Promise]] = [[] for _ in first]
+        self._promises: list[list[Invariant]] = [[] for _ in first]
         self._records: Numbers[tuple[int, ...]] = Numbers()
         self.first = self.record(first)
         """The record at the start."""
         self._louds: Numbers[tuple[tuple[Any, ...], tuple[int, ...]]] = Exact()
         self._verdicts: dict[Any, int | Violation] = {}
 
-    def _keep(self, which: int, promise: Promise) -> int:
-        memory = vars(promise)
+    def _keep(self, which: int, invariant: Invariant) -> int:
+        memory = vars(invariant)
         for name, value in memory.items():
             if said := changeable(value):
-                raise WrongModel(f"{type(promise).__name__}.{name} holds {said}")
+                raise WrongModel(f"{type(invariant).__name__}.{name} holds {said}")
         number = self._memories[which].number(tuple(sorted(memory.items())))
         if number == len(self._promises[which]):
-            self._promises[which].append(promise)
+            self._promises[which].append(invariant)
         return number
 
     def _woken(self, before: Node | None, after: Node | None) -> tuple[int, ...]:
@@ -81,19 +81,20 @@ class Observers:
             return True
         return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
 
-    def promises(self, record: int) -> list[Promise]:
-        """Return the promises of `record`, with their memories; never call their hooks."""
+    def promises(self, record: int) -> list[Invariant]:
+        """Return the invariants of `record`, with their memories; never call their hooks."""
         numbers = self._records.values[record]
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
-    def record(self, promises: Sequence[Promise]) -> int:
-        """Return the number of the record that the memories of these promises form."""
+    def record(self, promises: Sequence[Invariant]) -> int:
+        """Return the number of the record that the memories of these invariants form."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(promises)))
 
     def loud(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
-        """Return a number for the information that a step gives to promises, None if there is none.
+        """Return a number for the information that a step gives to invariants, None if there is
+        none.
 
         `heard`: ("request", node, request) and so on, with the arguments of the hooks.  `before` is
         None at a start: everything about the node is new.
@@ -111,7 +112,8 @@ class Observers:
         nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> int:
         """Return the record after a step of `me` that led to `faces`; raise Violation when the step
-        breaks a promise.  `nodes` makes the nodes of some faces, when a promise must see them.
+        breaks an invariant.  `nodes` makes the nodes of some faces, when an invariant must see
+        them.
         """
         heard, woken = self._louds.values[loud]
         key = (record, loud, me, faces) if woken else (record, loud)
@@ -133,22 +135,22 @@ class Observers:
         me: NodeId,
         nodes: Mapping[NodeId, Node],
     ) -> int | Violation:
-        promises = [promise.clone() for promise in self.promises(record)]
-        promise: Promise | None = None
+        promises = [invariant.clone() for invariant in self.promises(record)]
+        invariant: Invariant | None = None
         try:
             for hook, *what in (event for event in heard if event[0] in _BEFORE):
                 for which in self._listen[f"on_{hook}"]:
-                    promise = promises[which]
-                    getattr(promise, f"on_{hook}")(*what)
+                    invariant = promises[which]
+                    getattr(invariant, f"on_{hook}")(*what)
             for which in woken:
-                promise = promises[which]
-                promise.on_step(nodes[me], nodes)
+                invariant = promises[which]
+                invariant.on_step(nodes[me], nodes)
             for hook, *what in (event for event in heard if event[0] not in _BEFORE):
                 for which in self._listen[f"on_{hook}"]:
-                    promise = promises[which]
-                    getattr(promise, f"on_{hook}")(*what)
+                    invariant = promises[which]
+                    getattr(invariant, f"on_{hook}")(*what)
         except Broken as broken:
-            return Violation(type(promise).__name__, str(broken))
+            return Violation(type(invariant).__name__, str(broken))
         except RAISED as error:
-            return Violation(type(promise).__name__, culprit(error)[1])
+            return Violation(type(invariant).__name__, culprit(error)[1])
         return self.record(promises)

@@ -266,7 +266,7 @@ class Place:
             case "request":
                 node.on_request(self.request(event), out)
             case _:
-                raise AssertionError(f"{event.kind} is nothing a node is told")
+                raise AssertionError(f"{event.kind} is no event that a node can receive")
 
     def request(self, event: Event) -> Request:
         """Return the request that `event` hands over."""

@@ -39,11 +39,11 @@ def play(world: World, state: State, lines: Iterable[Line]) -> Iterator[tuple[To
             how = "several ways" if fitting else "no way"
             raise NoSuchStep(
                 f"prologue, line {number}: {how} to tell n{node} {_words(line)}; "
-                f"it may be told {', '.join(others) or 'nothing'}"
+                f"it can receive {', '.join(others) or 'nothing'}"
             )
         ((index, move, after),) = fitting
         if after is None:
-            raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks a promise")
+            raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks an invariant")
         yield (state, index, move), after
         state = after
 

@@ -66,7 +66,7 @@ class Recorder(Out):
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         if not self.snapshot:
-            raise HostBroken("asked to send a snapshot before it was told of one")
+            raise HostBroken("asked to send a snapshot before it knew of one")
         self.sent.append((to, Envelope(self.me, message, self.snapshot)))
 
     def install(self, slot: Slot) -> None:

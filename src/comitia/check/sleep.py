@@ -5,10 +5,11 @@ chapter 5) leave out the second order.  An action that was tried before in a sta
 successors by independent actions, until an action that depends on it has happened.  Every state is
 still seen, at its depth; the search saves the steps between them.
 
-Two steps are independent when different nodes make them, at most one of them gives promises any
-information (so attributes left out of `watch` must not matter to a promise, which is its meaning),
-at most one spends a crash, and neither sends the very message that the other takes: a copy of a
-message still in flight merges with it.  Then each leaves the other possible, with the same outcome.
+Two steps are independent when different nodes make them, at most one of them gives invariants any
+information (so attributes left out of `watch` must not matter to an invariant, which is its
+meaning), at most one spends a crash, and neither sends the very message that the other takes: a
+copy of a message still in flight merges with it.  Then each leaves the other possible, with the
+same outcome.
 
 When the search meets a state again, fewer actions may sleep there than before; it then tries those
 that are awake.

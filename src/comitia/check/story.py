@@ -167,7 +167,7 @@ def _guilty(world: World, last: State, state: State, violation: Violation) -> Be
     for index, move, after in world.steps(state):
         if after is None:
             return _beat(world, state, index, move)
-    raise NotSymmetric("its promises tell apart the nodes of its `symmetry`")
+    raise NotSymmetric("its invariants tell apart the nodes of its `symmetry`")
 
 
 def _start(world: World, index: int) -> Beat:

@@ -19,7 +19,7 @@ from comitia.check.packing import BITS, MASK
 from comitia.check.place import DOWN, Local, Seat
 from comitia.check.recorder import Envelope
 from comitia.check.space import State, Violation, WrongModel
-from comitia.kernel import Node, NodeId, Promise, Propose, Symmetry, replace
+from comitia.kernel import Invariant, Node, NodeId, Propose, Symmetry, replace
 
 if TYPE_CHECKING:
     from comitia.check.world import World
@@ -136,10 +136,10 @@ class Places:
         return renamed
 
     def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
-        twins: list[Promise] = []
-        for promise in self._cast.observers.promises(record):
-            twin = promise.clone()
-            for name, value in self._changed(new, promise).items():
+        twins: list[Invariant] = []
+        for invariant in self._cast.observers.promises(record):
+            twin = invariant.clone()
+            for name, value in self._changed(new, invariant).items():
                 setattr(twin, name, value)
             if isinstance(twin, Contract):
                 twin.rename(self._values(new))
@@ -174,7 +174,7 @@ def refute(world: World, places: Places, states: int = 300) -> None:
 
 def _compared(world: World, places: Places, state: State) -> list[State]:
     """Return the successors of `state`, which represent those of its images as well; none where a
-    step breaks a promise, as a step of every image must: the search will reach it, and tell the
+    step breaks an invariant, as a step of every image must: the search will reach it, and tell the
     story.
     """
     successors = _expanded(world, state)

@@ -1,7 +1,7 @@
 """A bounded model of a protocol, ready for a search: every order of events.
 
 A state packs one number for the seat of each node (`comitia.check.place`), one for the memories of
-the promises (`comitia.check.observers`) and the number of crashes still allowed.  The possible
+the invariants (`comitia.check.observers`) and the number of crashes still allowed.  The possible
 moves of a node depend on its seat alone, so they are found once per seat; a step of the search is
 then a few additions.
 """
@@ -19,7 +19,7 @@ from comitia.check.prologue import NoSuchStep, Told, play
 from comitia.check.space import State, Violation, WrongModel, ask
 from comitia.check.story import Story, tell
 from comitia.check.symmetry import Places, refute
-from comitia.kernel import Codec, Fate, Model, Node, NodeId, Promise
+from comitia.kernel import Codec, Fate, Invariant, Model, Node, NodeId
 
 
 class World(Cast):
@@ -28,7 +28,7 @@ class World(Cast):
     def __init__(
         self,
         model: Model,
-        promises: Sequence[Callable[[], Promise]] = (),
+        promises: Sequence[Callable[[], Invariant]] = (),
         *,
         drop_stale: bool = True,
         symmetric: bool = True,
@@ -200,7 +200,7 @@ class World(Cast):
 
     def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
         """Return (index of the node, move, successor) in the order of `expand`, whose slower but
-        complete twin this is: a successor of None stands for a step that breaks a promise.
+        complete twin this is: a successor of None stands for a step that breaks an invariant.
         """
         found: list[tuple[int, Move, State | None]] = []
         seats, budget = self.seats(state), state >> self._budget_shift
@@ -263,7 +263,7 @@ class World(Cast):
         return state + ((after - record) << self._record_shift)
 
     def inspect(self, state: State) -> None:
-        """Do nothing: promises are checked on the way to a state."""
+        """Do nothing: invariants are checked on the way to a state."""
 
     def richer(self, state: State) -> Sequence[State]:
         """Return the same state with more crashes or stops left."""

@@ -101,8 +101,8 @@ def _choose_hashes(words: list[str]) -> None:
     """Restart with predictable hashes if a user's own protocol is simulated.
 
     Python orders sets of text differently in each process.  A node that depends on this order
-    breaks a promise in one campaign and keeps it in the next: the command that replays a seed fixes
-    the order.
+    breaks an invariant in one campaign and keeps it in the next: the command that replays a seed
+    fixes the order.
     """
     own = words[:1] == ["sim"] and any(":" in word for word in words)
     if own and os.environ.get("PYTHONHASHSEED", "random") == "random":

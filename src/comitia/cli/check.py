@@ -24,7 +24,7 @@ from comitia.cli._specifications import loaded, recording, specification_options
 
 if TYPE_CHECKING:
     from comitia.check import Limits, Progress, Report, System
-    from comitia.kernel import Codec, Model, Promise, Protocol, View
+    from comitia.kernel import Codec, Invariant, Model, Protocol, View
     from comitia.tla import Spec
     from comitia.tla.walk import Recording
 
@@ -40,7 +40,7 @@ class Target:
     name: str
     what: Model | System | None
     """None for a TLA+ specification, which brings its own search."""
-    promises: tuple[Callable[[], Promise], ...]
+    promises: tuple[Callable[[], Invariant], ...]
     view: Callable[[Any], View] | None
     codec: Codec | None
     breaks: str
@@ -269,7 +269,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
 
     found = named(protocol) if ":" in protocol else protocol_named(protocol)
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
-    promises: tuple[Callable[[], Promise], ...] = ()
+    promises: tuple[Callable[[], Invariant], ...] = ()
     view = codec = None
     if refines is not None:
         found = refined(found, refines)

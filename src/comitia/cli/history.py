@@ -82,7 +82,7 @@ def command() -> None:
 @click.option(
     "--echo/--no-echo",
     default=None,
-    help="Does an ok repeat the argument of its call, or answer?  Default: told by the file.",
+    help="Does an ok repeat the argument of its call, or answer?  Default: guessed from the file.",
 )
 @click.option("-o", "--output", default="table", type=click.Choice(("table", "json")))
 def verify(

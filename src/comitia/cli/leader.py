@@ -50,4 +50,4 @@ def transfer(node: str, nodes: tuple[str, ...]) -> None:
             click.echo(f"n{id} leads, term {now.epoch}")
             return
         time.sleep(0.05)
-    raise click.ClickException(f"n{id} was told to take over and has not: see `comitia status`")
+    raise click.ClickException(f"n{id} was asked to take over and has not: see `comitia status`")

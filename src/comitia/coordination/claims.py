@@ -294,7 +294,7 @@ class Block:
         all_held = [each for each in list(self._runtime.held) if each._claim.place == place]
         if size and sum(each._stands_still(*held._who) for each in all_held) >= size:
             raise RuntimeError(
-                f"{held._claim} is not reentrant: whoever asks for it here has it already, and "
+                f"{held._claim} is not reentrant: this caller holds it already, and "
                 "would wait for itself"
             )
         return held

@@ -1,8 +1,8 @@
 """A session with etcd: a lease, and keys that end with it.  Tokens are the revisions that created
 the keys.
 
-`pip install 'comitia[etcd]'`.  Restoring a backup sets revisions back, unless etcd is told to raise
-them (`etcdutl snapshot restore --bump-revision`).
+`pip install 'comitia[etcd]'`.  Restoring a backup sets revisions back, unless etcd is configured to
+raise them (`etcdutl snapshot restore --bump-revision`).
 
 **Renewals.**  The leader of etcd answers a keep-alive alone.  If its disk hangs, it continues so
 after the others have replaced it and have ended the lease.  So a renewal counts only once a read

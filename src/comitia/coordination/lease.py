@@ -160,7 +160,7 @@ class Lease:
                 break
             except (Unreachable, TimeoutError):
                 self.problem, pause_s = "", AGAIN_S
-            except Exception as error:  # noqa: BLE001 - who holds something is told in any case
+            except Exception as error:  # noqa: BLE001 - every holder is notified in any case
                 self.problem, pause_s = f"{type(error).__name__}: {error}", AGAIN_S
             else:
                 self.problem = ""

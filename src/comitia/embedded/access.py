@@ -181,7 +181,7 @@ class Access:
         found, refusal = None, None
         try:
             found = self._found()
-        except Exception as error:  # noqa: BLE001 - callers are told
+        except Exception as error:  # noqa: BLE001 - callers receive the error
             refusal = error
         refused: list[Ask] = []
         with self._changing:
@@ -235,7 +235,7 @@ class Access:
             ask.end(NotExecuted("the process that has this folder's member does not answer"))
 
     def _notice_fork(self) -> None:
-        """Unless told to, uWSGI does not notify Python that it has forked."""
+        """By default, uWSGI does not notify Python that it has forked."""
         if self._process != os.getpid():
             with self._noticing.setdefault(os.getpid(), threading.RLock()):
                 if self._process != os.getpid():

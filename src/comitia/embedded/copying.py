@@ -36,7 +36,7 @@ def _tell(there: int, work: Callable[[], bytes]) -> None:
     """In the copy: send the result of `work`, or the reason for its failure."""
     try:
         done, data = True, work()
-    except Exception as error:  # noqa: BLE001 - who waits is told
+    except Exception as error:  # noqa: BLE001 - the waiting caller receives the error
         done, data = False, str(error).encode()
     write(there, _HEAD.pack(done, len(data)))
     write(there, data)

@@ -72,7 +72,7 @@ SNAPSHOT_S = 60.0
 STEP_S = 2.0
 """How long the node may take to begin its log with that snapshot."""
 WORD_S = 3.0
-"""A program that has to wait this long at its end is told the reason."""
+"""A program that has to wait this long at its end logs the reason."""
 
 log = Journal("comitia.embedded")
 
@@ -204,7 +204,7 @@ class Member:
         try:
             with asyncio.Runner(loop_factory=self._made_loop) as runner:
                 runner.run(self._live())
-        except BaseException as error:  # noqa: BLE001 - whoever opens is told
+        except BaseException as error:  # noqa: BLE001 - the caller of `open` receives the error
             if not self._ready.done():
                 self._ready.set_exception(error)
             elif error is not self._failure:  # otherwise the host has reported it

@@ -81,7 +81,7 @@ async def contents(
 ) -> Contents:
     """Return keys that begin with `prefix`, and all locks, from the first node that answers.
 
-    `count` is told how many commands this takes; those that are refused are taken back.
+    `count` receives how many commands this takes; those that are refused are taken back.
     """
     error = "no node serves clients"
     for at in addresses:

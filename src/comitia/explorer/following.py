@@ -1,7 +1,8 @@
 """From a recording to a live run: the actions that make a cluster do what was recorded.
 
 A recording knows nothing of seeds and delays, so every step is done by hand: a message is delivered
-when it was, a timer fires when it did.  What cannot happen here is left out, as in `sim.replay`.
+when it was, a timer fires when it did.  Events that cannot happen here are left out, as in
+`sim.replay`.
 """
 
 from __future__ import annotations

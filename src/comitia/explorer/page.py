@@ -76,7 +76,7 @@ def described(protocol: Protocol) -> dict[str, Any]:
         "verbs": [] if begins or not served else list(protocol.verbs),
         "begins": begins,
         "lies": protocol.lies is not None,
-        "promises": [_promise(type(promise())) for promise in protocol.promises],
+        "promises": [_promise(type(invariant())) for invariant in protocol.promises],
     }
 
 

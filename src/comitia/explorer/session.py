@@ -159,7 +159,7 @@ class Session:
         return self._kept[best].copy()
 
 
-# What a person may do.
+# The actions of a person.
 
 
 def act(stage: Stage, protocol: Protocol, action: Action) -> None:

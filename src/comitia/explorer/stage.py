@@ -86,7 +86,7 @@ class Stage(Telling, Simulation):
         self.starts = [0]
         """The first event of every moment."""
         self.broken: Violation | None = None
-        """The broken promise; no further events happen after it."""
+        """The broken invariant; no further events happen after it."""
         self.sends: dict[int, int] = {}
         """The messages on the wires: by number in the heap, the event that sent each."""
         self.arriving: int | None = None
@@ -112,7 +112,7 @@ class Stage(Telling, Simulation):
         memo[id(self.starts)] = list(self.starts)
         return deepcopy(self, memo)
 
-    # What happens by itself.
+    # Events that happen by themselves.
 
     def keep_pace(self, unit: int) -> None:
         super().keep_pace(unit)
@@ -150,13 +150,13 @@ class Stage(Telling, Simulation):
         self.heap.remove(event)
         heapify(self.heap)
         self.arriving = self.sends.pop(event[1], None)
-        # What was held back, or left behind by a choice, is late.
+        # An event that was held back, or left behind by a choice, is late.
         late = (max(event[0], self.time), *event[1:])
         self.guard(lambda: self.take(late))
         self.arriving = None
 
     def guard(self, act: Callable[[], object]) -> None:
-        """Report every exception of a node, a promise or a law as a finding."""
+        """Report every exception of a node, an invariant or a law as a finding."""
         try:
             act()
         except Impossible:
@@ -169,7 +169,7 @@ class Stage(Telling, Simulation):
             self.broken = self.name(error)
             self.tell("violation", node, text=str(self.broken))
 
-    # What is told.
+    # The report of each event.
 
     def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
         self.was = super()._begin(kind, host, **fields)
@@ -237,7 +237,7 @@ class Stage(Telling, Simulation):
             client.refused = True
         self.step = None
 
-    # What may happen, and a person's choice among it.
+    # The possible events, and a person's choice among them.
 
     def choices(self) -> list[Choice]:
         """Return the possible next events, in their order if nobody interferes."""
@@ -413,7 +413,7 @@ class Stage(Telling, Simulation):
         text = ", ".join(f"n{src} to n{to}" for src, to in cut) or "every link works"
         self.tell(kind, None, what=cut, text=text)
 
-    # What people ask.
+    # The requests of clients.
 
     def roles(self) -> dict[NodeId, str]:
         """Return the role of every honest node that is up."""

@@ -49,7 +49,7 @@ class Header(msgspec.Struct, omit_defaults=True, kw_only=True):
     replay: str = ""
     """The command that reproduces this run."""
     promise: str = ""
-    """The promise that did not hold, if any."""
+    """The invariant that did not hold, if any."""
 
 
 class TraceEvent(msgspec.Struct, omit_defaults=True):

@@ -2,11 +2,11 @@
 
 from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
+from comitia.kernel.invariant import Broken, Invariant, Promise
 from comitia.kernel.log import Log
 from comitia.kernel.message import Message, Record, replace
 from comitia.kernel.model import Fate, Model, Network, Symmetry
 from comitia.kernel.node import Micros, Node, NodeId, Out, Slot, Timer
-from comitia.kernel.promise import Broken, Promise
 from comitia.kernel.protocol import Lies, Protocol
 from comitia.kernel.replica import (
     BYTES_A_MS,
@@ -35,6 +35,7 @@ __all__ = [
     "DecodeError",
     "DeliveriesAgree",
     "Fate",
+    "Invariant",
     "Lies",
     "Log",
     "Look",

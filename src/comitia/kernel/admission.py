@@ -388,6 +388,6 @@ def _forgot(intro: Introduction, old: Disk) -> bool:
         return intro.disk.mark < old.mark
     for place, life in enumerate(lives):
         if life.id == old.life:
-            # What that process wrote is still there as far as the processes after it found it.
+            # That process's writes are still there, as far as the later processes found them.
             return any(later.since < old.mark for later in lives[place + 1 :])
     return len(lives) < LIVES or lives[0].since < old.mark

@@ -1,4 +1,4 @@
-"""Find the method of a node or promise that raised an exception."""
+"""Find the method of a node or invariant that raised an exception."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import linecache
 import traceback
 from typing import Any, Final
 
+from comitia.kernel.invariant import Invariant
 from comitia.kernel.node import Node
-from comitia.kernel.promise import Promise
 
 RAISED: Final = (Exception, SystemExit)
 """Exceptions from user code.
@@ -17,13 +17,13 @@ SystemExit is included: `sys.exit` there must not end this process.
 
 
 def culprit(error: BaseException) -> tuple[Any, str]:
-    """Return the node or promise that raised `error`, or None, and a text that locates the error:
+    """Return the node or invariant that raised `error`, or None, and a text that locates the error:
     `Counter.on_message raised KeyError: 3 (counter.py, line 41)`.
     """
     who, where, place = None, "", ""
     for frame, line in traceback.walk_tb(error.__traceback__):
         me, code = frame.f_locals.get("self"), frame.f_code
-        is_one = isinstance(me, Node | Promise)
+        is_one = isinstance(me, Node | Invariant)
         if is_one or who is None:
             file = code.co_filename.replace("\\", "/").rsplit("/", 1)[-1]
             place = f" ({file}, line {line})"

@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from comitia.kernel.invariant import Invariant
 from comitia.kernel.message import Message
 from comitia.kernel.node import Node, NodeId, Timer
-from comitia.kernel.promise import Promise
 from comitia.kernel.request import Request
 
 Nodes = Mapping[NodeId, Any]
@@ -78,9 +78,9 @@ class Symmetry:
 
     nodes: frozenset[NodeId]
     renames: Mapping[type, Callable[[Any, Rename], Mapping[str, Any]]] = field(default_factory=dict)
-    """For each class of node, message, request or promise that mentions ids of `nodes`, a function
-    that returns those attributes with the ids renamed.  `Node.id` and the two ends of a message
-    need no mention.
+    """For each class of node, message, request or invariant that mentions ids of `nodes`, a
+    function that returns those attributes with the ids renamed.  `Node.id` and the two ends of a
+    message need no mention.
 
         {Proposer: lambda p, new: {"votes": frozenset(map(new, p.votes))}}
     """
@@ -111,8 +111,8 @@ class Model:
     """The number of crashes in all; after each the node restarts with its stable state."""
     stops: int = 0
     """The number of nodes that may stop for good."""
-    promises: tuple[Callable[[], Promise], ...] = ()
-    """Promises that must hold besides those of the protocol."""
+    promises: tuple[Callable[[], Invariant], ...] = ()
+    """Invariants that must hold besides those of the protocol."""
     sometimes: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
     """Conditions that must be true in some reachable state; otherwise the model shows nothing."""
     eventually: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
@@ -131,12 +131,12 @@ class Model:
     symmetry: Symmetry | None = None
     dead: Mapping[type, Callable[[Any], Mapping[str, Any]]] = field(default_factory=dict)
     """For a class of node, the attributes that no step of this model will read again, each with one
-    value that replaces all others.  The search verifies this claim at every step.  Promises must
+    value that replaces all others.  The search verifies this claim at every step.  Invariants must
     not read these attributes.
     """
     breaks: str = ""
     """For a configuration known to be wrong, the name of the check that must fail, as the report of
-    a search prints it: a promise, "eventually ..." or "sometimes ...".
+    a search prints it: an invariant, "eventually ..." or "sometimes ...".
     """
     leads_to: Mapping[str, tuple[Callable[[Nodes], bool], Callable[[Nodes], bool]]] = field(
         default_factory=dict

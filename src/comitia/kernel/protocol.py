@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from comitia.kernel.codec import Codec
+from comitia.kernel.invariant import Invariant
 from comitia.kernel.model import Model
 from comitia.kernel.node import Node, NodeId, Timer
-from comitia.kernel.promise import Promise
 from comitia.kernel.request import Request
 from comitia.kernel.specification import Specification
 from comitia.kernel.view import Look, View
@@ -50,7 +50,8 @@ class Protocol:
     An id outside `voters` makes a node that waits to be added.  Options are the protocol's own and
     have defaults fit for production.
     """
-    promises: tuple[Callable[[], Promise], ...] = ()
+    promises: tuple[Callable[[], Invariant], ...] = ()
+    """The invariants that the protocol promises to keep."""
     view: Callable[[Any], View] = plain_view
     stress: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
     """Values of options that make rare paths common; the simulator draws among them."""

@@ -12,9 +12,9 @@ from typing import Any, ClassVar, Final, cast
 from immutables import Map
 from msgspec.structs import force_setattr
 
+from comitia.kernel.invariant import Broken, Invariant
 from comitia.kernel.message import Message, Record
 from comitia.kernel.node import Node, NodeId, Out, Slot
-from comitia.kernel.promise import Broken, Promise
 from comitia.kernel.request import Compact, Propose, Read, Reconfigure, Request, Transfer
 from comitia.kernel.sections import Sections
 
@@ -156,10 +156,10 @@ class Replica(Sections):
         return self.snapshot_slot
 
 
-class DeliveriesAgree(Promise):
+class DeliveriesAgree(Invariant):
     """No two replicas ever deliver different values at one slot; each delivers all, in order.
 
-    The promise that all replicated logs share, whatever its name is in their papers.  A subclass
+    The invariant that all replicated logs share, whatever its name is in their papers.  A subclass
     watches the attribute that `snapshot_slot` comes from.
     """
 
@@ -197,7 +197,7 @@ class DeliveriesAgree(Promise):
             raise Broken(f"n{node} delivered {value!r} at {slot}, another {known!r}")
 
 
-class ConfigurationsAgree(Promise):
+class ConfigurationsAgree(Invariant):
     """Members that have decided the same know the same configuration, whether from the log, from a
     snapshot or from their disks.
 
@@ -217,7 +217,7 @@ class ConfigurationsAgree(Promise):
         raise NotImplementedError
 
 
-class ReadsAreCurrent(Promise):
+class ReadsAreCurrent(Invariant):
     """Nobody answers a read out of the past: not under a lease that another leader has outlived,
     not by a round that ended before the read began.
 

@@ -31,7 +31,7 @@ class Application:
 
     @property
     def knows(self) -> int:
-        """Return the feature level of this version, a number that only grows; peers are told."""
+        """Return the feature level of this version, a number that only grows; peers receive it."""
         return 0
 
     @property
@@ -113,7 +113,7 @@ class Hosting(Protocol):
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members know, as far as they have told this one."""
+        """Return the feature level that all members know, according to their latest reports."""
 
     @property
     def cluster_name(self) -> str:

@@ -131,7 +131,7 @@ class Condition:
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members know, as far as they have told this one."""
+        """Return the feature level that all members know, according to their latest reports."""
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
         told = [reports[id].knows if id in reports else 0 for id in others]

@@ -1,4 +1,4 @@
-"""Questions between members about their clients, which no log answers: who subscribes to what?"""
+"""Questions between members about their clients, which are in no log: subscriptions, say."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""What follows a tape once everything has healed: for promises that only a recovery can break.
+"""The run that follows a tape once everything has healed: for invariants that only a recovery can
+break.
 
 Part of a tape is replayed without chance, and the resulting cluster continues as a simulation
 without faults, in which it must recover.  In this way, whatever made recovery impossible can be
@@ -43,7 +44,7 @@ class Aftermath(Replay):
         super().__init__(
             list(recording.hosts),
             recording.make,
-            [type(promise)() for promise in recording.watch.promises],
+            [type(invariant)() for invariant in recording.watch.promises],
             recording.workload,
             recording.liars,
         )

@@ -15,11 +15,11 @@ from comitia.kernel import (
     Broken,
     Codec,
     Compact,
+    Invariant,
     Message,
     Micros,
     Node,
     NodeId,
-    Promise,
     Propose,
     Read,
     Request,
@@ -60,20 +60,20 @@ def digest_of(host: Host, state: Any) -> bytes:
 
 
 class Cluster:
-    """Hosts, promises and clients, without time."""
+    """Hosts, invariants and clients, without time."""
 
     def __init__(
         self,
         ids: Sequence[NodeId],
         make: Make,
-        promises: Sequence[Promise],
+        promises: Sequence[Invariant],
         workload: Workload,
         laws: bool = False,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
         """`make` returns a fresh node; with `laws`, the law of values is checked after every step.
 
-        The promises do not cover the nodes `liars`: an adversary speaks for them.
+        The invariants do not cover the nodes `liars`: an adversary speaks for them.
         """
         self.time = 0
         """True time in microseconds."""
@@ -264,7 +264,7 @@ class Cluster:
         self.end_turn(host)
 
     def step_released(self, node: Node) -> None:
-        """The step that led to `node` is on disk; tell the promises that wait for this."""
+        """The step that led to `node` is on disk; tell the invariants that wait for this."""
         nodes = self.nodes
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
             fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
@@ -282,7 +282,7 @@ class Cluster:
         self.end_turn(host)
 
     def look(self, host: Host, node: Node) -> None:
-        """Evaluate the promises and the law of values after a step."""
+        """Evaluate the invariants and the law of values after a step."""
         if self.liars and host.id in self.liars:
             return
         if self.strangers and host.id in self.strangers:
@@ -297,7 +297,7 @@ class Cluster:
                 host.law.check()
 
     def end_turn(self, host: Host) -> None:
-        """End a turn: check the promises, then write to disk, then send the messages."""
+        """End a turn: check the invariants, then write to disk, then send the messages."""
         node = host.node
         assert node is not None
         self.steps += 1
@@ -497,7 +497,7 @@ class Cluster:
     # Failures.
 
     def name(self, error: BaseException) -> Violation:
-        """Return `error`, raised by a node, a promise or a law, under its promise's name."""
+        """Return `error`, raised by a node, an invariant or a law, under its invariant's name."""
         if isinstance(error, Violation):
             return error
         if isinstance(error, Broken):
@@ -506,4 +506,4 @@ class Cluster:
         if isinstance(error, LawBroken):
             return Violation(error.law, str(error))
         who, said = culprit(error)
-        return Violation(type(who).__name__ if isinstance(who, Promise) else "NoError", said)
+        return Violation(type(who).__name__ if isinstance(who, Invariant) else "NoError", said)

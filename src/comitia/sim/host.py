@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 SEND, SEND_SNAPSHOT, DELIVER, ANSWER, REFUSE, INSTALL, KEEP, FORESEE, RECANT, STEP = range(10)
 """The outputs of a node; those of a step are held as tuples (one of these, subject, object).
 
-STEP is the node as it is after a step, for promises that see a step when it is on disk.
+STEP is the node as it is after a step, for invariants that see a step when it is on disk.
 """
 
 Words = list[tuple[int, Any, Any]]
@@ -101,7 +101,7 @@ class Host(Out):
         self.rate = 1024
         self.offset = 0
 
-        # The last values of the attributes that promises watch.
+        # The last values of the attributes that invariants watch.
         self.watched: tuple[Any, ...] | None = None
         self.law: ValuesLaw | None = None
         self.values: Any = None
@@ -163,7 +163,7 @@ class Host(Out):
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         assert isinstance(self.node, Replica)
         slot = self.node.snapshot_slot
-        assert slot in self.snapshots, f"n{self.id} sends a snapshot that it was never told of"
+        assert slot in self.snapshots, f"n{self.id} sends a snapshot that its host never reported"
         self.said.append((SEND_SNAPSHOT, to, Received(message, slot, self.snapshots[slot])))
 
     def install(self, slot: Slot) -> None:

@@ -3,7 +3,7 @@
 The member lacks more than the logs still hold, so it is sent a snapshot, and this takes as long as
 the member was away.  If the others meanwhile cut their logs as if nobody needed them, they have to
 send another snapshot, and so on: the member never catches up.  Clients do not notice, and once they
-stop writing the problem disappears.  So it has a promise of its own, **CatchesUp**: the state is
+stop writing the problem disappears.  So it has an invariant of its own, **CatchesUp**: the state is
 sent once, and later entries as a log.
 
 To decide when to cut, hosts use the same class as on the network, `comitia.kernel.laggards`.

@@ -1,4 +1,4 @@
-"""The decisions of a cluster and its answers to clients: the promises of every replicated log.
+"""The decisions of a cluster and its answers to clients: the invariants of every replicated log.
 
 These hold for any protocol whose nodes deliver a log of values, so they are checked here once, as
 the values are delivered, in constant time each:
@@ -24,7 +24,7 @@ from comitia.sim.workload import Op
 
 
 class Violation(Exception):
-    """A promise does not hold."""
+    """An invariant does not hold."""
 
     def __init__(self, promise: str, text: str) -> None:
         super().__init__(f"{promise}: {text}")

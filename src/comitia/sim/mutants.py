@@ -92,7 +92,7 @@ def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
 
 
 class Survived(AssertionError):
-    """No seed killed the mutant: neither the simulator nor the promises notice this mistake."""
+    """No seed killed the mutant: neither the simulator nor the invariants notice this mistake."""
 
 
 def kill(

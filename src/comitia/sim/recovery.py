@@ -1,7 +1,7 @@
 """After the chaos everything heals: the cluster must serve all clients and agree, and then stay
 calm.
 
-Three promises of every protocol, none of which a single step can break:
+Three invariants of every protocol, none of which a single step can break:
 
 - **Liveness**: within a limit of virtual time every client is served and all members have applied
   the same values.
@@ -23,7 +23,7 @@ from comitia.sim.ledger import Violation
 from comitia.sim.simulation import Simulation
 
 WHOLE_RUNS: Final = ("Liveness", "LeaderStays", "CatchesUp")
-"""Promises that only a whole run can break: no single part of its tape is the reason."""
+"""Invariants that only a whole run can break: no single part of its tape is the reason."""
 
 LIVENESS_BOUND: Final = 200
 """After healing, every client must be served within this many times the cluster's patience."""

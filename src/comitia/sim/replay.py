@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from comitia.kernel import Micros, NodeId, Promise, Propose, Request, Slot, Timer
+from comitia.kernel import Invariant, Micros, NodeId, Propose, Request, Slot, Timer
 from comitia.kernel.blame import RAISED
 from comitia.kernel.stable import Values
 from comitia.sim.cluster import Cluster, Make
@@ -30,7 +30,7 @@ class Replay(Cluster):
         self,
         ids: Sequence[NodeId],
         make: Make,
-        promises: Sequence[Promise],
+        promises: Sequence[Invariant],
         workload: Workload,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:

@@ -89,7 +89,7 @@ class Settings:
 
 @dataclass(frozen=True)
 class Failure:
-    """A broken promise and its details."""
+    """A broken invariant and its details."""
 
     seed: int
     promise: str
@@ -168,7 +168,7 @@ def build(
 def serves(protocol: Protocol, settings: Settings) -> bool:
     """Return whether clients can send requests to nodes of `protocol`.
 
-    Nodes of a mutex, of gossip or of an election accept none: only their promises are checked.
+    Nodes of a mutex, of gossip or of an election accept none: only their invariants are checked.
     """
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
     return protocol.ask is not None or any(

@@ -5,7 +5,7 @@ Zeller, Hildebrandt: Simplifying and Isolating Failure-Inducing Input, IEEE TSE 
 First whole nodes, clients, links and kinds of input are left out, then ever smaller pieces of the
 tape, down to single inputs.  Then the events are made simpler (a write is on disk at once, a turn
 ends at once), then pairs of inputs that need each other are left out, and finally the waiting times
-in between.  A shorter tape counts when it breaks the same promise.
+in between.  A shorter tape counts when it breaks the same invariant.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ class Shrinker:
         self.fresh, self.promise, self.attempts = fresh, promise, attempts
 
     def fails(self, tape: Tape) -> Tape | None:
-        """Return the inputs of `tape` that took effect before it broke the promise, or None."""
+        """Return the inputs of `tape` that took effect before it broke the invariant, or None."""
         self.attempts -= 1
         world = self.fresh()
         violation = world.play(tape)
         return world.applied if violation and violation.promise == self.promise else None
 
     def shrink(self, tape: Tape) -> Tape:
-        """Return the shortest tape found; `tape` itself must break the promise."""
+        """Return the shortest tape found; `tape` itself must break the invariant."""
         best = self.fails(tape)
         assert best is not None, f"the tape does not break {self.promise}"
         self.take(best, self.groups)

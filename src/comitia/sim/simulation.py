@@ -16,7 +16,7 @@ from dataclasses import replace
 from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
-from comitia.kernel import Lies, NodeId, Promise, Propose, Request, Slot, Timer, View
+from comitia.kernel import Invariant, Lies, NodeId, Propose, Request, Slot, Timer, View
 from comitia.kernel.stable import Values
 from comitia.sim.adversary import Adversary
 from comitia.sim.chaos import Chaos
@@ -53,7 +53,7 @@ class Simulation(Cluster):
         seed: int,
         plan: Plan,
         make: Make,
-        promises: Sequence[Promise],
+        promises: Sequence[Invariant],
         workload: Workload,
         view: Callable[[Any], View],
         laws: bool = False,

@@ -81,7 +81,7 @@ def story(protocol: Protocol, failure: Failure, settings: Settings, elsewhere: i
     """Run the seed of `failure` again, keep its tape, shrink it, and tell it.
 
     If the story stays long, the next `elsewhere` seeds are searched, repeatedly, for a shorter run
-    that breaks the same promise: most mistakes also show themselves in a few steps.
+    that breaks the same invariant: most mistakes also show themselves in a few steps.
     """
     told = _story(protocol, failure, settings)
     seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))

@@ -2,9 +2,9 @@
 
 Simulation relies on nodes whose steps depend on nothing but their attributes and their input.  A
 node that changes a list in place, draws random numbers of its own or reads the time breaks every
-other promise sooner or later, and then the promise is not to blame.  So the second run checks the
-laws at every step, and a third is compared with it, step by step.  `Settings.twice` demands this of
-all seeds.
+other invariant sooner or later, and then the invariant is not to blame.  So the second run checks
+the laws at every step, and a third is compared with it, step by step.  `Settings.twice` demands
+this of all seeds.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from comitia.sim.tape import Input, Recording
 
 DETERMINISM = "Determinism"
 LAWS = ("LawOfValues", "Codec", "Timers", DETERMINISM)
-"""The law that is named in place of a promise that a run broke because of it."""
+"""The law that is named in place of an invariant that a run broke because of it."""
 
 BECAUSE = (
     "a step may depend on nothing but the node's attributes and its input: not on dice, a clock, "

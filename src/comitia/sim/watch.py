@@ -1,4 +1,4 @@
-"""The promises of a run: each is checked after the events that can break it."""
+"""The invariants of a run: each is checked after the events that can break it."""
 
 from __future__ import annotations
 
@@ -6,37 +6,37 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any
 
-from comitia.kernel import Node, NodeId, Out, Promise
+from comitia.kernel import Invariant, Node, NodeId, Out
 
 HOOKS = ("on_request", "on_deliver", "on_answer", "on_restart")
 
 
 class Watch:
-    """Knows which promise watches which attributes."""
+    """Knows which invariant watches which attributes."""
 
-    def __init__(self, promises: Sequence[Promise]) -> None:
-        self.promises = tuple(promise for promise in promises if not promise.released)
-        self.late = tuple(promise for promise in promises if promise.released)
-        """Promises that see a step when it is on disk."""
-        self.asking: Promise | None = None
-        """The promise checked last: the one to name when it raises."""
-        names = tuple(sorted({name for promise in self.promises for name in promise.watch}))
+    def __init__(self, promises: Sequence[Invariant]) -> None:
+        self.promises = tuple(invariant for invariant in promises if not invariant.released)
+        self.late = tuple(invariant for invariant in promises if invariant.released)
+        """Invariants that see a step when it is on disk."""
+        self.asking: Invariant | None = None
+        """The invariant checked last: the one to name when it raises."""
+        names = tuple(sorted({name for invariant in self.promises for name in invariant.watch}))
         self.look: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
         self.watchers = [
-            (sum(1 << names.index(name) for name in promise.watch), promise)
-            for promise in self.promises
-            if promise.watch
+            (sum(1 << names.index(name) for name in invariant.watch), invariant)
+            for invariant in self.promises
+            if invariant.watch
         ]
-        self.concerned: dict[int, tuple[list[Promise], list[Promise]]] = {}
-        """By the set of watched attributes that changed, as bits: the promises concerned, and those
-        of them that depend on time.
+        self.concerned: dict[int, tuple[list[Invariant], list[Invariant]]] = {}
+        """By the set of watched attributes that changed, as bits: the invariants concerned, and
+        those of them that depend on time.
         """
-        self.always = [promise for promise in self.promises if not promise.watch]
+        self.always = [invariant for invariant in self.promises if not invariant.watch]
         self.hooks = {
             hook: [
-                (promise, getattr(promise, hook))
-                for promise in self.promises
-                if overrides(promise, hook)
+                (invariant, getattr(invariant, hook))
+                for invariant in self.promises
+                if overrides(invariant, hook)
             ]
             for hook in HOOKS
         }
@@ -48,27 +48,27 @@ class Watch:
         before: tuple[Any, ...] | None,
         out: Out,
     ) -> tuple[Any, ...]:
-        """`node` took a step; check the promises that it concerns.  `out` has its clock.
+        """`node` took a step; check the invariants that it concerns.  `out` has its clock.
 
         `before` is the return value after the previous step; None after a start.
         """
         watched = self.look(node)
         if watched != before:
             promises, timed = self._concerned(watched, before)
-            for promise in promises:
-                self.asking = promise
-                promise.on_step(node, nodes)
-            for promise in timed:
-                self.asking = promise
-                promise.on_step_at(node, nodes, out.now)
-        for promise in self.always:
-            self.asking = promise
-            promise.on_step(node, nodes)
+            for invariant in promises:
+                self.asking = invariant
+                invariant.on_step(node, nodes)
+            for invariant in timed:
+                self.asking = invariant
+                invariant.on_step_at(node, nodes, out.now)
+        for invariant in self.always:
+            self.asking = invariant
+            invariant.on_step(node, nodes)
         return watched
 
     def _concerned(
         self, watched: tuple[Any, ...], before: tuple[Any, ...] | None
-    ) -> tuple[list[Promise], list[Promise]]:
+    ) -> tuple[list[Invariant], list[Invariant]]:
         changed = -1
         if before is not None:
             changed, bit = 0, 1
@@ -78,29 +78,29 @@ class Watch:
                 bit <<= 1
         concerned = self.concerned.get(changed)
         if concerned is None:
-            asked = [promise for bits, promise in self.watchers if bits & changed]
+            asked = [invariant for bits, invariant in self.watchers if bits & changed]
             concerned = self.concerned[changed] = (
-                [promise for promise in asked if overrides(promise, "on_step")],
-                [promise for promise in asked if overrides(promise, "on_step_at")],
+                [invariant for invariant in asked if overrides(invariant, "on_step")],
+                [invariant for invariant in asked if overrides(invariant, "on_step_at")],
             )
         return concerned
 
     def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
-        """A step that led to `node` is on disk; tell the promises that wait for this."""
-        for promise in self.late:
-            self.asking = promise
-            promise.on_step(node, nodes)
+        """A step that led to `node` is on disk; tell the invariants that wait for this."""
+        for invariant in self.late:
+            self.asking = invariant
+            invariant.on_step(node, nodes)
 
     def tell(self, hook: str, *what: Any) -> None:
-        """Report another event, which promises receive through `hook`."""
-        for promise, told in self.hooks[hook]:
-            self.asking = promise
+        """Report another event, which invariants receive through `hook`."""
+        for invariant, told in self.hooks[hook]:
+            self.asking = invariant
             told(*what)
 
 
-def overrides(promise: Promise, hook: str) -> bool:
+def overrides(invariant: Invariant, hook: str) -> bool:
     """Return whether the class of `promise` overrides `hook`."""
-    return getattr(type(promise), hook) is not getattr(Promise, hook)
+    return getattr(type(invariant), hook) is not getattr(Invariant, hook)
 
 
 def tuple_of(names: tuple[str, ...]) -> Any:

@@ -71,7 +71,7 @@ class Registers:
     alone = False
 
     def __init__(self, keys: int = 3, reads: int = 40) -> None:
-        """Of 100 operations, `reads` are reads."""
+        """`reads` is the percentage of operations that read."""
         self.keys, self.reads = keys, reads
 
     def operation(self, client: int, seq: int, dice: Dice) -> Op:

@@ -14,7 +14,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import Any, ClassVar
 
-from comitia.kernel import Broken, Node, NodeId, Promise, Protocol
+from comitia.kernel import Broken, Invariant, Node, NodeId, Protocol
 from comitia.kernel.specification import Specification, Through
 from comitia.tla.errors import SpecError
 from comitia.tla.occurring import Occurring, must_be_witnessed, news
@@ -34,11 +34,11 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
         )
     path = Path(file) if file else path_of(found)
     attributes = {"mapping": found, "path": path, "known": {}}
-    promise: type[Refinement] = type("Refinement", (Refinement,), attributes)
+    invariant: type[Refinement] = type("Refinement", (Refinement,), attributes)
     voters = tuple(range(1, min(protocol.sizes) + 1))
-    promise.comparison(promise.constants_of({id: protocol.make(id, voters) for id in voters}))
+    invariant.comparison(invariant.constants_of({id: protocol.make(id, voters) for id in voters}))
     return replace(
-        protocol, promises=(*protocol.promises, promise), spared=protocol.spared | found.spared
+        protocol, promises=(*protocol.promises, invariant), spared=protocol.spared | found.spared
     )
 
 
@@ -50,7 +50,7 @@ def path_of(specification: Specification) -> Path:
     return Path(found.origin).parent / specification.file
 
 
-class Refinement(Promise):
+class Refinement(Invariant):
     """Every step of a node is one or several steps of the specification, or changes no variable."""
 
     released: ClassVar[bool] = True

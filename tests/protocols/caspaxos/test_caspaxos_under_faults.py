@@ -8,7 +8,7 @@ import pytest
 from caspaxos_mutants import MUTANTS
 
 from comitia.check import Limits, Outcome, breadth_first, space_of
-from comitia.kernel import NodeId, Promise, Reconfigure, Request
+from comitia.kernel import Invariant, NodeId, Reconfigure, Request
 from comitia.protocols.caspaxos import PROTOCOL, models
 from comitia.protocols.caspaxos.node import CasPaxos
 from comitia.quorums.expression import choose, members_of
@@ -51,7 +51,7 @@ def test_acknowledged_states_form_a_chain_in_every_order(model) -> None:
     assert report.outcome is Outcome.HOLDS, report
 
 
-class Changes(Promise):
+class Changes(Invariant):
     """Counts the changes of members that were done."""
 
     done = 0

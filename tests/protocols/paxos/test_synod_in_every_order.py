@@ -22,8 +22,8 @@ from comitia.check import Limits, Outcome, Report, breadth_first, space_of
 from comitia.kernel import Ballot, Model, Network, NodeId
 from comitia.protocols.paxos import models
 from comitia.protocols.paxos.acceptor import Acceptor
+from comitia.protocols.paxos.invariants import Agreement
 from comitia.protocols.paxos.models import synod
-from comitia.protocols.paxos.promises import Agreement
 from comitia.protocols.paxos.proposer import Proposer
 from comitia.quorums import Majority
 from comitia.quorums.expression import choose, members_of

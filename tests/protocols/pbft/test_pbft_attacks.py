@@ -8,10 +8,10 @@ from typing import Any, ClassVar
 
 import pytest
 
-from comitia.kernel import Broken, NodeId, Promise, Protocol
+from comitia.kernel import Broken, Invariant, NodeId, Protocol
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
+from comitia.protocols.pbft.invariants import ExecutedAgree
 from comitia.protocols.pbft.liars import ATTACKS
-from comitia.protocols.pbft.promises import ExecutedAgree
 from comitia.sim.faults import parse_faults
 from comitia.sim.run import Failure, Settings, build, conduct, simulate
 from comitia.sim.story import story
@@ -19,7 +19,7 @@ from comitia.sim.story import story
 SIZES = (4, 7, 4, 5, 6)
 
 
-class OnlyLiarsAreSuspected(Promise):
+class OnlyLiarsAreSuspected(Invariant):
     """A correct replica never says of another correct one that it lies."""
 
     watch: ClassVar = ("suspects",)

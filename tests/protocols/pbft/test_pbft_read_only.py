@@ -11,7 +11,7 @@ from hand_world import HandWorld
 from immutables import Map
 from mutants_by_rule import dies_by
 
-from comitia.kernel import Broken, NodeId, Promise, Reconfigure
+from comitia.kernel import Broken, Invariant, NodeId, Reconfigure
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, read_only
 from comitia.protocols.pbft.messages import Commit, ReadOnly
 from comitia.sim.faults import parse_faults
@@ -54,7 +54,7 @@ def test_questions_that_cannot_be_answered_do_not_pile_up(monkeypatch: pytest.Mo
     assert "too many" in cluster.refusal(3)
 
 
-class QuorumsKnowAll(Promise):
+class QuorumsKnowAll(Invariant):
     """What one correct replica has executed, so many others know of that every quorum that answers
     has one of them, whoever lies.
     """

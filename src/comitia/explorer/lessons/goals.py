@@ -27,5 +27,5 @@ def written(scene: Scene) -> bool:
 
 
 def broken(scene: Scene) -> bool:
-    """A promise does not hold."""
+    """An invariant does not hold."""
     return bool(scene.broken)

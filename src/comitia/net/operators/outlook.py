@@ -177,8 +177,8 @@ def different_versions(found: Mapping[int, Status]) -> list[str]:
 def slow_disks(syncs: Mapping[str, float]) -> list[str]:
     """Report slow disks; `syncs` has the sync time in ms, by member."""
     return [
-        f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: who else uses "
-        "it? `comitia doctor` there measures it"
+        f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: does another "
+        "program use it? `comitia doctor` there measures it"
         for name, sync_ms in sorted(syncs.items())
         if sync_ms > SLOW_MS
     ]

@@ -21,8 +21,8 @@ one key that wait at one member share the next two phases.
 
 from comitia.kernel import Codec, Protocol
 from comitia.protocols.abd import messages, models
+from comitia.protocols.abd.invariants import OneValueATimestamp
 from comitia.protocols.abd.node import Abd
-from comitia.protocols.abd.promises import OneValueATimestamp
 from comitia.protocols.abd.specification import SPECIFICATION
 from comitia.protocols.abd.view import LOOK, view
 

@@ -26,10 +26,10 @@ from typing import Any, Literal
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.byzantine.adversary import Search, exhaust
 from comitia.protocols.byzantine.general import General
+from comitia.protocols.byzantine.invariants import PROMISES
 from comitia.protocols.byzantine.messages import ATTACK, MESSAGES, RETREAT
 from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral
-from comitia.protocols.byzantine.promises import PROMISES
 from comitia.protocols.byzantine.signed import SignedGeneral
 from comitia.protocols.byzantine.view import LOOK, view
 

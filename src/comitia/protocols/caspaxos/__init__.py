@@ -23,8 +23,8 @@ is removed without its consent.
 
 from comitia.kernel import Codec, Protocol
 from comitia.protocols.caspaxos import messages, models
+from comitia.protocols.caspaxos.invariants import Chain, OneConfigurationAVersion, OneStateABallot
 from comitia.protocols.caspaxos.node import CasPaxos
-from comitia.protocols.caspaxos.promises import Chain, OneConfigurationAVersion, OneStateABallot
 from comitia.protocols.caspaxos.specification import SPECIFICATION
 from comitia.protocols.caspaxos.view import LOOK, view
 

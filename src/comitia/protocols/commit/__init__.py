@@ -15,7 +15,7 @@ the acknowledgements of commits in memory, and asks for them again after a resta
 
 from comitia.kernel import Codec, Node, NodeId, Protocol
 from comitia.protocols.commit import messages, models
-from comitia.protocols.commit.promises import Consistency
+from comitia.protocols.commit.invariants import Consistency
 from comitia.protocols.commit.specification import SPECIFICATION
 from comitia.protocols.commit.transactions import Transactions
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager

@@ -35,6 +35,7 @@ from __future__ import annotations
 from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
+from comitia.protocols.multipaxos.invariants import PROMISES
 from comitia.protocols.multipaxos.messages import MESSAGES
 from comitia.protocols.multipaxos.models import (
     agreement,
@@ -46,7 +47,6 @@ from comitia.protocols.multipaxos.models import (
 )
 from comitia.protocols.multipaxos.multipaxos import MultiPaxos
 from comitia.protocols.multipaxos.options import Options
-from comitia.protocols.multipaxos.promises import PROMISES
 from comitia.protocols.multipaxos.specification import SPECIFICATION
 from comitia.protocols.multipaxos.view import LOOK, view
 

@@ -17,7 +17,7 @@ then classic) owned by one coordinator, which makes the recovery round the next 
 from comitia.kernel import Codec, Protocol
 from comitia.protocols.paxos import messages, models
 from comitia.protocols.paxos.fast import FastPaxos
-from comitia.protocols.paxos.promises import Agreement, Nontriviality
+from comitia.protocols.paxos.invariants import Agreement, Nontriviality
 from comitia.protocols.paxos.specification import SPECIFICATION
 from comitia.protocols.paxos.synod import Synod
 from comitia.protocols.paxos.view import LOOK, fast_view, view

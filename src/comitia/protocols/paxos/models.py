@@ -9,8 +9,8 @@ from comitia.kernel import Model, Network, NodeId, Out, Symmetry
 from comitia.kernel.model import Nodes
 from comitia.protocols.paxos.acceptor import Acceptor
 from comitia.protocols.paxos.fast import FastPaxos
+from comitia.protocols.paxos.invariants import Chosen, FastChosen
 from comitia.protocols.paxos.messages import Decide, Phase2b, Value
-from comitia.protocols.paxos.promises import Chosen, FastChosen
 from comitia.protocols.paxos.proposer import Proposer
 from comitia.quorums import Majority, QuorumSystem
 from comitia.quorums.expression import choose, members_of
@@ -21,8 +21,8 @@ RENAMES = {
         "promises": frozenset((new(a), vbal, val) for a, vbal, val in proposer.promises),
         "votes": frozenset(map(new, proposer.votes)),
     },
-    Chosen: lambda promise, new: {
-        "votes": frozenset((n, v, new(acceptor)) for n, v, acceptor in promise.votes)
+    Chosen: lambda invariant, new: {
+        "votes": frozenset((n, v, new(acceptor)) for n, v, acceptor in invariant.votes)
     },
 }
 """Acceptors may change places where all quorums are counts."""

@@ -36,13 +36,13 @@ next checkpoint.
 from __future__ import annotations
 
 from comitia.kernel import Codec, Lies, NodeId, Protocol
+from comitia.protocols.pbft.invariants import PROMISES
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
 from comitia.protocols.pbft.liars import ATTACKS, Liar, make_liar
 from comitia.protocols.pbft.messages import MESSAGES
 from comitia.protocols.pbft.models import normal, succession, view_change
 from comitia.protocols.pbft.options import Options
 from comitia.protocols.pbft.pbft import PbftReplica
-from comitia.protocols.pbft.promises import PROMISES
 from comitia.protocols.pbft.specification import SPECIFICATION
 from comitia.protocols.pbft.state import Permits, anything
 from comitia.protocols.pbft.view import LOOK, view

@@ -27,6 +27,7 @@ from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.raft.configuration import Configuration, Tally
+from comitia.protocols.raft.invariants import PROMISES
 from comitia.protocols.raft.messages import MESSAGES, Entry, Snapshot
 from comitia.protocols.raft.models import (
     elections,
@@ -38,7 +39,6 @@ from comitia.protocols.raft.models import (
     snapshots,
 )
 from comitia.protocols.raft.options import Options
-from comitia.protocols.raft.promises import PROMISES
 from comitia.protocols.raft.raft import Raft
 from comitia.protocols.raft.specification import SPECIFICATION
 from comitia.protocols.raft.view import LOOK, view

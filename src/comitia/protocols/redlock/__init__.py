@@ -20,9 +20,9 @@ is not enough.
 from comitia.kernel import Codec, Node, NodeId, Protocol
 from comitia.protocols.redlock import models
 from comitia.protocols.redlock.client import Client
+from comitia.protocols.redlock.invariants import Fenced, TokensGrow
 from comitia.protocols.redlock.master import Master
 from comitia.protocols.redlock.messages import MESSAGES
-from comitia.protocols.redlock.promises import Fenced, TokensGrow
 from comitia.protocols.redlock.resource import Resource
 from comitia.protocols.redlock.view import LOOK, view
 

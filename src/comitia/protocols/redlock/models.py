@@ -11,12 +11,12 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
-from comitia.kernel import Model, Promise, Symmetry
+from comitia.kernel import Invariant, Model, Symmetry
 from comitia.kernel.model import Line, Nodes, Rename, anything
 from comitia.protocols.redlock.client import AGAIN, Client
+from comitia.protocols.redlock.invariants import OneHolder
 from comitia.protocols.redlock.master import LAPSE, ForgetfulMaster, Master
 from comitia.protocols.redlock.messages import Count, Counted, Lock, Locked
-from comitia.protocols.redlock.promises import OneHolder
 from comitia.protocols.redlock.resource import Resource
 
 MASTERS = (1, 2, 3)
@@ -33,7 +33,7 @@ def _renamed(client: Client, new: Rename) -> dict[str, Any]:
 
 def _world(
     lapses: Collection[int] = (),
-    promises: tuple[Callable[[], Promise], ...] = (),
+    promises: tuple[Callable[[], Invariant], ...] = (),
     master: type[Master] = Master,
     one_round: bool = False,
     checks: bool = True,

@@ -8,8 +8,8 @@ both attack, and remove its last messenger.  His sender notices no difference an
 other general has to attack too.  So the messenger was not needed, and the run was not shortest.
 
 Covered: handshakes of any number of messengers under every rule of decision (`general.py`), their
-requirements (`promises.py`), models for the checker, which finds the bad run of each (`models.py`),
-and how far the probability of a split can be reduced (`chances.py`).
+requirements (`invariants.py`), models for the checker, which finds the bad run of each
+(`models.py`), and how far the probability of a split can be reduced (`chances.py`).
 
 **Left out**: generals that crash; randomised coordinated attack.
 
@@ -21,9 +21,9 @@ from __future__ import annotations
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.two_generals.general import General
+from comitia.protocols.two_generals.invariants import PROMISES
 from comitia.protocols.two_generals.messages import MESSAGES
 from comitia.protocols.two_generals.models import cautious, hopeful, stubborn
-from comitia.protocols.two_generals.promises import PROMISES
 from comitia.protocols.two_generals.view import LOOK, view
 
 

@@ -26,6 +26,7 @@ replaced replica goes on answering until its operator stops it.
 """
 
 from comitia.kernel import Codec, NodeId, Protocol
+from comitia.protocols.viewstamped.invariants import PROMISES
 from comitia.protocols.viewstamped.messages import MESSAGES
 from comitia.protocols.viewstamped.models import (
     crashes,
@@ -34,7 +35,6 @@ from comitia.protocols.viewstamped.models import (
     views,
 )
 from comitia.protocols.viewstamped.options import Options
-from comitia.protocols.viewstamped.promises import PROMISES
 from comitia.protocols.viewstamped.specification import SPECIFICATION
 from comitia.protocols.viewstamped.view import LOOK, view
 from comitia.protocols.viewstamped.viewstamped import InMemoryReplica, ViewstampedReplica

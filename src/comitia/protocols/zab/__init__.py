@@ -35,6 +35,7 @@ from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.zab.configuration import Configuration
+from comitia.protocols.zab.invariants import PROMISES
 from comitia.protocols.zab.messages import MESSAGES, Snapshot, Txn, Vote
 from comitia.protocols.zab.models import (
     broadcast,
@@ -45,7 +46,6 @@ from comitia.protocols.zab.models import (
     succession,
 )
 from comitia.protocols.zab.options import Options
-from comitia.protocols.zab.promises import PROMISES
 from comitia.protocols.zab.specification import SPECIFICATION
 from comitia.protocols.zab.view import LOOK, view
 from comitia.protocols.zab.zab import ZabServer

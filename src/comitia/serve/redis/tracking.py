@@ -83,7 +83,7 @@ def _apart(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
 
 @commands.command(
     "CLIENT|TRACKING", -3, "noscript loading stale", since="6.0.0", group="connection",
-    summary="Has this client told when what it has read is changed, at whatever member",
+    summary="Notifies this client when a key that it has read changes, on any member",
 )  # fmt: skip
 def client_tracking(connection: Connection, args: Args) -> Answer:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST [PREFIX prefix ...]] [OPTIN | OPTOUT] [NOLOOP]"""
@@ -142,7 +142,7 @@ def client_caching(connection: Connection, args: Args) -> Answer:
 
 @commands.command(
     "CLIENT|GETREDIR", 2, "noscript loading stale", since="6.0.0", group="connection",
-    summary="Returns the connection that is told of changes instead of this one",
+    summary="Returns the connection that receives this client's notifications",
 )  # fmt: skip
 def client_getredir(connection: Connection, args: Args) -> Answer:
     """CLIENT GETREDIR"""
@@ -151,7 +151,7 @@ def client_getredir(connection: Connection, args: Args) -> Answer:
 
 @commands.command(
     "CLIENT|TRACKINGINFO", 2, "noscript loading stale", since="6.2.0", group="connection",
-    summary="Tells how this client is told of changes",
+    summary="Returns this client's tracking settings",
 )  # fmt: skip
 def client_trackinginfo(connection: Connection, args: Args) -> Answer:
     """CLIENT TRACKINGINFO"""

@@ -79,7 +79,7 @@ def move(db: Keyspace, args: Args) -> Reply:
 
 @commands.command(
     "SWAPDB", 3, "write fast", since="4.0.0", group="server", categories="keyspace dangerous",
-    summary="Exchanges two databases: who uses one finds the keys of the other", level=1,
+    summary="Swaps two databases: clients of one then see the keys of the other", level=1,
 )  # fmt: skip
 def swapdb(db: Keyspace, args: Args) -> Reply:
     """SWAPDB index1 index2"""

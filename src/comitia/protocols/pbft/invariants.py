@@ -7,11 +7,11 @@ from typing import Any, ClassVar
 
 from immutables import Map
 
-from comitia.kernel import Broken, DeliveriesAgree, NodeId, Promise, ReadsAreCurrent
+from comitia.kernel import Broken, DeliveriesAgree, Invariant, NodeId, ReadsAreCurrent
 from comitia.protocols.pbft.messages import Digest, Executed
 
 
-class ViewsNeverGoBack(Promise):
+class ViewsNeverGoBack(Invariant):
     """Section 4.4: a correct replica that left a view never returns to it.  One that has lost its
     disk since does not even return to the view that it was in.
     """
@@ -25,7 +25,7 @@ class ViewsNeverGoBack(Promise):
     def on_restart(self, node: Any) -> None:
         if node.forgotten and not (node.lifetime and node.entered):
             self.forgetful |= {node.id}
-            return  # the other promises are not forgotten
+            return  # the other invariants are not forgotten
         # State that a crash took back had not left the replica: the second law ensures that.
         self.views = self.views.set(node.id, (node.view, node.entered))
 
@@ -39,7 +39,7 @@ class ViewsNeverGoBack(Promise):
         self.views = self.views.set(node.id, now)
 
 
-class OnePreparedAView(Promise):
+class OnePreparedAView(Invariant):
     """Section 4.2: where prepared(m, v, n) is true at a correct replica, prepared(m', v, n) is
     true at none.
     """
@@ -90,7 +90,7 @@ class ExecutedAgree(DeliveriesAgree):
     watch: ClassVar = ("snapshot",)
 
 
-class StatesAgree(Promise):
+class StatesAgree(Invariant):
     """Section 4.3: after one sequence number all correct replicas have one state: the same batches
     behind them, and the same requests marked as executed.
     """

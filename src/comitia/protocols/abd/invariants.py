@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from comitia.kernel import Broken, NodeId, Promise, Table
+from comitia.kernel import Broken, Invariant, NodeId, Table
 from comitia.protocols.abd.messages import Key, Timestamp, Value
 
 
-class OneValueATimestamp(Promise):
+class OneValueATimestamp(Invariant):
     """Copies with one timestamp hold one value, on whatever replicas and in whatever lifetimes."""
 
     watch: ClassVar = ("registers",)

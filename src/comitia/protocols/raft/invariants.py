@@ -1,8 +1,8 @@
 """Raft's guarantees: figure 3.2, and consequences of it.
 
-Each promise looks only at what a step changed.  A log that was appended to shares its list with the
-former log, so finding the new entries costs nothing.  A truncated or trimmed log is compared entry
-by entry.
+Each invariant looks only at what a step changed.  A log that was appended to shares its list with
+the former log, so finding the new entries costs nothing.  A truncated or trimmed log is compared
+entry by entry.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from comitia.kernel import (
     Broken,
     ConfigurationsAgree,
     DeliveriesAgree,
+    Invariant,
     Log,
     Micros,
     Node,
     NodeId,
-    Promise,
     ReadsAreCurrent,
 )
 from comitia.protocols.raft.configuration import Tally
@@ -31,7 +31,7 @@ from comitia.protocols.raft.state import LEADER
 Nodes = Mapping[NodeId, Raft]
 
 
-class ElectionSafety(Promise):
+class ElectionSafety(Invariant):
     """At most one leader is elected in a term."""
 
     watch: ClassVar[tuple[str, ...]] = ("role",)
@@ -49,7 +49,7 @@ class ElectionSafety(Promise):
             raise Broken(f"n{leader} and n{node.id} both lead term {node.current_term}")
 
 
-class LeaderAppendOnly(Promise):
+class LeaderAppendOnly(Invariant):
     """A leader never overwrites or deletes entries of its log; it only appends.
 
     The beginning may be compacted away.
@@ -79,7 +79,7 @@ class LeaderAppendOnly(Promise):
         self.logs = self.logs.delete(node.id) if node.id in self.logs else self.logs
 
 
-class LogMatching(Promise):
+class LogMatching(Invariant):
     """If two logs hold an entry of the same index and term, they are equal up to it.
 
     Held step by step: index and term determine the entry and the term before it.
@@ -115,8 +115,8 @@ class LogMatching(Promise):
         self.known, self.logs = known, self.logs.set(node.id, log)
 
 
-class Committed(Promise):
-    """Remembers the term of every committed entry; the base of three promises."""
+class Committed(Invariant):
+    """Remembers the term of every committed entry; the base of three invariants."""
 
     def __init__(self) -> None:
         self.terms: Map[int, int] = Map()
@@ -187,7 +187,7 @@ class CommittedNeverLost(Committed):
             )
 
 
-class CommittedOnAMajority(Promise):
+class CommittedOnAMajority(Invariant):
     """A leader takes an entry for committed when a majority holds it (section 3.5).
 
     This means a majority at that moment: servers that become voters later may lack committed
@@ -253,7 +253,7 @@ class ElectableCompleteness(Committed):
                 )
 
 
-class LeaseExclusivity(Promise):
+class LeaseExclusivity(Invariant):
     """While a leader may answer reads alone, nobody leads a later term (section 6.4.1).
 
     Asked whenever a leader begins a round: under a lease it does so a few times.
@@ -282,7 +282,7 @@ class StateMachineSafety(DeliveriesAgree):
     watch: ClassVar[tuple[str, ...]] = ("snapshot",)
 
 
-class MonotoneTermsAndCommits(Promise):
+class MonotoneTermsAndCommits(Invariant):
     """Terms and commit indexes never fall while a server runs; it votes once in a term."""
 
     watch: ClassVar[tuple[str, ...]] = ("current_term", "commit_index", "voted_for")
@@ -321,7 +321,7 @@ class SameConfiguration(ConfigurationsAgree):
         return index, one.configuration_at(index), other.configuration_at(index)
 
 
-PROMISES: tuple[Callable[[], Promise], ...] = (
+PROMISES: tuple[Callable[[], Invariant], ...] = (
     ElectionSafety,
     LeaderAppendOnly,
     LogMatching,

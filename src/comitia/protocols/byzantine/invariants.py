@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
-from comitia.kernel import Broken, NodeId, Promise
+from comitia.kernel import Broken, Invariant, NodeId
 from comitia.protocols.byzantine.general import General
 
 
-class IC1(Promise):
+class IC1(Invariant):
     """All loyal lieutenants obey the same order."""
 
     watch: ClassVar[tuple[str, ...]] = ("order",)
@@ -28,7 +28,7 @@ class IC1(Promise):
             raise Broken(f"loyal lieutenants obey different orders: {told}")
 
 
-class IC2(Promise):
+class IC2(Invariant):
     """If the commander is loyal, every loyal lieutenant obeys the order he sends."""
 
     watch: ClassVar[tuple[str, ...]] = ("order",)
@@ -43,4 +43,4 @@ class IC2(Promise):
             )
 
 
-PROMISES: tuple[Callable[[], Promise], ...] = (IC1, IC2)
+PROMISES: tuple[Callable[[], Invariant], ...] = (IC1, IC2)

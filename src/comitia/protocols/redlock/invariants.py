@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from comitia.kernel import Broken, NodeId, Promise
+from comitia.kernel import Broken, Invariant, NodeId
 from comitia.protocols.redlock.client import Client
 from comitia.protocols.redlock.resource import Resource
 
 
-class OneHolder(Promise):
+class OneHolder(Invariant):
     """No two clients take the lock for their own.  No lock with a time to live keeps it."""
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
@@ -19,8 +19,8 @@ class OneHolder(Promise):
             raise Broken(f"{' and '.join(f'n{id}' for id in holders)} both hold the lock")
 
 
-class TokensGrow(Promise):
-    """No token is given twice; who asks after another had the lock has a higher one."""
+class TokensGrow(Invariant):
+    """No token is given twice; a client that asks after another had the lock gets a higher one."""
 
     def __init__(self) -> None:
         self.given: frozenset[int] = frozenset()
@@ -45,7 +45,7 @@ class TokensGrow(Promise):
             self.before = tuple((id, *known[id]) for id in sorted(known))
 
 
-class Fenced(Promise):
+class Fenced(Invariant):
     """No write of an earlier holder is taken after that of a later one."""
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import ClassVar
 
-from comitia.kernel import Broken, NodeId, Promise
+from comitia.kernel import Broken, Invariant, NodeId
 from comitia.protocols.two_generals.general import ATTACK, General
 
 
-class AttackTogether(Promise):
+class AttackTogether(Invariant):
     """Both attack or none does."""
 
     watch: ClassVar[tuple[str, ...]] = ("decision",)
@@ -21,7 +21,7 @@ class AttackTogether(Promise):
             raise Broken(f"n{alone} attacks alone")
 
 
-class NoAttackUnasked(Promise):
+class NoAttackUnasked(Invariant):
     """The second general attacks only if some messenger told it to."""
 
     watch: ClassVar[tuple[str, ...]] = ("decision",)
@@ -31,4 +31,4 @@ class NoAttackUnasked(Promise):
             raise Broken(f"n{node.id} attacks, and nobody told it to")
 
 
-PROMISES: tuple[Callable[[], Promise], ...] = (AttackTogether, NoAttackUnasked)
+PROMISES: tuple[Callable[[], Invariant], ...] = (AttackTogether, NoAttackUnasked)

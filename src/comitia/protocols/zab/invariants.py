@@ -1,7 +1,7 @@
 """ZAB's guarantees (DSN 2011, section 3: the properties of primary-order atomic broadcast), and
 those that clients derive from them, checked after every step.
 
-A promise looks only at what a step changed: a history that was appended to shares its list with
+An invariant looks only at what a step changed: a history that was appended to shares its list with
 the former one.
 """
 
@@ -16,10 +16,10 @@ from comitia.kernel import (
     Broken,
     ConfigurationsAgree,
     DeliveriesAgree,
+    Invariant,
     Log,
     Node,
     NodeId,
-    Promise,
     ReadsAreCurrent,
     Slot,
 )
@@ -31,7 +31,7 @@ from comitia.protocols.zab.zab import ZabServer
 Nodes = Mapping[NodeId, ZabServer]
 
 
-class Histories(Promise):
+class Histories(Invariant):
     """A base that remembers the last history of every server, to find the new transactions."""
 
     watch: ClassVar[tuple[str, ...]] = ("history",)
@@ -98,7 +98,7 @@ class PrimaryOrder(Histories):
                 raise Broken(f"n{node.id} has {written(zxid)} after {written(before)}")
 
 
-class OnePrimary(Promise):
+class OnePrimary(Invariant):
     """An epoch has at most one leader that a quorum has promised itself to."""
 
     watch: ClassVar[tuple[str, ...]] = ("role", "current_epoch", "discovered")
@@ -115,7 +115,7 @@ class OnePrimary(Promise):
         self.primaries = self.primaries.set(node.epoch, node.id)
 
 
-class Delivered(Promise):
+class Delivered(Invariant):
     """Remembers the zxid delivered at every slot, and in which epoch; the base of the next."""
 
     def __init__(self) -> None:
@@ -178,8 +178,8 @@ class PrimaryIntegrity(Delivered):
 
 
 class CommittedLogDurability(Delivered):
-    """What a server has and anybody has delivered stays in its history; only a snapshot replaces
-    it.
+    """A transaction that a server has, and that any server has delivered, stays in its history;
+    only a snapshot replaces it.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("history", "committed")
@@ -207,7 +207,7 @@ class CommittedLogDurability(Delivered):
             self.learn(node)
 
 
-class EpochsOnlyGrow(Promise):
+class EpochsOnlyGrow(Invariant):
     """f.p and f.a never fall, f.a never passes f.p, and one epoch is promised to one leader."""
 
     watch: ClassVar[tuple[str, ...]] = ("accepted_epoch", "accepted_leader", "current_epoch")
@@ -250,7 +250,7 @@ class SameConfiguration(ConfigurationsAgree):
         return slot, one.configuration_at(slot), other.configuration_at(slot)
 
 
-PROMISES: tuple[Callable[[], Promise], ...] = (
+PROMISES: tuple[Callable[[], Invariant], ...] = (
     Integrity,
     PrimaryOrder,
     OnePrimary,

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from comitia.kernel import Broken, Log, Promise, Propose, Read
+from comitia.kernel import Broken, Invariant, Log, Propose, Read
 from comitia.protocols.viewstamped import ViewstampedReplica, make
-from comitia.protocols.viewstamped.messages import Checkpoint, Op, View
-from comitia.protocols.viewstamped.promises import (
+from comitia.protocols.viewstamped.invariants import (
     CommittedSurvive,
     ExecutedAgree,
     LogsOfAViewAgree,
@@ -15,6 +14,7 @@ from comitia.protocols.viewstamped.promises import (
     ReadsAreCurrent,
     ViewsNeverGoBack,
 )
+from comitia.protocols.viewstamped.messages import Checkpoint, Op, View
 from comitia.protocols.viewstamped.state import NORMAL, STATE_TRANSFER
 
 A, B = Op(b"a"), Op(b"b")
@@ -30,7 +30,7 @@ def normal_in(node: ViewstampedReplica, number: int, *ops: Op, executed: int = 0
     node.log, node.executed, node.commit_number = Log(ops), executed, executed
 
 
-def step(promise: Promise, id: int, nodes: dict[int, ViewstampedReplica]) -> None:
+def step(promise: Invariant, id: int, nodes: dict[int, ViewstampedReplica]) -> None:
     promise.on_step(nodes[id], nodes)
 
 

@@ -10,8 +10,8 @@ from comitia.kernel import (
     Ballot,
     Broken,
     ConfigurationsAgree,
+    Invariant,
     NodeId,
-    Promise,
     Request,
     Table,
 )
@@ -19,7 +19,7 @@ from comitia.protocols.caspaxos.messages import Change, Key, State
 from comitia.protocols.caspaxos.operation import ACCEPTING
 
 
-class Chain(Promise):
+class Chain(Invariant):
     """Acknowledged states of a key form a chain of descendants.
 
     Once a client has its confirmation all later states descend from that one.  It does *not* hold
@@ -80,7 +80,7 @@ class Chain(Promise):
         return ballot == ancestor
 
 
-class OneStateABallot(Promise):
+class OneStateABallot(Invariant):
     """Whatever two acceptors accepted in one ballot is the same state."""
 
     watch: ClassVar = ("registers",)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from comitia.kernel import Broken, NodeId, Promise
+from comitia.kernel import Broken, Invariant, NodeId
 from comitia.protocols.commit.messages import ABORTED, COMMITTED
 
 
-class Consistency(Promise):
+class Consistency(Invariant):
     """No resource manager commits while another aborts."""
 
     def __init__(self) -> None:

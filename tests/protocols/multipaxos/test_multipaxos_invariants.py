@@ -8,8 +8,7 @@ from multipaxos_world import PaxosWorld, pvalue
 
 from comitia.kernel import Ballot, Broken, Log, Propose, Read
 from comitia.protocols.multipaxos import MultiPaxos
-from comitia.protocols.multipaxos.messages import Configuration, PValue
-from comitia.protocols.multipaxos.promises import (
+from comitia.protocols.multipaxos.invariants import (
     BallotsLeadOnce,
     ChosenStays,
     ConfigurationsAgree,
@@ -19,6 +18,7 @@ from comitia.protocols.multipaxos.promises import (
     PerformedAgree,
     PromisesGrow,
 )
+from comitia.protocols.multipaxos.messages import Configuration, PValue
 
 
 def members() -> dict[int, MultiPaxos]:

@@ -16,10 +16,10 @@ from comitia.kernel import (
     Ballot,
     Broken,
     DeliveriesAgree,
+    Invariant,
     Log,
     Node,
     NodeId,
-    Promise,
     Propose,
     ReadsAreCurrent,
     Request,
@@ -31,7 +31,7 @@ from comitia.protocols.multipaxos.multipaxos import MultiPaxos
 Nodes = Mapping[NodeId, MultiPaxos]
 
 
-class PromisesGrow(Promise):
+class PromisesGrow(Invariant):
     """A1: neither the ballot that an acceptor promised nor the one a leader tried ever falls; nor
     does what a replica has performed, while it runs.
     """
@@ -55,7 +55,7 @@ class PromisesGrow(Promise):
         self.seen = self.seen.set(node.id, now)
 
 
-class BallotsLeadOnce(Promise):
+class BallotsLeadOnce(Invariant):
     """C1: one leader proposes in a ballot, in one lifetime: no ballot is used again."""
 
     watch: ClassVar[tuple[str, ...]] = ("active", "leader_ballot_num")
@@ -74,8 +74,8 @@ class BallotsLeadOnce(Promise):
             raise Broken(f"{known} and {me} (member, lifetime) both lead {node.leader_ballot_num}")
 
 
-class Acceptances(Promise):
-    """Sees every new pvalue of every acceptor; the base of two promises."""
+class Acceptances(Invariant):
+    """Sees every new pvalue of every acceptor; the base of two invariants."""
 
     watch: ClassVar[tuple[str, ...]] = ("accepted", "slot_out")
 
@@ -170,7 +170,7 @@ class PerformedAgree(DeliveriesAgree):
     watch: ClassVar[tuple[str, ...]] = ("snapshot",)
 
 
-class ConfigurationsAgree(Promise):
+class ConfigurationsAgree(Invariant):
     """Everybody knows the same configurations, each from the same slot on."""
 
     watch: ClassVar[tuple[str, ...]] = ("configurations",)
@@ -187,7 +187,7 @@ class ConfigurationsAgree(Promise):
                 raise Broken(f"n{node.id} knows {configuration}, another {known}")
 
 
-class NothingInvented(Promise):
+class NothingInvented(Invariant):
     """Only what was proposed is decided (Paxos Made Simple, section 2.1)."""
 
     # never rebound, so `on_step` is not called for other steps
@@ -210,7 +210,7 @@ class LeasesExclude(ReadsAreCurrent):
     read under it shows everything that anybody had performed when it was asked."""
 
 
-PROMISES: tuple[Callable[[], Promise], ...] = (
+PROMISES: tuple[Callable[[], Invariant], ...] = (
     PromisesGrow,
     BallotsLeadOnce,
     OneCommandABallot,

@@ -7,7 +7,7 @@ from raft_world import World
 
 from comitia.kernel import Broken, replace
 from comitia.protocols.raft import Configuration, Entry, Raft, Snapshot
-from comitia.protocols.raft.promises import (
+from comitia.protocols.raft.invariants import (
     ElectableCompleteness,
     LeaseExclusivity,
     StateMachineSafety,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from comitia.kernel import ZERO, Broken, NodeId, Promise, Request, Slot
+from comitia.kernel import ZERO, Broken, Invariant, NodeId, Request, Slot
 from comitia.protocols.paxos.messages import NO_ROUND, Decide, Value
 from comitia.protocols.paxos.picking import Vote, chosen, fast_majority
 from comitia.quorums import QuorumSystem
 
 
-class Agreement(Promise):
-    """Only a single value is chosen: whoever learns one, before or after a crash, learns it."""
+class Agreement(Invariant):
+    """Only a single value is chosen: every learner learns the same, before or after a crash."""
 
     def __init__(self) -> None:
         self.learnt: tuple[NodeId, Value] | None = None
@@ -25,7 +25,7 @@ class Agreement(Promise):
             raise Broken(f"n{first} learnt {chosen!r}, n{node} learnt {value!r}")
 
 
-class Nontriviality(Promise):
+class Nontriviality(Invariant):
     """Only a value that has been proposed may be chosen."""
 
     def __init__(self) -> None:
@@ -40,11 +40,11 @@ class Nontriviality(Promise):
             raise Broken(f"n{node} learnt {value!r}, which nobody proposed")
 
 
-class Chosen(Promise):
+class Chosen(Invariant):
     """Only a single value is chosen, whether or not anybody learns it.
 
-    Stricter than `Agreement` and told earlier: a value is chosen when a write quorum has accepted
-    it in one ballot.
+    Stricter than `Agreement`, and violated earlier: a value is chosen when a write quorum has
+    accepted it in one ballot.
     """
 
     watch: ClassVar = ("max_vbal",)
@@ -66,7 +66,7 @@ class Chosen(Promise):
             self.chosen = v
 
 
-class FastChosen(Promise):
+class FastChosen(Invariant):
     """Only a single value is chosen by votes of Fast Paxos, whether or not anybody learns it."""
 
     watch: ClassVar = ("vrnd",)

@@ -11,16 +11,16 @@ from comitia.kernel import (
     Broken,
     ConfigurationsAgree,
     DeliveriesAgree,
+    Invariant,
     Log,
     NodeId,
-    Promise,
     ReadsAreCurrent,
 )
 from comitia.protocols.viewstamped.messages import Op, View
 from comitia.protocols.viewstamped.state import NORMAL
 
 
-class ViewsNeverGoBack(Promise):
+class ViewsNeverGoBack(Invariant):
     """A replica's view only grows; it is normal only in a view that it entered."""
 
     watch: ClassVar = ("view", "last_normal_view", "status")
@@ -43,7 +43,7 @@ class ViewsNeverGoBack(Promise):
             raise Broken(f"n{node.id} is normal in {node.view}, which it never entered")
 
 
-class OnePrimary(Promise):
+class OnePrimary(Invariant):
     """At most one replica leads a view."""
 
     watch: ClassVar = ("status", "view")
@@ -66,8 +66,8 @@ class ExecutedAgree(DeliveriesAgree):
     watch: ClassVar = ("checkpoint",)
 
 
-class CommittedSurvive(Promise):
-    """Section 8.1: whoever leads a view holds every op that was executed in an earlier one."""
+class CommittedSurvive(Invariant):
+    """Section 8.1: the primary of a view holds every op that was executed in an earlier one."""
 
     watch: ClassVar = ("executed", "status", "view")
 
@@ -87,7 +87,7 @@ class CommittedSurvive(Promise):
                 raise Broken(f"n{node.id} leads {node.view} without op {slot}, executed in {view}")
 
 
-class LogsOfAViewAgree(Promise):
+class LogsOfAViewAgree(Invariant):
     """Section 4.1: replicas normal in one view hold prefixes of one log."""
 
     watch: ClassVar = ("log", "status", "view")

@@ -1,6 +1,6 @@
-"""Promises: what a protocol guarantees, evaluated after every step in every world.
+"""Invariants: what a protocol guarantees, evaluated after every step in every world.
 
-A promise is an observer, declared in a protocol's `promises.py` under the paper's name for it.
+An invariant is an observer, declared in a protocol's `invariants.py` under the paper's name for it.
 Like a node it obeys the law of values (attributes are rebound, never changed in place), so the
 model checker makes it part of a state, and the simulator runs the same class.
 """
@@ -15,10 +15,10 @@ from comitia.kernel.request import Request
 
 
 class Broken(Exception):
-    """A promise does not hold; the text says which node did what."""
+    """An invariant does not hold; the text says which node did what."""
 
 
-class Promise:
+class Invariant:
     """An invariant with the memory it needs.  Hooks raise `Broken`; by default they do nothing.
 
     `watch` names the attributes of a node that can break it: `on_step` is called only when a step
@@ -31,14 +31,14 @@ class Promise:
     released: ClassVar[bool] = False
     """Call `on_step` only when the step is on disk and its messages leave the node.
 
-    A crash takes back all steps that are not on disk; such a promise never sees them.
+    A crash takes back all steps that are not on disk; such an invariant never sees them.
     """
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         """`node` took a step; `nodes` are all nodes that are up, `node` among them."""
 
     def on_step_at(self, node: Any, nodes: Mapping[NodeId, Any], now: Micros) -> None:
-        """The same, for promises about time: `now` is what the node's own clock shows.
+        """The same, for invariants about time: `now` is what the node's own clock shows.
 
         Runtimes with clocks call this after `on_step`; the model checker has none.
         """
@@ -64,3 +64,7 @@ class Promise:
     def __deepcopy__(self, memo: object) -> Self:
         """Values need no copies."""
         return self.clone()
+
+
+Promise = Invariant
+"""The name that `Invariant` had in released versions."""

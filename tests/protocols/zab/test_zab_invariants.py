@@ -10,8 +10,7 @@ from zab_world import World
 
 from comitia.kernel import Broken, Log, Read
 from comitia.protocols.zab import Snapshot, Txn, ZabServer
-from comitia.protocols.zab.messages import zxid_of
-from comitia.protocols.zab.promises import (
+from comitia.protocols.zab.invariants import (
     Agreement,
     CommittedLogDurability,
     EpochsOnlyGrow,
@@ -22,6 +21,7 @@ from comitia.protocols.zab.promises import (
     PrimaryOrder,
     TotalOrder,
 )
+from comitia.protocols.zab.messages import zxid_of
 from comitia.protocols.zab.state import LEADING
 
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from comitia.kernel import Broken
+from comitia.protocols.pbft.invariants import StatesAgree
 from comitia.protocols.pbft.messages import Executed
-from comitia.protocols.pbft.promises import StatesAgree
 
 
 def after(id: int, sequence: int, history: bytes = b"one") -> SimpleNamespace:
