@@ -37,7 +37,21 @@ class Further(NamedTuple):
     """The feature level that introduced them: members below it have no such machine."""
 
 
-FURTHER: dict[str, Further] = {}
+def _zookeeper_machine() -> Machine:
+    from comitia.machines.zookeeper.machine import ZooKeeper
+
+    return ZooKeeper()
+
+
+def _zookeeper_door(backend: Beside, machine: Any) -> Door:
+    from comitia.serve.zookeeper import door
+
+    return door.Door(backend, machine)
+
+
+FURTHER: dict[str, Further] = {
+    "zookeeper": Further(_zookeeper_machine, _zookeeper_door, needs=2),
+}
 """By name, as in the configuration and the log."""
 
 

@@ -1,0 +1,19 @@
+"""ZooKeeper's tree and sessions as a state machine.
+
+Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet-scale systems",
+2010.  Requests and replies keep the bytes of ZooKeeper's protocol, which a front door passes on.
+
+| file | holds |
+|---|---|
+| `records.py` | the numbers of operations and errors, and the fields of requests |
+| `tree.py` | the nodes, and the rules for creating, changing and deleting them |
+| `access.py` | identities and access control lists |
+| `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
+| `sessions.py` | a session, and the writes that it remembers for a client that lost their replies |
+| `machine.py` | the commands of the log, and snapshots |
+
+**Left out**: quotas, SASL and `reconfig`.
+
+**Differs**: the log carries requests, not their effects, and every member executes them.  A zxid
+grows with cluster time instead of an epoch, so it also grows when a backup is restored.
+"""

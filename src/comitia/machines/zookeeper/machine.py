@@ -1,0 +1,311 @@
+"""The commands that change ZooKeeper's tree and sessions.
+
+| command | reply |
+|---|---|
+| `OPEN timeout password` | `ATTACHED` |
+| `ATTACH session timeout seen password cluster` | `ATTACHED`, all zero if the session has ended |
+| `ALIVE sessions` | none; renews the sessions whose names are joined in the argument |
+| `EXPIRE session renewal` | none; ends the session unless it was renewed again |
+| `CLOSE sender` | a zxid and an error |
+| `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
+
+A session's name, `seen` and `renewal` have 8 bytes, and `timeout` has 4; `sender` is a `SENDER`.
+A password ends with `cluster`, a mark of the cluster that opened the session.
+
+The machine hands out each reply before it executes the next command.  So a front door can answer
+the reads that a client sent between two writes from the tree, without any entry in the log.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from hmac import compare_digest
+from itertools import chain
+from typing import Any, Final
+
+import msgspec
+
+from comitia.kernel import DecodeError
+from comitia.machines.machine import Command, Millis, Told
+from comitia.machines.reply import Reply
+from comitia.machines.zookeeper.reads import READS
+from comitia.machines.zookeeper.records import (
+    CONNECTION_LOSS,
+    EXPIRED,
+    FAULTS,
+    INT,
+    LONG,
+    MALFORMED,
+    MOVED,
+    RESULT,
+    Refused,
+    code_of,
+)
+from comitia.machines.zookeeper.sessions import Session
+from comitia.machines.zookeeper.tree import DETACHED, TIME_BITS, Tree, session_name
+from comitia.machines.zookeeper.writes import WRITES
+
+SENDER: Final = struct.Struct(">8sqq?")
+"""The session, its attachment, the number of the write on this connection, and whether the client
+may be repeating a write: see `comitia.machines.zookeeper.sessions`.
+"""
+ATTACHED: Final = struct.Struct(">8sq?")
+"""The session, the number of its attachment, and whether it has open writes."""
+REMOVALS: Final = 1000
+"""The most containers and nodes with a time to live that one batch removes."""
+SESSIONS_A_CHUNK: Final = 32
+
+
+class _Head(msgspec.Struct, array_like=True):
+    """The first chunk of a snapshot; chunks of sessions follow, and then those of the tree."""
+
+    zxid: int
+    chunks_of_sessions: int
+
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class ZooKeeper:
+    """A `Machine` that is also `Changing` and `Leasing`: see `comitia.machines.machine`."""
+
+    knows = level = 0  # the first machine of the log keeps the level
+
+    def __init__(self) -> None:
+        self.tree = Tree.planted()
+        self.sessions: dict[bytes, Session] = {}
+        self._renewed: dict[bytes, None] | None = None
+        self._tell: Callable[[Sequence[Any] | None], None] | None = None
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: Millis = 0,
+        origin: int = 0,
+        told: Told | None = None,
+    ) -> list[Reply]:
+        """Execute `commands` in order; `told` receives each reply before the next one begins."""
+        tree = self.tree
+        tree.time_ms = max(time_ms, tree.zxid >> TIME_BITS)
+        self._remove_overdue()
+        replies: list[Reply] = []
+        for command in commands:
+            try:
+                if command[0] in WRITES:
+                    reply = self._write(*command)
+                else:
+                    reply = _OF_SESSIONS[command[0]](self, *command[1:])
+            except FAULTS as fault:
+                reply = RESULT.pack(tree.zxid, code_of(fault))
+            except (LookupError, TypeError):
+                if _is_command(command):
+                    raise
+                reply = RESULT.pack(tree.zxid, MALFORMED)
+            replies.append(reply)
+            if told is not None:
+                self._pass_on()
+                told((reply,))
+        self._pass_on()
+        return replies
+
+    def _pass_on(self) -> None:
+        if changes := self.tree.changes:
+            self.tree.changes = []
+            if self._tell is not None:
+                self._tell(changes)
+
+    def _next_zxid(self) -> int:
+        tree = self.tree
+        tree.zxid = zxid = max(tree.zxid + 1, tree.time_ms << TIME_BITS)
+        return zxid
+
+    def _remove_overdue(self) -> None:
+        for _ in range(REMOVALS):
+            if (path := self.tree.overdue(self.tree.time_ms)) is None:
+                return
+            self._next_zxid()
+            self.tree.remove(path)
+
+    # -- writes --
+
+    def _session(self, name: bytes, attachment: int, serial: int) -> Session:
+        """Return the session if this write is the next one of its connection; raises Refused."""
+        session = self.sessions.get(name)
+        if session is None:
+            raise Refused(EXPIRED)
+        if session.attachment != attachment:
+            raise Refused(MOVED)
+        if session.serial != serial:
+            raise Refused(CONNECTION_LOSS)
+        session.serial += 1
+        return session
+
+    def _write(self, word: bytes, sender: bytes, request: bytes, client: bytes) -> bytes:
+        name, attachment, serial, may_repeat = SENDER.unpack(sender)
+        session, tree = self._session(name, attachment, serial), self.tree
+        if session.seen:
+            if may_repeat and (reply := session.repeated(tree, word, request)) is not None:
+                return reply
+            session.seen = 0
+        zxid, first, tree.client = self._next_zxid(), len(tree.changes), client
+        step = WRITES[word](request, 0)[0]
+        reply = RESULT.pack(zxid, 0) + step(tree, LONG.unpack(name)[0])
+        if changes := tree.changes[first:]:
+            session.remember(zxid, word, request, reply, changes)
+        return reply
+
+    # -- sessions --
+
+    def _open(self, timeout: bytes, password: bytes) -> bytes:
+        (timeout_ms,), zxid = INT.unpack(timeout), self._next_zxid()
+        name = session_name(zxid)
+        self.sessions[name] = Session(password, timeout_ms, zxid)
+        self._alive(name)
+        return ATTACHED.pack(name, zxid, False)
+
+    def _attach(
+        self, name: bytes, timeout: bytes, seen: bytes, password: bytes, cluster: bytes
+    ) -> bytes:
+        session = self.sessions.get(name)
+        if session is None or not compare_digest(session.password, password):
+            return bytes(ATTACHED.size)
+        if not password.endswith(cluster):  # from a backup, which may lack the client's locks
+            self._end(name)
+            return bytes(ATTACHED.size)
+        zxid = self._next_zxid()
+        session.attach(zxid, INT.unpack(timeout)[0], LONG.unpack(seen)[0])
+        self._alive(name)
+        self.tree.changes.append((zxid, DETACHED, name, b""))
+        return ATTACHED.pack(name, zxid, bool(session.seen))
+
+    def _alive(self, names: bytes) -> bytes:
+        sessions, renewed = self.sessions, self._renewed
+        for at in range(0, len(names), 8):
+            if (session := sessions.get(name := names[at : at + 8])) is not None:
+                session.renewal += 1
+                if renewed is not None:
+                    renewed[name] = None
+        return b""
+
+    def _expire(self, name: bytes, renewal: bytes) -> bytes:
+        if self.expire(name, LONG.unpack(renewal)[0]) is not None:
+            self._end(name)
+        return b""
+
+    def _close(self, sender: bytes) -> bytes:
+        name, attachment, serial, _ = SENDER.unpack(sender)
+        self._session(name, attachment, serial)
+        self._end(name)
+        return RESULT.pack(self.tree.zxid, 0)
+
+    def _end(self, name: bytes) -> None:
+        """End a session with all its nodes, at one zxid."""
+        del self.sessions[name]
+        self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
+        for path in sorted(self.tree.ephemerals.get(name, ())):
+            self.tree.remove(path)
+
+    def renewed(self) -> list[tuple[bytes, int, Millis]]:
+        """Return the sessions that began or were renewed since the last call."""
+        names: Iterable[bytes] = self.sessions if self._renewed is None else self._renewed
+        self._renewed = {}
+        found = ((name, self.sessions.get(name)) for name in names)
+        return [(name, each.renewal, each.timeout_ms) for name, each in found if each is not None]
+
+    def expire(self, name: bytes, renewal: int) -> Command | None:
+        """Return the command that ends a session, unless it was renewed again or has ended."""
+        session = self.sessions.get(name)
+        if session is None or session.renewal != renewal:
+            return None
+        return [b"EXPIRE", name, LONG.pack(renewal)]
+
+    # -- the rest of a machine --
+
+    def read(
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+    ) -> list[Reply]:
+        """Answer commands `READ operation path identities`, as the writes are answered."""
+        replies: list[Reply] = []
+        for _, operation, path, client in commands:
+            try:
+                error, body = 0, READS[int(operation)](self.tree, path, client)
+            except Refused as refused:
+                error, body = refused.code, b""
+            replies.append(RESULT.pack(self.tree.zxid, error) + body)
+        if told is not None:
+            told(replies)
+        return replies
+
+    def follow(self, tell: Callable[[Sequence[Any] | None], None] | None) -> None:
+        """Call `tell` with each command's changes (`tree.Change`), before its reply."""
+        self._tell = tell
+
+    def due(self, now_ms: Millis) -> bool:
+        """Is the time of a container, or of a node with a time to live, over by `now_ms`?"""
+        return self.tree.overdue(now_ms) is not None
+
+    def facts(self) -> Mapping[str, str]:
+        """Return the numbers of nodes and sessions."""
+        return {"zookeeper": f"nodes={len(self.tree)},sessions={len(self.sessions)}"}
+
+    def forget(self, origin: int) -> None:
+        """Keep everything: sessions outlive the member that their clients talked to."""
+
+    def digest(self) -> bytes:
+        """Return 32 bytes that equal states share."""
+        digest = blake2b(digest_size=32)
+        for chunk in chain(self._chunks_of_sessions(), self.tree.chunks()):
+            digest.update(chunk)
+        return digest.digest()
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the present state, in chunks, while `apply` goes on; one snapshot at a time."""
+        return chain(self._chunks_of_sessions(), self.tree.snapshot())
+
+    def _chunks_of_sessions(self) -> Iterator[bytes]:
+        replace = msgspec.structs.replace
+        rows = [
+            (name, replace(each, writes=[*each.writes])) for name, each in self.sessions.items()
+        ]
+        starts = range(0, len(rows), SESSIONS_A_CHUNK)
+        head = _encode(_Head(self.tree.zxid, len(starts)))
+        return chain((head,), (_encode(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
+        rest, tree = iter(chunks), Tree()
+        sessions: dict[bytes, Session] = {}
+        acls: dict[bytes, bytes] = {}
+        try:
+            head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
+            for _ in range(head.chunks_of_sessions):
+                rows = msgspec.msgpack.decode(next(rest, b""), type=list[tuple[bytes, Session]])
+                sessions.update(rows)
+            for chunk in rest:
+                tree.restore(chunk, acls)
+        except (msgspec.MsgspecError, struct.error) as error:
+            raise DecodeError(f"no snapshot of a ZooKeeper tree: {error}") from error
+        if tree.get(b"/") is None:
+            raise DecodeError("no snapshot of a ZooKeeper tree: it lacks the root")
+        tree.zxid = head.zxid
+        self.tree, self.sessions, self._renewed = tree, sessions, None
+        if self._tell is not None:
+            self._tell(None)
+
+
+_OF_SESSIONS: Final[dict[bytes, Callable[..., bytes]]] = {
+    b"OPEN": ZooKeeper._open,
+    b"ATTACH": ZooKeeper._attach,
+    b"ALIVE": ZooKeeper._alive,
+    b"EXPIRE": ZooKeeper._expire,
+    b"CLOSE": ZooKeeper._close,
+}
+_LENGTHS: Final = {b"OPEN": 3, b"ATTACH": 6, b"ALIVE": 2, b"EXPIRE": 3, b"CLOSE": 2}
+
+
+def _is_command(command: Command) -> bool:
+    """Return whether `command` has a known name and the right number of arguments."""
+    word = command[0] if command else b""
+    return len(command) == (4 if word in WRITES else _LENGTHS.get(word))

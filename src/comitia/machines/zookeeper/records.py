@@ -1,0 +1,145 @@
+"""The numbers and fields of ZooKeeper's requests and replies.
+
+Numbers are big-endian.  A buffer or string is its length (-1 for none) and its bytes; a vector is
+its count and its items.  A reader takes the bytes and a position, and returns the next position.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Collection
+from typing import Final
+
+# Operations.
+CREATE: Final = 1
+DELETE: Final = 2
+EXISTS: Final = 3
+GET_DATA: Final = 4
+SET_DATA: Final = 5
+GET_ACL: Final = 6
+SET_ACL: Final = 7
+GET_CHILDREN: Final = 8
+SYNC: Final = 9
+PING: Final = 11
+GET_CHILDREN2: Final = 12
+CHECK: Final = 13
+MULTI: Final = 14
+CREATE2: Final = 15
+RECONFIG: Final = 16
+CHECK_WATCHES: Final = 17
+REMOVE_WATCHES: Final = 18
+CREATE_CONTAINER: Final = 19
+CREATE_TTL: Final = 21
+MULTI_READ: Final = 22
+AUTH: Final = 100
+SET_WATCHES: Final = 101
+SASL: Final = 102
+GET_EPHEMERALS: Final = 103
+GET_ALL_CHILDREN_NUMBER: Final = 104
+SET_WATCHES2: Final = 105
+ADD_WATCH: Final = 106
+WHO_AM_I: Final = 107
+CLOSE: Final = -11
+
+# Errors.
+NOT_RUN: Final = -2
+CONNECTION_LOSS: Final = -4
+MALFORMED: Final = -5
+UNIMPLEMENTED: Final = -6
+BAD_ARGUMENTS: Final = -8
+NO_NODE: Final = -101
+NO_AUTH: Final = -102
+BAD_VERSION: Final = -103
+EPHEMERAL_PARENT: Final = -108
+NODE_EXISTS: Final = -110
+NOT_EMPTY: Final = -111
+EXPIRED: Final = -112
+INVALID_ACL: Final = -114
+AUTH_FAILED: Final = -115
+MOVED: Final = -118
+NO_WATCHER: Final = -121
+NO_RECONFIG: Final = -123
+AUTH_REQUIRED: Final = -124
+
+INT: Final = struct.Struct(">i")
+LONG: Final = struct.Struct(">q")
+RESULT: Final = struct.Struct(">qi")
+"""Begins every reply after its xid: a zxid, and the error or 0."""
+STAT: Final = struct.Struct(">qqqqiiiqiiq")
+"""czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, length, children, pzxid."""
+CZXID, MZXID, CTIME, MTIME, VERSION, CVERSION, AVERSION, OWNER, LENGTH, CHILDREN, PZXID = range(11)
+STEP: Final = struct.Struct(">i?i")
+"""Begins each step of a multi: its operation, whether the steps have ended, and its error."""
+NO_MORE_STEPS: Final = STEP.pack(-1, True, -1)
+
+_pack, _unpack = INT.pack, INT.unpack_from
+
+
+class Refused(Exception):
+    """A request fails with one of ZooKeeper's errors, and has no effect."""
+
+    @property
+    def code(self) -> int:
+        """The number of the error."""
+        code: int = self.args[0]
+        return code
+
+
+FAULTS: Final = (Refused, struct.error)
+"""The exceptions of a request that is refused, or that ends before its last field."""
+
+
+def code_of(fault: Exception) -> int:
+    """Return the error for one of `FAULTS`."""
+    return fault.code if isinstance(fault, Refused) else MALFORMED
+
+
+def read_string(data: bytes, at: int) -> tuple[bytes, int]:
+    """Read a string; a missing one is empty."""
+    size: int = _unpack(data, at)[0]
+    at += 4
+    if size < 0:
+        return b"", at
+    end = at + size
+    if end > len(data):
+        raise Refused(MALFORMED)
+    return data[at:end], end
+
+
+def read_buffer(data: bytes, at: int) -> tuple[bytes, int]:
+    """Read a buffer together with its length, which tells a missing one from an empty one."""
+    size: int = _unpack(data, at)[0]
+    end = at + 4 + size if size > 0 else at + 4
+    if size < -1 or end > len(data):
+        raise Refused(MALFORMED)
+    return data[at:end], end
+
+
+def read_strings(data: bytes, at: int) -> tuple[list[bytes], int]:
+    """Read a vector of strings."""
+    count, found = _unpack(data, at)[0], []
+    at += 4
+    for _ in range(count):
+        each, at = read_string(data, at)
+        found.append(each)
+    return found, at
+
+
+def string(text: bytes) -> bytes:
+    """Return `text` as a string or buffer."""
+    return _pack(len(text)) + text
+
+
+def strings(texts: Collection[bytes]) -> bytes:
+    """Return `texts` as a vector of strings."""
+    return _pack(len(texts)) + b"".join([_pack(len(each)) + each for each in texts])
+
+
+def failed_step(code: int) -> bytes:
+    """Return the result of a step of a multi that had no effect."""
+    return STEP.pack(-1, False, code) + _pack(code)
+
+
+def wrapped(number: int) -> int:
+    """Return `number` as Java's int has it: the highest is followed by the lowest."""
+    return (number + 0x8000_0000 & 0xFFFF_FFFF) - 0x8000_0000

@@ -1,0 +1,413 @@
+"""One client: its session, and the order of its replies and events.
+
+Requests are answered in the order of their arrival, and each sees the tree at its own moment:
+
+- Reads wait until the cluster has confirmed that this member's tree is recent.
+- Writes go to the log together.  The machine hands out each reply before it executes the next
+  write, and the reads between the two are answered right then.  Reads behind a write need no other
+  confirmation.
+
+Replies and events share one buffer, and an event enters it when its change is made.  So a reply
+that sets a watch leaves before the watch's event, and an event leaves before any reply that shows
+its change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import secrets
+from collections import deque
+from collections.abc import Sequence
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+import structlog
+
+from comitia.machines.machine import Command
+from comitia.machines.reply import Reply
+from comitia.machines.zookeeper import access, records
+from comitia.machines.zookeeper.machine import ATTACHED, SENDER
+from comitia.machines.zookeeper.reads import READS
+from comitia.machines.zookeeper.records import (
+    AUTH,
+    CLOSE,
+    EXISTS,
+    FAULTS,
+    INT,
+    LONG,
+    NO_NODE,
+    PING,
+    Refused,
+    code_of,
+    read_string,
+)
+from comitia.machines.zookeeper.writes import WORDS
+from comitia.serve.zookeeper import watches, words
+from comitia.serve.zookeeper.renewals import (
+    LEAST_TIMEOUT_MS,
+    MOST_TIMEOUT_MS,
+    RENEW_AFTER,
+    SPEAK_FOR,
+)
+from comitia.serve.zookeeper.requests import LOCAL, unknown
+from comitia.service.connection import UNREAD, Connection
+from comitia.service.outcome import GivenUp, NotExecuted
+from comitia.wire import jute
+from comitia.wire.jute import BEFORE_RESULT, REPLY
+
+if TYPE_CHECKING:
+    from comitia.serve.zookeeper.door import Door
+
+LEADERLESS_S: Final = 2.0
+"""A member without a leader holds a new client this long, so that the client does not spin."""
+STRANGER_S: Final = 10.0
+"""The time in which a client must ask for a session and, if there is a password, give it."""
+PIECE: Final = 256 << 10
+"""Replies are sent when they reach this many bytes; no more are made unless the client reads."""
+BETWEEN: Final = 32
+"""The most reads between the writes that go to the log together: their replies cannot wait."""
+NO_SESSION: Final = bytes(8)
+
+_LOGGED: Final = frozenset((*WORDS, CLOSE))
+_WATCHING: Final = {
+    EXISTS: watches.DATA,
+    records.GET_DATA: watches.DATA,
+    records.GET_CHILDREN: watches.CHILDREN,
+    records.GET_CHILDREN2: watches.CHILDREN,
+}
+_SILENT: Final = frozenset((PING, AUTH, records.SYNC, records.SET_WATCHES, records.SET_WATCHES2))
+"""The replies to these operations show nothing of the tree."""
+_LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
+"""The connection ends with these errors."""
+
+log = structlog.get_logger("comitia")
+
+
+class Client(Connection):
+    """A connection to a ZooKeeper client."""
+
+    def __init__(self, door: Door) -> None:
+        super().__init__(door)
+        self.door = door
+        self.session = b""
+        """The name of its session, once it has one."""
+        self.timeout_s = 0.0
+        self.identities: list[access.Identity] = []
+        self.credentials = b""
+        """The identities in the form that the machine takes."""
+        self.admitted = False
+        """Whether the client has given the cluster's password, or needs none."""
+        self.received = self.sent = 0
+        self._first = b""  # the bytes that came before the session
+        self._frames = jute.Frames()
+        self._requests: deque[jute.Request] = deque()  # not yet answered
+        self._confirmed = False  # the tree is recent enough for all of `_requests`
+        self._awaited = 0  # calls to the backend that have not answered yet
+        self._out: list[bytes] = []
+        self._size = 0  # of `_out`
+        self._owed = False  # `_out` contains a reply
+        self._attachment = self._serial = 0  # see `SENDER`
+        self._seen = 0  # while the client may repeat a write: the last zxid that it has seen
+        self._renewed_s = self._speaks_until_s = 0.0  # see `renewals`
+        self._leaving = False  # the client has asked to close its session
+        self._timer: asyncio.TimerHandle | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if peer := transport.get_extra_info("peername"):
+            self.prove((b"ip", peer[0].partition("%")[0].encode()))
+        self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._timer is not None:
+            self._timer.cancel()
+        self._requests.clear()
+        self._out.clear()
+
+    def prove(self, identity: access.Identity) -> None:
+        """The client has this identity from now on."""
+        if identity not in self.identities:
+            self.identities.append(identity)
+            self.credentials = access.joined(self.identities)
+
+    @property
+    def outstanding(self) -> int:
+        """Return the number of requests that wait for their replies."""
+        return len(self._requests)
+
+    # -- the session --
+
+    def _begin(self, data: bytes) -> None:
+        """Handle bytes before the session: a word of four letters, or the request for a session."""
+        data = self._first = self._first + data
+        if (answer := words.answer(self.door, data[:4])) is not None:
+            self.write(answer)
+            self.finish()
+            return
+        try:
+            found = jute.connect_in(data)
+        except (jute.BadFrame, *FAULTS) as fault:
+            self._give_up(str(fault) if isinstance(fault, jute.BadFrame) else "a malformed connect")
+            return
+        if found is None:
+            return
+        connect, self._first = found
+        timeout_ms = min(max(connect.timeout_ms, LEAST_TIMEOUT_MS), MOST_TIMEOUT_MS)
+        connect = connect._replace(timeout_ms=timeout_ms)
+        command: Command
+        if connect.session == NO_SESSION:
+            connect = connect._replace(password=secrets.token_bytes(12) + self.door.mark)
+            command = [b"OPEN", INT.pack(timeout_ms), connect.password]
+        else:
+            times = INT.pack(timeout_ms), LONG.pack(connect.seen)
+            command = [b"ATTACH", connect.session, *times, connect.password, self.door.mark]
+        self.busy, self._awaited, asked_s = True, 1, monotonic()
+        # By the time of the reply, this member has applied all that the client can have seen.
+        self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
+
+    def _attached(
+        self, connect: jute.Connect, asked_s: float, replies: Sequence[Reply] | GivenUp
+    ) -> None:
+        if not self._answered(replies):
+            return
+        assert isinstance(replies[0], bytes)
+        session, self._attachment, has_open_writes = ATTACHED.unpack(replies[0])
+        if session == NO_SESSION:
+            self.write(jute.connected(0, session, bytes(16), connect.modern))
+            self.busy = False
+            self.finish()
+            return
+        self.session, self.timeout_s = session, connect.timeout_ms / 1000
+        self._seen = connect.seen if has_open_writes else 0
+        self.door.attach(self)
+        self._reply(jute.connected(connect.timeout_ms, session, connect.password, connect.modern))
+        self._requests += self._frames.cut(self._first)
+        self._first = b""
+        self.renewed(asked_s)
+
+    def _look(self) -> None:
+        """Disconnect a client that gets no session here, or does not give the password."""
+        if self.session and self.admitted:
+            self._timer = None
+        elif self._awaited and not self.door.backend.facts()["leader"]:
+            self.close()
+        elif not self._awaited and monotonic() > self.since_s + STRANGER_S:
+            self.abort()
+        else:
+            self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+
+    def renewed(self, asked_s: float) -> None:
+        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+        self._renewed_s = asked_s
+        self._speaks_until_s = max(self._speaks_until_s, asked_s + self.timeout_s * SPEAK_FOR)
+        if self._out:
+            self._settle()
+            self.proceed()
+
+    def detached(self) -> None:
+        """The session has ended, or another connection has taken it."""
+        if not self._leaving:
+            self.close()
+
+    def _give_up(self, reason: str) -> None:
+        log.warning("ZooKeeper client disconnected", client=self.address, reason=reason)
+        self._cut = True
+        self.finish()
+
+    # -- requests --
+
+    def take(self, data: bytes) -> None:
+        if not self.session:
+            self._begin(data)
+            return
+        if self.last_s > self._renewed_s + self.timeout_s * RENEW_AFTER and self.admitted:
+            self.door.renewals.want(self, urgent=False)
+        self._requests += self._frames.cut(data)
+        self._confirmed = False
+        self._advance()
+
+    def resume(self) -> bool:
+        if not (self._requests or self._frames.fault):
+            return False
+        self._advance()
+        return True
+
+    @property
+    def lacks(self) -> bool:
+        return bool(self._requests)
+
+    def _advance(self) -> None:
+        """Answer requests until one has to wait for the cluster, or a piece of replies is full."""
+        requests = self._requests
+        while requests and self._size < PIECE and not self.closing:
+            operation = requests[0][1]
+            if not self.admitted and operation not in (PING, AUTH, CLOSE):
+                self._answer(refusal=records.AUTH_REQUIRED)
+            elif operation in _LOGGED:
+                self._submit()
+                break
+            elif self._confirmed or operation in (PING, AUTH):
+                self._answer()
+            else:
+                self._awaited = 1
+                self.door.backend.sync(self._synced)
+                break
+        self._settle()
+        if self._frames.fault and not requests and not self.closing:
+            self._give_up(self._frames.fault)
+        elif not self.busy and (requests or self.closing):
+            asyncio.get_running_loop().call_soon(self.proceed)  # other clients have their turn
+
+    def _answered(self, replies: Sequence[Reply] | GivenUp) -> bool:
+        """The backend has answered a call: return whether the connection goes on.
+
+        ZooKeeper has one way to say that a request was given up: the connection is lost.
+        """
+        self._awaited -= 1
+        if type(replies) is GivenUp:
+            if isinstance(why := replies[0] if replies else replies.behind, NotExecuted):
+                self.door.refused(why)
+            self.close()
+        return self._transport is not None and not self._transport.is_closing()
+
+    def _synced(self, replies: Sequence[Reply] | GivenUp) -> None:
+        if self._answered(replies):
+            self._confirmed = True
+            self._advance()
+            if not self.busy and (self._backlog or self._ended):
+                self.proceed()
+
+    def _submit(self) -> None:
+        """Hand the next writes to the log: one call for each run of them without a read between."""
+        commands: list[Command] = []
+        size = reads = 0
+        may_repeat = bool(self._seen)
+        for _, operation, request in self._requests:
+            if operation in _LOGGED:
+                sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat)
+                self._serial += 1
+                size += len(request) + 64
+                if operation == CLOSE:
+                    commands.append([b"CLOSE", sender])
+                    self._leaving = True
+                    break
+                commands.append([WORDS[operation], sender, request, self.credentials])
+                continue
+            reads += 1
+            if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
+                break
+            may_repeat = may_repeat and operation in _SILENT
+            if commands:
+                self._awaited += 1
+                self.door.backend.write(commands, size, self._written)
+                commands, size = [], 0
+        if commands:
+            self._awaited += 1
+            self.door.backend.write(commands, size, self._written)
+
+    def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
+        """The machine has just executed a run of writes, and nothing after them."""
+        if not self._answered(replies):
+            return
+        for reply in replies:
+            if not isinstance(reply, bytes) or reply[8:12] in _LOST:
+                self.close()
+                return
+            xid, operation, _ = self._requests.popleft()
+            self._reply(BEFORE_RESULT.pack(len(reply) + 4, xid) + reply)
+            if self._seen:  # a repeated write has its old zxid, and later ones may follow it
+                zxid = LONG.unpack_from(reply)[0]
+                self._seen = zxid if zxid < self._attachment else 0
+            if operation == CLOSE:
+                self.closing, self._speaks_until_s = True, math.inf
+        if self._awaited:
+            while self._requests[0][1] not in _LOGGED:
+                self._answer()
+        else:
+            self._confirmed = True
+            self._advance()
+            if not self.busy and (self._backlog or self._ended):
+                self.proceed()
+
+    def _answer(self, refusal: int = 0) -> None:
+        """Answer the first request from this member's tree, as it is now."""
+        xid, operation, request = self._requests.popleft()
+        try:
+            if refusal:
+                raise Refused(refusal)
+            if operation in READS:
+                error, body = 0, self._read(operation, request)
+            else:
+                error, body = 0, LOCAL.get(operation, unknown)(self, request)
+        except FAULTS as fault:
+            error, body = code_of(fault), b""
+            if error in _LAST or operation not in _ANSWERED:
+                self.closing = True
+        if self._seen and operation not in _SILENT:
+            self._seen = 0
+        # The zxid must not pass an open write: the client may lose this connection too.
+        zxid = 0 if operation == AUTH else self._seen or self.door.machine.tree.zxid
+        self._reply(REPLY.pack(16 + len(body), xid, zxid, error) + body)
+
+    def _read(self, operation: int, request: bytes) -> bytes:
+        path, at = read_string(request, 0)
+        door = self.door
+        if operation not in _WATCHING or request[at : at + 1] == b"\0":
+            return READS[operation](door.machine.tree, path, self.credentials)
+        if at >= len(request):
+            raise Refused(records.MALFORMED)
+        try:
+            body = READS[operation](door.machine.tree, path, self.credentials)
+        except Refused as refused:
+            if operation == EXISTS and refused.code == NO_NODE:
+                door.watches.add(self, watches.DATA, path)
+            raise
+        door.watches.add(self, _WATCHING[operation], path)
+        return body
+
+    # -- replies and events --
+
+    def _reply(self, frame: bytes) -> None:
+        self._out.append(frame)
+        self._size += len(frame)
+        self._owed = True
+        self.received += 1
+
+    def notify(self, event: bytes) -> None:
+        """Send an event soon, behind the replies so far."""
+        if not self._out:
+            self.door.flush_soon(self)
+        self._out.append(event)
+        self._size += len(event)
+
+    def _settle(self) -> None:
+        self.flush()
+        self.busy = self._owed or self._awaited > 0
+
+    def flush(self) -> None:
+        """Send the replies and events, unless the session may have ended: see `renewals`."""
+        if not self._out or self._transport is None or self._transport.is_closing():
+            return
+        now_s = monotonic()
+        if now_s < self._speaks_until_s:
+            frames, self._out, self._size = self._out, [], 0
+            self.sent += len(frames)
+            if self._owed:
+                self._owed = False
+                self.door.latency.add(now_s - self.last_s)
+            self.push(b"".join(frames))
+        elif self._size > 2 * UNREAD:
+            self.abort()
+        elif self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
+            self.door.renewals.want(self, urgent=True)
+
+
+_ANSWERED: Final = frozenset((*READS, *LOCAL, records.SASL))
+"""After any other operation that is no write, ZooKeeper disconnects the client."""
+_LOST: Final = (
+    INT.pack(records.CONNECTION_LOSS),
+    INT.pack(records.EXPIRED),
+    INT.pack(records.MOVED),
+)

@@ -1,0 +1,163 @@
+"""The port for ZooKeeper's clients, and the changes of the tree on their way to them."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Sequence
+from hashlib import blake2b
+from time import monotonic
+from typing import Final
+
+import structlog
+
+from comitia.machines.zookeeper.access import OPEN, READ, SUPER, permissions
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.tree import ACL_CHANGED, DETACHED, Change
+from comitia.net.application import Hosting
+from comitia.net.operators.guesses import Guessing
+from comitia.serve.zookeeper.connection import Client
+from comitia.serve.zookeeper.missed import History
+from comitia.serve.zookeeper.renewals import Renewals
+from comitia.serve.zookeeper.watches import Watches
+from comitia.serve.zookeeper.words import Latency
+from comitia.service.beside import Beside
+from comitia.service.changes import Changes
+from comitia.service.outcome import NotExecuted
+from comitia.service.port import Port
+from comitia.wire import jute
+
+COMPLAIN_S: Final = 10.0
+"""The least time between two lines of the log about a lasting refusal."""
+
+log = structlog.get_logger("comitia")
+
+
+class Door(Port[Client]):
+    """All ZooKeeper clients of one member."""
+
+    def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        self.host: Hosting | None = None
+        self.mark = b""
+        """Ends each password.  A cluster restored from a backup has another name and mark."""
+        self.watches: Watches[Client] = Watches()
+        self.history = History(machine.tree.zxid)
+        self.renewals = Renewals(backend)
+        self.latency = Latency()
+        self.received = self.sent = 0
+        """The frames of the clients that have gone."""
+        self._attached: dict[bytes, Client] = {}
+        self._unflushed: list[Client] = []
+        self._changes: Changes | None = None
+        self._complained_s = -COMPLAIN_S
+
+    async def wait(self, listen: socket.socket) -> None:
+        """Follow the tree while the log is replayed: returning clients may have missed that."""
+        self._follow()
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        self.host = host
+        self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
+        self._follow()
+        await super().open(host, listen)
+
+    async def close(self) -> None:
+        await super().close()
+        self.renewals.stop()
+
+    def connection(self) -> Client:
+        return Client(self)
+
+    def welcome(self, connection: Client, transport: asyncio.Transport) -> None:
+        super().welcome(connection, transport)
+        connection.admitted = not self.backend.guard.protected
+        self.note_stranger(connection.id, True)
+
+    def attach(self, client: Client) -> None:
+        """`client` has its session."""
+        self._attached[client.session] = client
+        self.note_stranger(client.id, not client.admitted)
+
+    def admit(self, client: Client, secret: bytes) -> None:
+        """Let `client` in if `user:password` may operate the cluster.
+
+        The user `super` gives the password of the user `default`, and passes every ACL.
+        """
+        user, _, password = secret.decode("utf-8", "replace").partition(":")
+        guard, supreme = self.backend.guard, user == "super"
+        if not guard.protected or (client.admitted and not supreme):
+            return
+        source = client.address.rpartition(":")[0].strip("[]")
+        try:
+            if not guard.admits("default" if supreme else user, password, source):
+                return
+        except Guessing as guessing:
+            self._complain(str(guessing))
+            return
+        client.admitted = True
+        self.note_stranger(client.id, False)
+        if supreme:
+            client.prove(SUPER)
+
+    def goodbye(self, connection: Client) -> None:
+        if connection.id in self.connections:
+            self.received += connection.received
+            self.sent += connection.sent
+        super().goodbye(connection)
+        self.watches.forget(connection)
+        if self._attached.get(connection.session) is connection:
+            del self._attached[connection.session]
+
+    def refused(self, why: NotExecuted) -> None:
+        """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
+        if not why.reason.passes:
+            self._complain(why.text)
+
+    def _complain(self, reason: str) -> None:
+        if monotonic() > self._complained_s + COMPLAIN_S:
+            self._complained_s = monotonic()
+            log.warning("ZooKeeper clients refused", reason=reason)
+
+    # -- changes --
+
+    def _follow(self) -> None:
+        if self._changes is None:
+            self.history = History(self.machine.tree.zxid)
+            self._changes = Changes(self.machine)
+            self._changes.read(self._changed)
+
+    def _changed(self, changes: Sequence[Change] | None) -> None:
+        if changes is None:  # clients come back with their watches, and learn what they missed
+            self.history = History(self.machine.tree.zxid)
+            for client in [*self.connections.values()]:
+                client.close()
+            return
+        self.history.extend(changes)
+        watched = self.watches.held
+        for zxid, kind, path, acl in changes:
+            if kind == DETACHED:
+                if (attached := self._attached.pop(path, None)) is not None:
+                    self.watches.forget(attached)
+                    attached.detached()
+            elif watched and kind != ACL_CHANGED:
+                once, lasting = self.watches.fire(kind, path)
+                if once or lasting:
+                    event = jute.event(zxid, kind, path)
+                    for client in once:
+                        client.notify(event)
+                    for client in lasting:  # such a watch needed no permission when it was set
+                        if acl == OPEN or permissions(acl, client.credentials) & READ:
+                            client.notify(event)
+
+    def flush_soon(self, client: Client) -> None:
+        """Send the events of `client` when the present batch has been executed."""
+        if not self._unflushed:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unflushed.append(client)
+
+    def _flush(self) -> None:
+        clients, self._unflushed = self._unflushed, []
+        for client in clients:
+            client.flush()

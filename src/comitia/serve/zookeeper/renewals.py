@@ -1,0 +1,101 @@
+"""Keeps the sessions of this member's clients alive, with one command for many of them.
+
+Let T be a session's timeout.  The cluster ends a session 9/8 T after its last renewal at the
+earliest (`comitia.service.leases`).  A client believes in its session until it has heard nothing
+for 2/3 T.  Two rules connect these times:
+
+- A member renews a session when it hears from the client and the last renewal is T/8 old.  So the
+  session lasts for T after the client's last word.
+- A member sends a client nothing unless it asked for a renewal less than T/3 ago, and the cluster
+  has decided that renewal.  So the client stops believing T/8 before another can take its locks,
+  even if the member is cut off and knows of nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from time import monotonic
+from typing import Final, Protocol
+
+from comitia.machines.reply import Reply
+from comitia.service.backend import Backend
+from comitia.service.leases import SPARE
+from comitia.service.outcome import GivenUp
+
+LEAST_TIMEOUT_MS, MOST_TIMEOUT_MS = 1000, 600_000
+RENEW_AFTER: Final = 1 / SPARE
+SPEAK_FOR: Final = 1 / 3
+GATHER: Final = 1 / 64
+"""A renewal that nothing waits for may wait for others, for this part of the timeout."""
+PATIENCE, LEAST_PATIENCE_S = 1 / 4, 2.0
+"""If a renewal takes longer, the member disconnects the client, which can still try another."""
+
+
+class Renewed(Protocol):
+    """A connection with a session."""
+
+    session: bytes
+    timeout_s: float
+
+    def renewed(self, asked_s: float) -> None:
+        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+
+    def close(self) -> None:
+        """Disconnect the client."""
+
+
+class Renewals:
+    """The renewals that this member is about to ask for, and those under way."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._wanted: dict[Renewed, None] = {}
+        self._under_way: set[Renewed] = set()
+        self._timer: asyncio.TimerHandle | None = None
+        self._due_s = 0.0
+
+    def want(self, connection: Renewed, urgent: bool) -> None:
+        """Renew a session soon, or at once if it is `urgent`, unless that is under way."""
+        if connection in self._under_way:
+            return
+        self._wanted[connection] = None
+        wait_s = 0.0 if urgent else connection.timeout_s * GATHER
+        due_s = monotonic() + wait_s
+        if self._timer is None or due_s < self._due_s:
+            self.stop()
+            self._due_s = due_s
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._ask)
+
+    def stop(self) -> None:
+        """Ask for nothing until a renewal is wanted again."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _ask(self) -> None:
+        asked, self._wanted, self._timer = self._wanted, {}, None
+        self._under_way.update(asked)
+        names, asked_s = b"".join([each.session for each in asked]), monotonic()
+        self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
+        asyncio.get_running_loop().call_later(LEAST_PATIENCE_S, self._look, asked, asked_s)
+
+    def _done(
+        self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | GivenUp
+    ) -> None:
+        connections = [*asked]
+        asked.clear()
+        self._under_way.difference_update(connections)
+        for connection in connections:
+            if type(replies) is GivenUp:
+                connection.close()
+            else:
+                connection.renewed(asked_s)
+
+    def _look(self, asked: dict[Renewed, None], asked_s: float) -> None:
+        for connection in asked:
+            if monotonic() - asked_s > connection.timeout_s * PATIENCE:
+                connection.close()
+        if asked:
+            asyncio.get_running_loop().call_later(0.25, self._look, asked, asked_s)

@@ -1,0 +1,118 @@
+"""The requests that a member answers by itself, apart from the reads of one path.
+
+Each returns the bytes of its reply, or raises one of the `FAULTS` of records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from comitia.machines.zookeeper import access, records
+from comitia.machines.zookeeper.reads import multi_read
+from comitia.machines.zookeeper.records import (
+    INT,
+    LONG,
+    Refused,
+    read_string,
+    read_strings,
+    strings,
+)
+from comitia.serve.zookeeper.missed import Return
+from comitia.serve.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
+from comitia.wire import jute
+
+if TYPE_CHECKING:
+    from comitia.serve.zookeeper.connection import Client
+
+MAX_IDENTITIES: Final = 32
+MAX_SECRET: Final = 1024
+
+
+def _ping(client: Client, request: bytes) -> bytes:
+    return b""
+
+
+def _auth(client: Client, request: bytes) -> bytes:
+    scheme, at = read_string(request, 4)
+    secret, _ = read_string(request, at)
+    if scheme == b"ip":
+        return b""  # every client has this identity from the start
+    if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
+        raise Refused(records.AUTH_FAILED)
+    client.prove(access.digest_of(secret))
+    client.door.admit(client, secret)
+    return b""
+
+
+def _who_am_i(client: Client, request: bytes) -> bytes:
+    users = [
+        (scheme, name.partition(b":")[0] if scheme == b"digest" else name)
+        for scheme, name in client.identities
+    ]
+    return INT.pack(len(users)) + access.joined(users)
+
+
+def _multi_read(client: Client, request: bytes) -> bytes:
+    return multi_read(client.door.machine.tree, request, client.credentials)
+
+
+def _ephemerals(client: Client, request: bytes) -> bytes:
+    prefix = read_string(request, 0)[0].strip()
+    paths = client.door.machine.tree.ephemerals.get(client.session, ())
+    return strings([path for path in paths if path.startswith(prefix)])
+
+
+def _add_watch(client: Client, request: bytes) -> bytes:
+    path, at = read_string(request, 0)
+    (mode,) = INT.unpack_from(request, at)
+    if mode not in (0, 1):
+        raise Refused(records.BAD_ARGUMENTS)
+    client.door.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
+    return INT.pack(0)
+
+
+def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
+    path, at = read_string(request, 0)
+    watches = client.door.watches
+    modes = NAMED.get(INT.unpack_from(request, at)[0], ())
+    found = [mode for mode in modes if watches.has(client, mode, path)]
+    if not found:
+        raise Refused(records.NO_WATCHER)
+    for mode in found if remove else ():
+        watches.remove(client, mode, path)
+    return b""
+
+
+def _set_watches(vectors: int, client: Client, request: bytes) -> bytes:
+    (seen,), at = LONG.unpack_from(request), 8
+    paths: list[list[bytes]] = [[]] * 5
+    for index in range(vectors):
+        paths[index], at = read_strings(request, at)
+    door = client.door
+    back = Return(door.machine.tree, door.history, seen, client.credentials)
+    for zxid, kind, path, _ in back.events(paths, partial(door.watches.add, client)):
+        client.notify(jute.event(zxid, kind, path))
+    return b""
+
+
+def _refuse(code: int, client: Client, request: bytes) -> bytes:
+    raise Refused(code)
+
+
+unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
+
+LOCAL: Final[dict[int, Callable[[Client, bytes], bytes]]] = {
+    records.PING: _ping,
+    records.AUTH: _auth,
+    records.WHO_AM_I: _who_am_i,
+    records.MULTI_READ: _multi_read,
+    records.GET_EPHEMERALS: _ephemerals,
+    records.ADD_WATCH: _add_watch,
+    records.CHECK_WATCHES: partial(_check_watches, False),
+    records.REMOVE_WATCHES: partial(_check_watches, True),
+    records.SET_WATCHES: partial(_set_watches, 3),
+    records.SET_WATCHES2: partial(_set_watches, 5),
+    records.RECONFIG: partial(_refuse, records.NO_RECONFIG),
+}

@@ -1,0 +1,73 @@
+"""The watches of this member's clients.
+
+A client may have one watch of each mode on a path, and gets one event for a change however many of
+its watches it meets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final, Generic, TypeVar
+
+from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DELETED, parent_of
+
+W = TypeVar("W")
+
+DATA, CHILDREN, PERSISTENT, RECURSIVE = MODES = range(4)
+"""The first two modes end with their first event."""
+NAMED: Final = {1: (CHILDREN,), 2: (DATA,), 3: MODES, 4: (PERSISTENT,), 5: (RECURSIVE,)}
+"""The modes that checkWatches and removeWatches mean by each number."""
+
+
+class Watches(Generic[W]):
+    """The watchers of each path, and the paths of each watcher."""
+
+    def __init__(self) -> None:
+        self._tables: list[dict[bytes, dict[W, None]]] = [{} for _ in MODES]
+        self.held: dict[W, set[tuple[int, bytes]]] = {}
+        """The modes and paths of each client that has any watch."""
+
+    def __len__(self) -> int:
+        return sum(map(len, self.held.values()))
+
+    def add(self, watcher: W, mode: int, path: bytes) -> None:
+        """Set a watch."""
+        self._tables[mode].setdefault(path, {})[watcher] = None
+        self.held.setdefault(watcher, set()).add((mode, path))
+
+    def has(self, watcher: W, mode: int, path: bytes) -> bool:
+        """Return whether this watch is set."""
+        return (mode, path) in self.held.get(watcher, ())
+
+    def remove(self, watcher: W, mode: int, path: bytes) -> None:
+        """Remove a watch that is set."""
+        watchers, held = self._tables[mode][path], self.held[watcher]
+        del watchers[watcher]
+        held.remove((mode, path))
+        if not watchers:
+            del self._tables[mode][path]
+        if not held:
+            del self.held[watcher]
+
+    def forget(self, watcher: W) -> None:
+        """Remove all watches of a client."""
+        for mode, path in [*self.held.get(watcher, ())]:
+            self.remove(watcher, mode, path)
+
+    def fire(self, kind: int, path: bytes) -> tuple[Collection[W], Collection[W]]:
+        """Return the watchers of a change: those whose watch ends with it, and the others."""
+        once: dict[W, None] = {}
+        for mode in _ENDED.get(kind, (DATA,)):
+            for watcher in [*self._tables[mode].get(path, ())]:
+                self.remove(watcher, mode, path)
+                once[watcher] = None
+        lasting = {**self._tables[PERSISTENT].get(path, {})}
+        if (recursive := self._tables[RECURSIVE]) and kind != CHILDREN_CHANGED:
+            lasting |= recursive.get(path, {})
+            while path != b"/":
+                path = parent_of(path)
+                lasting |= recursive.get(path, {})
+        return once, [each for each in lasting if each not in once]
+
+
+_ENDED: Final = {DELETED: (DATA, CHILDREN), CHILDREN_CHANGED: (CHILDREN,)}

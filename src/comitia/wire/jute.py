@@ -1,0 +1,116 @@
+"""The frames of ZooKeeper's protocol, whose encoding is called Jute; there is no socket here.
+
+A frame is a length of four bytes and that many bytes.  A client's first frame asks for a session.
+Each later one is a request: an xid, which the reply repeats, an operation, and its fields
+(`comitia.machines.zookeeper.records`).
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, NamedTuple
+
+from comitia.machines.zookeeper.records import SET_WATCHES, SET_WATCHES2, read_string, string
+
+MAX_REQUEST: Final = 1 << 20
+MAX_WATCHES: Final = 4 << 20
+"""The limit for the request with which a client sets all its watches again."""
+MAX_CONNECT: Final = 1024
+EVENT_XID: Final = -1
+CONNECTED: Final = 3
+"""The state of the connection in every event."""
+
+Request = tuple[int, int, bytes]
+"""An xid, an operation, and the bytes of its fields."""
+
+_REQUEST = struct.Struct(">iii").unpack_from
+_CONNECT: Final = struct.Struct(">iiqi8s")
+_CONNECTED: Final = struct.Struct(">ii8s")
+_EVENT: Final = struct.Struct(">iiqiiii")
+REPLY: Final = struct.Struct(">iiqi")
+"""Begins a reply: the length of the rest, the xid, a zxid, and the error or 0."""
+BEFORE_RESULT: Final = struct.Struct(">ii")
+"""The first two fields of `REPLY`."""
+
+
+class BadFrame(Exception):
+    """The bytes are not ZooKeeper's protocol, or exceed a limit; the text says which."""
+
+
+class Connect(NamedTuple):
+    """A client asks for a new session, or for the one that it had."""
+
+    seen: int
+    """The last zxid that the client has seen."""
+    timeout_ms: int
+    session: bytes
+    """Eight bytes, all zero for a new session."""
+    password: bytes
+    modern: bool
+    """Whether the client knows the flag for read-only servers, and so expects it."""
+
+
+def connect_in(data: bytes) -> tuple[Connect, bytes] | None:
+    """Return the first frame of a connection and the bytes behind it; None if it is incomplete.
+
+    Raises BadFrame, and the `FAULTS` of records.
+    """
+    end = 4 + int.from_bytes(data[:4])
+    if len(data) >= 4 and end > MAX_CONNECT:
+        raise BadFrame(f"{data[:4]!r} begins neither a session nor a known word of four letters")
+    if len(data) < end:
+        return None
+    _, _, seen, timeout_ms, session = _CONNECT.unpack_from(data[:end])
+    password, at = read_string(data[:end], _CONNECT.size)
+    return Connect(seen, timeout_ms, session, password, at < end), data[end:]
+
+
+def connected(timeout_ms: int, session: bytes, password: bytes, modern: bool) -> bytes:
+    """Return the answer to a `Connect`; a timeout of 0 says that the session has ended."""
+    return string(_CONNECTED.pack(0, timeout_ms, session) + string(password) + b"\0" * modern)
+
+
+def event(zxid: int, kind: int, path: bytes) -> bytes:
+    """Return the frame that tells a client of a change that it watches."""
+    return _EVENT.pack(28 + len(path), EVENT_XID, zxid, 0, kind, CONNECTED, len(path)) + path
+
+
+class Frames:
+    """Cuts the bytes of a connection into requests."""
+
+    __slots__ = ("_missing", "_pieces", "fault")
+
+    def __init__(self) -> None:
+        self._pieces: list[bytes] = []  # the beginning of a frame
+        self._missing = 0
+        self.fault = ""
+        """The reason why no further request can be read, once there is one."""
+
+    def cut(self, data: bytes) -> list[Request]:
+        """Return the requests that `data` completes."""
+        if self._pieces:
+            self._pieces.append(data)
+            self._missing -= len(data)
+            if self._missing > 0:
+                return []
+            data = b"".join(self._pieces)
+            self._pieces.clear()
+        requests: list[Request] = []
+        at, size = 0, len(data)
+        self._missing = 0
+        while size - at >= 12:
+            length, xid, operation = _REQUEST(data, at)
+            if not 8 <= length <= MAX_REQUEST:
+                most = MAX_WATCHES if operation in (SET_WATCHES, SET_WATCHES2) else MAX_REQUEST
+                if not 8 <= length <= most:
+                    self.fault = f"a request of {length:,} bytes; it may have 8 to {most:,}"
+                    return requests
+            end = at + 4 + length
+            if end > size:
+                self._missing = end - size
+                break
+            requests.append((xid, operation, data[at + 12 : end]))
+            at = end
+        if at < size:
+            self._pieces.append(data[at:])
+        return requests
