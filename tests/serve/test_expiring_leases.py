@@ -20,6 +20,16 @@ def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
         assert deadlines.over() == over, now_ms
 
 
+def test_an_expired_lease_gets_no_new_time_while_no_leader_ends_it() -> None:
+    deadlines = Deadlines(0)
+    deadlines.renew([(b"a", 1, 8000)], 0)
+    found = []
+    for now_ms in range(250, 11_000, 250):
+        deadlines.renew((), now_ms)
+        found += [now_ms] * len(deadlines.over())
+    assert (found, deadlines.left_ms(b"a")) == ([9250, 10_500], 0)
+
+
 def test_a_renewal_begins_the_time_anew() -> None:
     deadlines = Deadlines(0)
     deadlines.renew([(b"a", 1, 1000)], 0)

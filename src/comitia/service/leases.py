@@ -27,6 +27,8 @@ SPARE = 8
 """A lease gets 1/8 more than its time to live: its owner, which counts from before it sent the
 renewal, knows of the end before any other client can take over.
 """
+AGAIN_MS = 1000
+"""A member that becomes the leader ends within this time the leases that expired before."""
 PAUSE_MS = 1000
 """A member that made no check for this long was paused itself: renewals may be on their way."""
 
@@ -58,7 +60,7 @@ class Deadlines:
     def over(self) -> list[tuple[bytes, int]]:
         """Return name and renewal of the expired leases.
 
-        Each gets the same time once more, in case its end is not decided, unless it is forgotten.
+        Each is returned again soon, in case its end is not decided, unless it is forgotten.
         """
         found = []
         while self._order and self._order[0][0] < self._running_ms:
@@ -68,8 +70,7 @@ class Deadlines:
             renewal, ttl_ms, end_ms = self._leases[name]
             if end_ms < self._running_ms:
                 found.append((name, renewal))
-                end_ms = self._end(ttl_ms)
-                self._leases[name] = renewal, ttl_ms, end_ms
+                end_ms = self._running_ms + min(ttl_ms, AGAIN_MS)
             heappush(self._order, (end_ms, name))
         return found
 
