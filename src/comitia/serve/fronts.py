@@ -49,8 +49,21 @@ def _zookeeper_door(backend: Beside, machine: Any) -> Door:
     return door.Door(backend, machine)
 
 
+def _etcd_machine() -> Machine:
+    from comitia.machines.etcd.machine import Etcd
+
+    return Etcd()
+
+
+def _etcd_door(backend: Beside, machine: Any) -> Door:
+    from comitia.serve.etcd.door import EtcdDoor
+
+    return EtcdDoor(backend, machine)
+
+
 FURTHER: dict[str, Further] = {
     "zookeeper": Further(_zookeeper_machine, _zookeeper_door, needs=2),
+    "etcd": Further(_etcd_machine, _etcd_door, needs=2),
 }
 """By name, as in the configuration and the log."""
 

@@ -72,6 +72,7 @@ class Certificates:
         for context in (self._peers, self._dialled):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.verify_mode = ssl.CERT_REQUIRED
+        self._further: list[ssl.SSLContext] = []
         self._broken: str | None = None
         self._forgives = data is not None and (data / "identity").exists()
         self._flaw: str | None = None
@@ -86,6 +87,17 @@ class Certificates:
     def clients(self) -> ssl.SSLContext:
         """Return the TLS context for clients, which need no certificate."""
         return self._clients
+
+    def asking(self, protocols: list[str]) -> ssl.SSLContext:
+        """Return a TLS context for clients that may show a certificate of the authority, and may
+        choose one of the application `protocols`.
+        """
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_OPTIONAL
+        context.set_alpn_protocols(protocols)
+        _load(context, self._folder)
+        self._further.append(context)
+        return context
 
     def who(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the node at the other end of a connection, by its certificate."""
@@ -150,7 +162,7 @@ class Certificates:
         flaw = self.refusal()
         if flaw is not None and not self._forgives:
             raise CertificateError(flaw)
-        for context in (self._peers, self._dialled, self._clients):
+        for context in (self._peers, self._dialled, self._clients, *self._further):
             _load(context, self._folder)
         self.end_s, self._flaw, self._forgives = end_s, flaw, flaw is not None
 

@@ -1,0 +1,68 @@
+"""The leases.  The machine only numbers their renewals; `comitia.service.leases` times them."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Refused
+
+SHORTEST_S, LONGEST_S = 2, 9_000_000_000
+"""The limits of etcd with its default settings."""
+
+
+class Lease(NamedTuple):
+    """The state of one lease."""
+
+    ttl_s: int
+    grant: int
+    """The number of its first renewal: a client may use the ID of an ended lease again."""
+    renewal: int
+
+
+class Leases:
+    """All leases, by their IDs."""
+
+    def __init__(self, held: dict[int, Lease] | None = None, renewals: int = 0) -> None:
+        self.held = held or {}
+        self.renewals = renewals
+        self._renewed = set(self.held)
+
+    def grant(self, id: int, ttl_s: int) -> int:
+        """Begin a lease; return the time to live that it gets.  Raises Refused."""
+        if ttl_s > LONGEST_S:
+            raise Refused(errors.TTL_TOO_LARGE)
+        if not id:
+            raise Refused(errors.LEASE_NOT_FOUND)
+        if id in self.held:
+            raise Refused(errors.LEASE_EXISTS)
+        self.held[id] = Lease(max(ttl_s, SHORTEST_S), self.renewals + 1, 0)
+        return self.renew(id)
+
+    def renew(self, id: int) -> int:
+        """Renew a lease; return its time to live, or 0 if it has ended."""
+        lease = self.held.get(id)
+        if lease is None:
+            return 0
+        self.renewals += 1
+        self.held[id] = Lease(lease.ttl_s, lease.grant, self.renewals)
+        self._renewed.add(id)
+        return lease.ttl_s
+
+    def end(self, id: int) -> None:
+        """Forget a lease that exists."""
+        del self.held[id]
+        self._renewed.discard(id)
+
+    def name(self, id: int) -> bytes:
+        """Return the name by which members time a lease that exists."""
+        return b"%d %d" % (id, self.held[id].grant)
+
+    def renewed(self) -> list[tuple[bytes, int, int]]:
+        """Return name, renewal and time to live of each lease renewed since the last call."""
+        ids, self._renewed = sorted(self._renewed), set()
+        return [(self.name(id), self.held[id].renewal, 1000 * self.held[id].ttl_s) for id in ids]
+
+    def unrenewed(self, id: int, renewal: int) -> bool:
+        """Return whether a lease exists, and `renewal` is its last."""
+        return id in self.held and self.held[id].renewal == renewal

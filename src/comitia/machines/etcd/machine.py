@@ -1,0 +1,449 @@
+"""The machine behind the etcd door.
+
+A command has three words: its name, the client's credentials (`users.py`), and the request as a
+MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
+its header.  The reply to a long RANGE also has its first records and the number of missing ones,
+which the door fetches page by page.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
+from hashlib import blake2b
+from itertools import chain, islice
+from typing import Any
+
+import msgspec
+
+from comitia.kernel import DecodeError
+from comitia.machines.etcd import errors, ranges, requests, transactions
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.leases import Lease, Leases
+from comitia.machines.etcd.loading import NOT_EMPTY, Loading
+from comitia.machines.etcd.records import Record, listed
+from comitia.machines.etcd.retention import Retention
+from comitia.machines.etcd.store import PAGE, Event, Store
+from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
+from comitia.machines.machine import Command, Millis, Told
+from comitia.machines.reply import Reply
+from comitia.machines.varints import delimited, number
+
+FORMAT = "etcd 1"
+CHUNK = 256 << 10
+LONG = 64 << 10
+"""The records of a RANGE are not copied into the reply if they have more bytes than this."""
+GET, ACTIVATE, DEACTIVATE = range(3)
+NOSPACE = 1
+_KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
+
+Change = tuple[int, Sequence[Event]]
+"""A revision and its events; a change without events announces a compaction at that revision."""
+
+encode = msgspec.msgpack.Encoder().encode
+_MALFORMED = Status(Code.INVALID_ARGUMENT, "comitia: the machine knows no such command").failure()
+
+
+class _Head(msgspec.Struct, array_like=True):
+    """The first chunk of a snapshot: everything but the records."""
+
+    format: str
+    revision: int
+    compacted: int
+    floor: int
+    written: int
+    leases: list[tuple[int, Lease]]
+    renewals: int
+    users: Users
+    alarms: list[tuple[int, int]]
+    retention: Retention
+    loaded: int
+    loading: tuple[int, dict[int, int], int] | None
+
+
+class Etcd:
+    """Keys, leases and users; see `comitia.machines.machine` for each call."""
+
+    knows = level = 0
+
+    def __init__(self) -> None:
+        self.store = Store()
+        self.leases = Leases()
+        self.users = Users()
+        self.alarms: set[tuple[int, int]] = set()
+        """The member and the kind of each alarm that a client has raised."""
+        self._retention = Retention()
+        self._loading: Loading | None = None
+        self._loaded = 0  # the ID of the finished import
+        self._tell: Callable[[Sequence[Change] | None], None] | None = None
+        self._changes: list[Change] = []
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: Millis = 0,
+        origin: int = 0,
+        told: Told | None = None,
+    ) -> list[Reply]:
+        """Execute `commands` in order."""
+        replies = [self._execute(each, True) for each in commands]
+        store = self.store
+        if (cut := self._retention.note(time_ms, store.revision, store.written)) > store.compacted:
+            self._compact_at(cut)
+        self._report()
+        if told is not None:
+            told(replies)
+        store.free(2 * len(commands) + 50)
+        return replies
+
+    def read(
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+    ) -> list[Reply]:
+        """Execute `commands`, which only read."""
+        replies = [self._execute(each, False) for each in commands]
+        if told is not None:
+            told(replies)
+        return replies
+
+    def _execute(self, command: Command, may_write: bool) -> Reply:
+        try:
+            name, credentials, encoded = command
+            decode, execute, writes = _commands()[name]
+            request = decode(encoded)
+        except (ValueError, KeyError, msgspec.MsgspecError, RecursionError):
+            return _MALFORMED
+        if writes and not may_write:
+            return _MALFORMED
+        try:
+            response = execute(self, credentials, request)
+        except Refused as refusal:
+            return refusal.status.failure()
+        store = self.store
+        if store.pending:
+            self._changes.append((store.revision + 1, store.commit()))
+        return (
+            (store.revision, response) if type(response) is bytes else (store.revision, *response)
+        )
+
+    def follow(self, tell: Callable[[Sequence[Change] | None], None] | None) -> None:
+        """Call `tell` with the changes of each batch, before its replies."""
+        self._tell = tell
+
+    def _report(self) -> None:
+        changes, self._changes = self._changes, []
+        if changes and self._tell is not None:
+            self._tell(changes)
+
+    # -- keys --
+
+    def _range(self, credentials: bytes, request: requests.Range) -> Any:
+        ranges.validate(request)
+        if rights := self.users.rights(credentials):
+            rights.require(READ, request.key, request.range_end)
+        store = self.store
+        if request.range_end or request != requests.Range(request.key):
+            store.check(request.revision)
+        elif len(found := store.live.get(request.key, b"")) < LONG:  # the usual request
+            return found and delimited(2, found) + b"\x20\x01"
+        records, missing, last = ranges.select(store, request, PAGE)
+        if missing or sum(map(len, records)) > LONG:
+            return last, records, missing
+        return listed(2, records) + last
+
+    def _put(self, credentials: bytes, request: requests.Put) -> bytes:
+        transactions.validate_put(request)
+        if rights := self.users.rights(credentials):
+            self._permit(rights, request)
+        if self.alarms:
+            self._require_space()
+        transactions.check_put(self.store, self.leases.held, request)
+        return transactions.put(self.store, request)
+
+    def _delete(self, credentials: bytes, request: requests.Delete) -> bytes:
+        if not request.key:
+            raise Refused(errors.EMPTY_KEY)
+        if rights := self.users.rights(credentials):
+            self._permit(rights, request)
+        return transactions.delete(self.store, request)
+
+    def _txn(self, credentials: bytes, request: requests.Txn) -> bytes:
+        transactions.validate(request)
+        if rights := self.users.rights(credentials):
+            for part in transactions.parts(request):
+                self._permit(rights, part)
+        if self.alarms and any(type(p) is requests.Put for p in transactions.parts(request)):
+            self._require_space()
+        plan = transactions.plan(self.store, self.leases.held, request)
+        return transactions.execute(self.store, plan)
+
+    def _reading_txn(self, credentials: bytes, request: requests.Txn) -> bytes:
+        if any(isinstance(p, requests.Put | requests.Delete) for p in transactions.parts(request)):
+            raise Refused(Status.of(_MALFORMED))
+        return self._txn(credentials, request)
+
+    def _permit(self, rights: Rights, part: transactions.Step | requests.Compare) -> None:
+        end = b"" if isinstance(part, requests.Put) else part.range_end
+        if isinstance(part, requests.Range | requests.Compare) or part.prev_kv:
+            rights.require(READ, part.key, end)
+        if isinstance(part, requests.Put | requests.Delete):
+            rights.require(WRITE, part.key, end)
+        if isinstance(part, requests.Put):
+            self._permit_lease(rights, WRITE, part.lease)
+
+    def _permit_lease(self, rights: Rights | None, access: int, lease: int) -> None:
+        if rights is not None:
+            for key in self.store.attached.get(lease, ()):
+                rights.require(access, key)
+
+    def _compact(self, credentials: bytes, request: requests.Compact) -> bytes:
+        self.users.name(credentials)
+        # As in etcd, a store that was never compacted accepts revision 0.
+        if request.revision <= (self.store.compacted or -1):
+            raise Refused(errors.COMPACTED)
+        self.store.check(request.revision)
+        self._compact_at(request.revision)
+        return b""
+
+    def _compact_at(self, revision: int) -> None:
+        self.store.compact(revision)
+        self._changes.append((revision, ()))
+
+    # -- leases --
+
+    def _grant(self, credentials: bytes, request: requests.Lease) -> bytes:
+        self.users.name(credentials)
+        self._require_space()
+        return number(2, request.ID) + number(3, self.leases.grant(request.ID, request.TTL))
+
+    def _keep_alive(self, credentials: bytes, request: requests.Lease) -> bytes:
+        self.users.name(credentials)
+        return number(2, request.ID) + number(3, self.leases.renew(request.ID))
+
+    def _revoke(self, credentials: bytes, request: requests.Lease) -> bytes:
+        self._permit_lease(self.users.rights(credentials), WRITE, request.ID)
+        if request.ID not in self.leases.held:
+            raise Refused(errors.LEASE_NOT_FOUND)
+        self.leases.end(request.ID)
+        for key in sorted(self.store.attached.get(request.ID, ())):
+            self.store.delete(key)
+        return b""
+
+    def _expire(self, credentials: bytes, request: requests.Lease) -> bytes:
+        """End a lease, unless a renewal has reached the log before this command."""
+        unrenewed = self.leases.unrenewed(request.ID, request.renewal)
+        return self._revoke(credentials, request) if unrenewed else b""
+
+    def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
+        """Return the response without the remaining time, and the name and time of the lease."""
+        rights, lease = self.users.rights(credentials), self.leases.held.get(request.ID)
+        if lease is None:
+            return number(2, request.ID) + number(3, -1)
+        response = number(2, request.ID) + number(4, lease.ttl_s)
+        if request.keys:
+            self._permit_lease(rights, READ, request.ID)
+            response += listed(5, sorted(self.store.attached.get(request.ID, ())))
+        return response, self.leases.name(request.ID), lease.ttl_s
+
+    def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
+        self.users.name(credentials)
+        return listed(2, (number(1, id) for id in sorted(self.leases.held)))
+
+    def renewed(self) -> list[tuple[bytes, int, Millis]]:
+        """Return each lease that began or was renewed since the last call."""
+        return self.leases.renewed()
+
+    def expire(self, name: bytes, renewal: int) -> Command | None:
+        """Return the command that ends a lease which was not renewed again."""
+        id = int(name.split()[0])
+        if not self.leases.unrenewed(id, renewal):
+            return None
+        return [b"EXPIRE", OPERATOR, encode({"ID": id, "renewal": renewal})]
+
+    # -- maintenance --
+
+    def _alarms(self, credentials: bytes, request: requests.Alarm) -> bytes:
+        return _alarmed(each for each in self.alarms if request.alarm in (0, each[1]))
+
+    def _alarm(self, credentials: bytes, request: requests.Alarm) -> bytes:
+        self.users.require_root(credentials)
+        alarm, before = (request.memberID, request.alarm), set(self.alarms)
+        if request.action == ACTIVATE and request.alarm:
+            self.alarms.add(alarm)
+            return _alarmed([alarm])
+        if request.action == DEACTIVATE:
+            self.alarms.discard(alarm)
+        return _alarmed(before - self.alarms)
+
+    def _require_space(self) -> None:
+        if any(kind == NOSPACE for _, kind in self.alarms):
+            raise Refused(errors.NO_SPACE)
+
+    def _root(self, credentials: bytes, request: requests.Request) -> bytes:
+        self.users.require_root(credentials)
+        return b""
+
+    def _load(self, credentials: bytes, part: requests.Load) -> bytes:
+        self.users.require_root(credentials)
+        if part.revision and part.ID and self._loaded == part.ID:
+            return number(2, part.count)  # the client repeats the last part
+        if self.store.revision > 1 or self.store.live:
+            self._loading = None
+            raise Refused(NOT_EMPTY)
+        if self._loading is None or self._loading.id != part.ID:
+            self._loading = Loading(part.ID)
+        loading = self._loading
+        loading.add(part)
+        if part.revision:
+            self.store, self._loading, self._loaded = loading.finish(part), None, part.ID
+            for id, ttl_s in sorted(loading.leases.items()):
+                if id not in self.leases.held:
+                    self.leases.grant(id, ttl_s)
+            self._changes.clear()
+            if self._tell is not None:
+                self._tell(None)
+        return number(2, len(loading.records))
+
+    # -- the whole --
+
+    def due(self, now_ms: Millis) -> bool:
+        """Return False: only leases end, and the members time them."""
+        return False
+
+    def facts(self) -> Mapping[str, str]:
+        """Return the numbers of keys and leases, and the revision."""
+        keys, leases = len(self.store.live), len(self.leases.held)
+        return {"etcd": f"keys={keys},leases={leases},revision={self.store.revision}"}
+
+    def forget(self, origin: int) -> None:
+        """Do nothing: no state belongs to a connection."""
+
+    def digest(self) -> bytes:
+        """Return 32 bytes that equal states share, however much each member has freed."""
+        digest = blake2b(digest_size=32)
+        for chunk in self.snapshot():
+            digest.update(chunk)
+        return digest.digest()
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the present state, in chunks, while `apply` goes on."""
+        store, loading, copy = self.store, self._loading, self.store.copy()
+        head = _Head(
+            FORMAT,
+            store.revision,
+            store.compacted,
+            store.floor,
+            store.written,
+            list(self.leases.held.items()),
+            self.leases.renewals,
+            self.users,
+            sorted(self.alarms),
+            self._retention,
+            self._loaded,
+            None if loading is None else (loading.id, loading.leases, loading.newest),
+        )
+        return chain(
+            [encode(head)],
+            _chunks(_KEYS, copy.keys(copy.floor)),
+            _chunks(_HISTORY, copy.history()),
+            _chunks(_LOADED, islice(loading.records, len(loading.records)) if loading else ()),
+        )
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state; raises DecodeError if `chunks` hold none."""
+        rest, store = filter(None, chunks), Store()
+        decode = msgspec.msgpack.Decoder(tuple[int, list[bytes]]).decode
+        try:
+            head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
+            loading = None if head.loading is None else Loading(*head.loading)
+            store.revision = store.floor = head.floor
+            takers = {_KEYS: store.load, _HISTORY: store.replay}
+            for kind, records in map(decode, rest):
+                (loading.keep if loading and kind == _LOADED else takers[kind])(records)
+        except (msgspec.MsgspecError, ValueError, LookupError) as error:
+            raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
+        if store.pending:
+            store.commit()
+        if (head.format, head.revision) != (FORMAT, store.revision):
+            raise DecodeError(f"no complete snapshot of {FORMAT}")
+        store.compacted, store.written = head.compacted, head.written
+        self.store, self.leases = store, Leases(dict(head.leases), head.renewals)
+        self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
+        self._loading, self._loaded = loading, head.loaded
+        if self._tell is not None:
+            self._tell(None)
+
+
+def _alarmed(alarms: Iterable[tuple[int, int]]) -> bytes:
+    return listed(2, (number(1, member) + number(2, kind) for member, kind in sorted(alarms)))
+
+
+def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:
+    chunk: list[Record] = []
+    size = 0
+    for each in records:
+        chunk.append(each)
+        size += len(each)
+        if size >= CHUNK or len(chunk) >= PAGE:
+            yield encode((kind, chunk))
+            chunk, size = [], 0
+    if chunk:
+        yield encode((kind, chunk))
+
+
+_Execute = Callable[[Etcd, bytes, Any], Any]
+
+
+def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> Any:
+    return how(machine.users, credentials, request)
+
+
+def _change_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> bytes:
+    return machine.users.change(how, credentials, request)
+
+
+@cache
+def _commands() -> dict[bytes, tuple[Callable[[bytes], Any], _Execute, bool]]:
+    """Return for each command the decoder of its request, its function, and whether it writes."""
+    reads: dict[bytes, tuple[type, _Execute]] = {
+        b"RANGE": (requests.Range, Etcd._range),
+        b"READINGTXN": (requests.Txn, Etcd._reading_txn),
+        b"TIMETOLIVE": (requests.Lease, Etcd._time_to_live),
+        b"LEASES": (requests.Request, Etcd._leases),
+        b"ALARMS": (requests.Alarm, Etcd._alarms),
+        b"ISROOT": (requests.Request, Etcd._root),
+        b"AUTHSTATUS": (requests.Auth, partial(_ask_users, Users.status)),
+        b"USERGET": (requests.Auth, partial(_ask_users, Users.user_get)),
+        b"USERLIST": (requests.Auth, partial(_ask_users, Users.user_list)),
+        b"ROLEGET": (requests.Auth, partial(_ask_users, Users.role_get)),
+        b"ROLELIST": (requests.Auth, partial(_ask_users, Users.role_list)),
+    }
+    writes: dict[bytes, tuple[type, _Execute]] = {
+        b"PUT": (requests.Put, Etcd._put),
+        b"DELETE": (requests.Delete, Etcd._delete),
+        b"TXN": (requests.Txn, Etcd._txn),
+        b"COMPACT": (requests.Compact, Etcd._compact),
+        b"GRANT": (requests.Lease, Etcd._grant),
+        b"KEEPALIVE": (requests.Lease, Etcd._keep_alive),
+        b"REVOKE": (requests.Lease, Etcd._revoke),
+        b"EXPIRE": (requests.Lease, Etcd._expire),
+        b"ALARM": (requests.Alarm, Etcd._alarm),
+        b"LOAD": (requests.Load, Etcd._load),
+    }
+    for name, how in {
+        b"AUTHENABLE": Users.enable,
+        b"AUTHDISABLE": Users.disable,
+        b"USERADD": Users.user_add,
+        b"USERDELETE": Users.user_delete,
+        b"USERCHANGEPASSWORD": Users.user_change_password,
+        b"USERGRANTROLE": Users.user_grant_role,
+        b"USERREVOKEROLE": Users.user_revoke_role,
+        b"ROLEADD": Users.role_add,
+        b"ROLEDELETE": Users.role_delete,
+        b"ROLEGRANTPERMISSION": Users.role_grant_permission,
+        b"ROLEREVOKEPERMISSION": Users.role_revoke_permission,
+    }.items():
+        writes[name] = requests.Auth, partial(_change_users, how)
+    return {
+        name: (msgspec.msgpack.Decoder(kind).decode, execute, name in writes)
+        for name, (kind, execute) in (reads | writes).items()
+    }

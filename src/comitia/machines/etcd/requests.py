@@ -1,0 +1,134 @@
+"""The requests that commands carry, with the names that their fields have in etcd's rpc.proto."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+
+Int = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+
+
+class Request(msgspec.Struct, gc=False):
+    """A request without fields; a field that a request does not declare is ignored."""
+
+
+class Range(Request):
+    key: bytes = b""
+    range_end: bytes = b""
+    limit: Int = 0
+    revision: Int = 0
+    sort_order: int = 0
+    sort_target: int = 0
+    keys_only: bool = False
+    count_only: bool = False
+    min_mod_revision: int = 0
+    max_mod_revision: int = 0
+    min_create_revision: int = 0
+    max_create_revision: int = 0
+
+
+class Put(Request):
+    key: bytes = b""
+    value: bytes = b""
+    lease: Int = 0
+    prev_kv: bool = False
+    ignore_value: bool = False
+    ignore_lease: bool = False
+
+
+class Delete(Request):
+    key: bytes = b""
+    range_end: bytes = b""
+    prev_kv: bool = False
+
+
+class Compare(Request):
+    result: int = 0
+    target: int = 0
+    key: bytes = b""
+    range_end: bytes = b""
+    version: int = 0
+    create_revision: int = 0
+    mod_revision: int = 0
+    value: bytes = b""
+    lease: int = 0
+
+
+class Operation(Request):
+    request_range: Range | None = None
+    request_put: Put | None = None
+    request_delete_range: Delete | None = None
+    request_txn: Txn | None = None
+
+    @property
+    def request(self) -> Range | Put | Delete | Txn | None:
+        """Return the one request that is set."""
+        return (
+            self.request_range or self.request_put or self.request_delete_range or self.request_txn
+        )
+
+
+class Txn(Request):
+    compare: list[Compare] = []
+    success: list[Operation] = []
+    failure: list[Operation] = []
+
+
+class Compact(Request):
+    revision: Int = 0
+
+
+class Lease(Request):
+    """Any request about one lease."""
+
+    ID: Int = 0
+    TTL: Int = 0
+    keys: bool = False
+    renewal: int = 0
+
+
+class Alarm(Request):
+    action: int = 0
+    memberID: Annotated[int, msgspec.Meta(ge=0)] = 0
+    alarm: Int = 0
+
+
+class Permission(Request):
+    permType: Int = 0
+    key: bytes = b""
+    range_end: bytes = b""
+
+
+class Auth(Request):
+    """Any request about users and roles."""
+
+    name: str = ""
+    user: str = ""
+    role: str = ""
+    hashed: bytes = b""
+    """The password as the front door has hashed it."""
+    secret: bytes = b""
+    """Random bytes from the front door, which sign tokens."""
+    perm: Permission | None = None
+    key: bytes = b""
+    range_end: bytes = b""
+
+
+class KeyValue(Request):
+    key: bytes = b""
+    create_revision: Int = 0
+    mod_revision: Int = 0
+    version: Int = 0
+    value: bytes = b""
+    lease: Int = 0
+
+
+class Load(Request):
+    """One part of an import: see `comitia.machines.etcd.loading`."""
+
+    ID: Int = 0
+    kvs: list[KeyValue] = []
+    leases: list[Lease] = []
+    revision: Int = 0
+    count: Int = 0

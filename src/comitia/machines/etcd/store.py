@@ -1,0 +1,282 @@
+"""Keys with their history: the store can show every revision since the last compaction.
+
+A record is kept once, and found in two ways: by its key, for reads, and by its revision, for
+watches.  A compaction only moves a number; each member then frees the records by itself, a few at
+a time.  A snapshot needs no copy: it reads an old revision, and the store frees nothing meanwhile.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import islice
+from weakref import WeakSet
+
+from sortedcontainers import SortedList
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.records import (
+    Record,
+    deletion,
+    is_deletion,
+    key_of,
+    mod_of,
+    numbers_of,
+    record,
+)
+
+EVERYTHING = b"\0"
+"""As the end of a range: all keys from its beginning on."""
+PAGE = 1000
+"""The number of records that take about a millisecond."""
+OVERHEAD = 250
+"""The bytes of memory that a record needs besides its own."""
+
+Event = tuple[bytes, Record, Record | None]
+"""A key, its new record, and its record before, if it existed."""
+
+
+def within(key: bytes, begin: bytes, end: bytes) -> bool:
+    """Return whether `key` is in a range; a range without an end is one key."""
+    return begin <= key and (key < end or end == EVERYTHING) if end else key == begin
+
+
+def _between(keys: SortedList, begin: bytes, end: bytes) -> Iterator[bytes]:
+    found: Iterator[bytes] = keys.irange(begin, None if end == EVERYTHING else end, (True, False))
+    return found
+
+
+class Store:
+    """All keys.  `put` and `delete` write the coming revision, and `commit` completes it."""
+
+    def __init__(self) -> None:
+        self.revision = 1
+        self.compacted = 0
+        """Clients cannot read revisions before this one."""
+        self.floor = 1
+        """The history begins with the keys of this revision, and has all events after it."""
+        self.live: dict[bytes, Record] = {}
+        self.attached: dict[int, set[bytes]] = {}
+        """The keys of each lease that has any."""
+        self.size = 0
+        """The bytes of all records that exist now."""
+        self.written = 0
+        """The memory that all records ever written have needed."""
+        self.pending: list[Event] = []
+        """The events of the coming revision."""
+        self._order = SortedList()  # the keys of `live`
+        self._gone = SortedList()  # deleted keys that still have a history
+        self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
+        self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
+        self._freed = 0  # so many entries at the front of the log are empty
+        self._copies: WeakSet[Copy] = WeakSet()
+
+    # -- reading --
+
+    @property
+    def shown(self) -> int:
+        """Return the revision that reads show: inside a transaction, perhaps the coming one."""
+        return self.revision + 1 if self.pending else self.revision
+
+    @property
+    def first_event(self) -> int:
+        """Return the earliest revision at which a watch may begin."""
+        return self.floor + 1 if self.floor > 1 else self.compacted
+
+    def check(self, revision: int) -> None:
+        """Raise Refused unless `revision` can be read; zero and less mean the newest."""
+        if revision > self.revision:
+            raise Refused(errors.FUTURE_REVISION)
+        if 0 < revision < self.compacted:
+            raise Refused(errors.COMPACTED)
+
+    def at(self, key: bytes, revision: int) -> Record | None:
+        """Return the record of `key` at `revision`, if it existed then."""
+        found = self.live.get(key)
+        if found is not None and mod_of(found) <= revision:
+            return found
+        older = self._older.get(key, ())
+        place = bisect_right(older, revision, key=mod_of)
+        return older[place - 1] if place and not is_deletion(older[place - 1]) else None
+
+    def records(self, begin: bytes, end: bytes, revision: int = 0) -> Iterator[Record]:
+        """Yield the records of a range by key; the store must not change meanwhile."""
+        newest = revision <= 0 or revision == self.shown
+        if not end:
+            found = self.live.get(begin) if newest else self.at(begin, revision)
+            return iter((found,) if found else ())
+        keys = _between(self._order, begin, end)
+        if newest:
+            return map(self.live.__getitem__, keys)
+        keys = merge(keys, _between(self._gone, begin, end))
+        return filter(None, (self.at(key, revision) for key in keys))
+
+    def count(self, begin: bytes, end: bytes, revision: int = 0) -> int:
+        """Return the number of keys in a range that has an end."""
+        order = self._order
+        last = len(order) if end == EVERYTHING else order.bisect_left(end)
+        count: int = max(0, last - order.bisect_left(begin))
+        if revision <= 0 or revision == self.shown:
+            return count
+        if self.pending or count < self.revision - revision:
+            return sum(1 for _ in self.records(begin, end, revision))
+        # A client that lists a large range page by page asks for a recent revision.
+        since = range(revision + 1, self.revision + 1)
+        for key in {key_of(each) for number in since for each in self.written_at(number)}:
+            if within(key, begin, end):
+                count += (self.at(key, revision) is not None) - (key in self.live)
+        return count
+
+    def written_at(self, revision: int) -> tuple[Record, ...]:
+        """Return the records that a revision after `floor` wrote."""
+        entry = self._log[revision - self.revision - 1]
+        return entry if isinstance(entry, tuple) else (entry,)
+
+    # -- writing --
+
+    def put(self, key: bytes, value: bytes, lease: int) -> Record | None:
+        """Set `key`; return its record before."""
+        revision = self.revision + 1
+        before = self.live.get(key)
+        if before is None:
+            new = record(key, revision, revision, 1, lease, value)
+            self._add(key, new, lease)
+        else:
+            create, _, version, held, _ = numbers_of(before)
+            new = record(key, create, revision, version + 1, lease, value)
+            self._replace(key, before, held, new, lease)
+        self.pending.append((key, new, before))
+        self.written += len(new) + OVERHEAD
+        return before
+
+    def delete(self, key: bytes) -> None:
+        """Delete `key`, which exists."""
+        mark = deletion(key, self.revision + 1)
+        self.pending.append((key, mark, self._remove(key, mark)))
+        self.written += len(mark) + OVERHEAD
+
+    def commit(self) -> list[Event]:
+        """Complete the coming revision, which has changed something; return its events."""
+        events, self.pending = self.pending, []
+        self.revision += 1
+        self._log.append(events[0][1] if len(events) == 1 else tuple(each[1] for each in events))
+        return events
+
+    def _add(self, key: bytes, new: Record, lease: int) -> None:
+        self.live[key] = new
+        self.size += len(new)
+        self._order.add(key)
+        if key in self._older:
+            self._gone.remove(key)
+        if lease:
+            self.attached.setdefault(lease, set()).add(key)
+
+    def _replace(self, key: bytes, before: Record, held: int, new: Record, lease: int) -> None:
+        self.live[key] = new
+        self.size += len(new) - len(before)
+        self._older.setdefault(key, []).append(before)
+        if held != lease:
+            self._detach(key, held)
+            if lease:
+                self.attached.setdefault(lease, set()).add(key)
+
+    def _remove(self, key: bytes, mark: Record) -> Record:
+        before = self.live.pop(key)
+        self.size -= len(before)
+        self._order.remove(key)
+        self._gone.add(key)
+        self._older.setdefault(key, []).extend((before, mark))
+        self._detach(key, numbers_of(before)[3])
+        return before
+
+    def _detach(self, key: bytes, lease: int) -> None:
+        if lease:
+            self.attached[lease].remove(key)
+            if not self.attached[lease]:
+                del self.attached[lease]
+
+    # -- compaction --
+
+    def compact(self, revision: int) -> None:
+        """Give up the revisions before `revision`, which stays with its events."""
+        self.compacted = revision
+        self.floor = max(self.floor, revision - 1)
+
+    def free(self, most: int = PAGE) -> bool:
+        """Free the records of about `most` compacted events; return whether there are more."""
+        unwanted = len(self._log) - (self.revision - self.floor)
+        if not unwanted or self._copies:
+            return False
+        while self._freed < unwanted and most > 0:
+            entry, self._log[self._freed] = self._log[self._freed], ()
+            self._freed += 1
+            for each in entry if isinstance(entry, tuple) else (entry,):
+                self._trim(key_of(each))
+                most -= 1
+        if self._freed < unwanted:
+            return True
+        del self._log[:unwanted]
+        self._freed = 0
+        return False
+
+    def _trim(self, key: bytes) -> None:
+        """Drop the records of `key` that no revision from `floor` on shows."""
+        older = self._older.get(key)
+        if older is None:
+            return
+        if mod_of(self.live.get(key) or older[-1]) <= self.floor:
+            del self._older[key]
+            if key not in self.live:
+                self._gone.remove(key)
+        elif place := bisect_right(older, self.floor, key=mod_of):
+            del older[: place if is_deletion(older[place - 1]) else place - 1]
+            if not older:
+                del self._older[key]
+
+    # -- snapshots --
+
+    def copy(self) -> Copy:
+        """Return the present keys and history; nothing is freed while the result is in use."""
+        made = Copy(self)
+        self._copies.add(made)
+        return made
+
+    def load(self, records: Iterable[Record]) -> None:
+        """Add keys that existed at `floor`."""
+        for each in records:
+            self._add(key_of(each), each, numbers_of(each)[3])
+
+    def replay(self, records: Iterable[Record]) -> None:
+        """Add records of the history in their order; `commit` the last revision afterwards."""
+        for each in records:
+            key = key_of(each)
+            if self.pending and mod_of(each) > self.revision + 1:
+                self.commit()
+            if is_deletion(each):
+                self._remove(key, each)
+            elif (before := self.live.get(key)) is None:
+                self._add(key, each, numbers_of(each)[3])
+            else:
+                self._replace(key, before, numbers_of(before)[3], each, numbers_of(each)[3])
+            self.pending.append((key, each, None))
+
+
+class Copy:
+    """A store at one moment, which can be read while the store changes."""
+
+    def __init__(self, store: Store) -> None:
+        self._store, self.floor, self.revision = store, store.floor, store.revision
+
+    def keys(self, revision: int) -> Iterator[Record]:
+        """Yield the records of all keys at `revision`, by key."""
+        begin = b""
+        while page := list(islice(self._store.records(begin, EVERYTHING, revision), PAGE)):
+            yield from page
+            begin = key_of(page[-1]) + b"\0"
+
+    def history(self) -> Iterator[Record]:
+        """Yield the records of all events after `floor`, in order."""
+        for revision in range(self.floor + 1, self.revision + 1):
+            yield from self._store.written_at(revision)

@@ -1,0 +1,242 @@
+"""Users, roles and their permissions.
+
+Every command carries the credentials of its client, and the machine judges them when it executes
+the command.  So a revoked permission is never used afterwards, whichever member the client asks.
+Tokens are signed with a secret in the state: they hold on every member and after a restart, until
+the user's password changes or authentication is disabled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import blake2b
+from hmac import compare_digest
+
+import msgspec
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.requests import Auth
+from comitia.machines.etcd.store import EVERYTHING
+from comitia.machines.varints import delimited, number
+
+ROOT = "root"
+READ, WRITE, READWRITE = range(3)
+
+# Credentials are empty, or one of these bytes and what it announces.
+TOKEN = b"t"
+"""A token follows; it is ignored while authentication is disabled."""
+REQUIRED = b"T"
+"""A token must follow, because the member has a password."""
+CERTIFIED = b"C"
+"""The common name of the client's certificate follows, which is the name of its user."""
+OPERATOR = b"R"
+"""The client knows the member's password, and may do everything."""
+
+Grant = tuple[bytes, bytes, int]
+"""The beginning and end of a range, and READ, WRITE or READWRITE."""
+
+
+class User(msgspec.Struct, array_like=True):
+    """One user."""
+
+    hashed: bytes
+    """The salted hash of the password; empty if the user only has a certificate."""
+    since: int
+    """The revision of the users at which the password was set."""
+    roles: list[str] = []
+
+
+class Rights:
+    """The ranges that a user who is not root may read and write."""
+
+    def __init__(self, grants: list[Grant]) -> None:
+        self._grants = sorted(grants)
+
+    def require(self, access: int, begin: bytes, end: bytes = b"") -> None:
+        """Raise Refused unless the grants together cover the range."""
+        end = end or begin + b"\0"
+        for first, last, kind in self._grants:
+            if kind in (access, READWRITE) and first <= begin:
+                if last == EVERYTHING:
+                    return
+                last = last or first + b"\0"
+                if end != EVERYTHING and begin < last >= end:
+                    return
+                begin = max(begin, last)
+        raise Refused(errors.PERMISSION_DENIED)
+
+
+class Users(msgspec.Struct, array_like=True):
+    """All users and roles.  The methods that take a request return a response without a header."""
+
+    secret: bytes = b""
+    """Signs the tokens; empty while authentication is disabled."""
+    revision: int = 1
+    users: dict[str, User] = {}
+    roles: dict[str, list[Grant]] = {}
+
+    # -- judging clients --
+
+    def name(self, credentials: bytes) -> str | None:
+        """Return the client's user, or None if it may do everything.  Raises Refused."""
+        kind, shown = credentials[:1], credentials[1:]
+        if kind == OPERATOR or not (self.secret or kind == REQUIRED):
+            return None
+        if not shown:
+            raise Refused(errors.USER_EMPTY)
+        if kind == CERTIFIED:
+            name = shown.decode(errors="replace")
+            if name not in self.users:
+                raise Refused(errors.PERMISSION_DENIED)
+        else:
+            try:
+                name = bytes.fromhex(shown.partition(b".")[0].decode()).decode()
+            except ValueError:
+                raise Refused(errors.INVALID_TOKEN) from None
+            if not (self.secret and name in self.users and compare_digest(shown, self.token(name))):
+                raise Refused(errors.INVALID_TOKEN)
+        return None if ROOT in self.users[name].roles else name
+
+    def rights(self, credentials: bytes) -> Rights | None:
+        """Return the client's rights, or None if it may do everything.  Raises Refused."""
+        name = self.name(credentials)
+        if name is None:
+            return None
+        return Rights([each for role in self.users[name].roles for each in self.roles[role]])
+
+    def require_root(self, credentials: bytes) -> None:
+        """Raise Refused unless the client may do everything."""
+        if self.name(credentials) is not None:
+            raise Refused(errors.PERMISSION_DENIED)
+
+    def token(self, name: str) -> bytes:
+        """Return the token of a user that exists."""
+        signed = b"%d %b" % (self.users[name].since, name.encode())
+        signature = blake2b(signed, key=self.secret, digest_size=20).hexdigest()
+        return f"{name.encode().hex()}.{signature}".encode()
+
+    # -- questions --
+
+    def status(self, credentials: bytes, request: Auth) -> bytes:
+        return number(2, bool(self.secret)) + number(3, self.revision)
+
+    def user_get(self, credentials: bytes, request: Auth) -> bytes:
+        if self.name(credentials) not in (None, request.name):
+            raise Refused(errors.PERMISSION_DENIED)
+        return _names(self._user(request.name).roles)
+
+    def user_list(self, credentials: bytes, request: Auth) -> bytes:
+        self.require_root(credentials)
+        return _names(sorted(self.users))
+
+    def role_get(self, credentials: bytes, request: Auth) -> bytes:
+        name = self.name(credentials)
+        if name is not None and request.role not in self.users[name].roles:
+            raise Refused(errors.PERMISSION_DENIED)
+        grants = self._role(request.role)
+        return b"".join(
+            delimited(2, number(1, kind) + delimited(2, key) + (end and delimited(3, end)))
+            for key, end, kind in (
+                [(b"", EVERYTHING, READWRITE)] if request.role == ROOT else grants
+            )
+        )
+
+    def role_list(self, credentials: bytes, request: Auth) -> bytes:
+        self.require_root(credentials)
+        return _names(sorted(self.roles))
+
+    def _user(self, name: str) -> User:
+        if name not in self.users:
+            raise Refused(errors.USER_NOT_FOUND)
+        return self.users[name]
+
+    def _role(self, name: str) -> list[Grant]:
+        if name not in self.roles:
+            raise Refused(errors.ROLE_NOT_FOUND)
+        return self.roles[name]
+
+    # -- changes, which only root may make --
+
+    def change(
+        self, how: Callable[[Users, Auth], None], credentials: bytes, request: Auth
+    ) -> bytes:
+        """Make one of the following changes."""
+        self.require_root(credentials)
+        how(self, request)
+        self.revision += 1
+        return b""
+
+    def enable(self, request: Auth) -> None:
+        if ROOT not in self.users:
+            raise Refused(errors.NO_ROOT_USER)
+        if ROOT not in self.users[ROOT].roles:
+            raise Refused(errors.NO_ROOT_ROLE)
+        self.secret = self.secret or request.secret[:64]
+
+    def disable(self, request: Auth) -> None:
+        self.secret = b""
+
+    def user_add(self, request: Auth) -> None:
+        if not request.name:
+            raise Refused(errors.USER_EMPTY)
+        if request.name in self.users:
+            raise Refused(errors.USER_EXISTS)
+        self.users[request.name] = User(request.hashed, self.revision)
+
+    def user_delete(self, request: Auth) -> None:
+        if self.secret and request.name == ROOT:
+            raise Refused(errors.INVALID_MANAGEMENT)
+        self._user(request.name)
+        del self.users[request.name]
+
+    def user_change_password(self, request: Auth) -> None:
+        user = self._user(request.name)
+        user.hashed, user.since = request.hashed, self.revision
+
+    def user_grant_role(self, request: Auth) -> None:
+        user = self._user(request.user)
+        if request.role != ROOT:
+            self._role(request.role)
+        user.roles = sorted({*user.roles, request.role})
+
+    def user_revoke_role(self, request: Auth) -> None:
+        if self.secret and request.name == request.role == ROOT:
+            raise Refused(errors.INVALID_MANAGEMENT)
+        user = self._user(request.name)
+        if request.role not in user.roles:
+            raise Refused(errors.ROLE_NOT_GRANTED)
+        user.roles.remove(request.role)
+
+    def role_add(self, request: Auth) -> None:
+        if not request.name:
+            raise Refused(errors.ROLE_EMPTY)
+        if request.name in self.roles:
+            raise Refused(errors.ROLE_EXISTS)
+        self.roles[request.name] = []
+
+    def role_delete(self, request: Auth) -> None:
+        if self.secret and request.role == ROOT:
+            raise Refused(errors.INVALID_MANAGEMENT)
+        self._role(request.role)
+        del self.roles[request.role]
+        for user in self.users.values():
+            user.roles = [each for each in user.roles if each != request.role]
+
+    def role_grant_permission(self, request: Auth) -> None:
+        if request.perm is None:
+            raise Refused(errors.PERMISSION_NOT_GIVEN)
+        span = request.perm.key, request.perm.range_end
+        others = [each for each in self._role(request.name) if each[:2] != span]
+        self.roles[request.name] = sorted([*others, (*span, request.perm.permType)])
+
+    def role_revoke_permission(self, request: Auth) -> None:
+        grants = self._role(request.role)
+        others = [each for each in grants if each[:2] != (request.key, request.range_end)]
+        if others == grants:
+            raise Refused(errors.PERMISSION_NOT_GRANTED)
+        self.roles[request.role] = others
+
+
+def _names(names: list[str]) -> bytes:
+    return b"".join(delimited(2, name.encode()) for name in names)

@@ -1,0 +1,157 @@
+"""One connection: its first bytes tell whether the client speaks gRPC or sends JSON.
+
+Calls are independent of each other, so the connection goes on reading while some await replies.
+The commands in one piece of input go to the log together, and their replies leave in one write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
+
+from comitia.machines.etcd import errors
+from comitia.machines.machine import Command
+from comitia.serve.etcd.call import Call, status_of
+from comitia.serve.etcd.gateway import Gateway
+from comitia.serve.etcd.grpc import Grpc
+from comitia.service.connection import Connection
+from comitia.service.gathering import MAX_BATCH
+from comitia.wire.http2 import PREFACE
+
+if TYPE_CHECKING:
+    from comitia.serve.etcd.services import Services
+
+LISTS = 8
+"""The number of long lists that are sent to one client at a time."""
+
+
+class Speech(Protocol):
+    """The protocol of a connection."""
+
+    def feed(self, data: bytes) -> None:
+        """Handle the client's bytes."""
+
+    def flush(self) -> None:
+        """Write what the client can take."""
+
+    def leave(self) -> None:
+        """Accept no more calls."""
+
+    def close(self) -> None:
+        """The connection has ended, and with it all calls."""
+
+
+class Portion:
+    """Commands of one client that go to the backend together."""
+
+    __slots__ = ("calls", "commands", "size")
+
+    def __init__(self) -> None:
+        self.calls: list[Call] = []
+        self.commands: list[Command] = []
+        self.size = 0
+
+
+class Client(Connection):
+    """A connection with its calls."""
+
+    def __init__(self, services: Services) -> None:
+        super().__init__(services.door)
+        self.services = services
+        self.certified = b""
+        """The common name of the client's certificate, if it has shown one."""
+        self.lasting: dict[Call, None] = {}
+        """The calls that wait for something other than the reply to a command."""
+        self.blocked: dict[Call, Callable[[], None]] = {}
+        """The congested calls, each with the function that continues it."""
+        self.lists = asyncio.Semaphore(LISTS)
+        self._speech: Speech | None = None
+        self._first = b""
+        self._portions: dict[bool, Portion] = {}  # by whether they write
+        self._due = 0  # portions that await replies
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if certificate := transport.get_extra_info("peercert"):
+            subject = dict(pair for part in certificate["subject"] for pair in part)
+            self.certified = subject.get("commonName", "-").encode()
+        self.services.welcome()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        speech, self._speech = self._speech, None
+        if speech is not None:
+            speech.close()
+        super().connection_lost(exc)
+
+    @property
+    def choked(self) -> bool:
+        """Return whether the client does not read."""
+        return self._choked
+
+    def take(self, data: bytes) -> None:
+        if self._speech is None:
+            data, self._first = self._first + data, b""
+            if len(data) < 4 and PREFACE.startswith(data):
+                self._first = data
+                return
+            self._speech = Grpc(self) if data[:4] == PREFACE[:4] else Gateway(self)
+        self._speech.feed(data)
+        self.hand_in()
+        self.services.flush()
+        self.flush()
+
+    def submit(self, call: Call, command: Command, size: int, writes: bool) -> None:
+        """Note a command for `hand_in`; its reply goes to the client."""
+        portion = self._portions.get(writes)
+        if portion is None:
+            portion = self._portions[writes] = Portion()
+        portion.calls.append(call)
+        portion.commands.append(command)
+        portion.size += size
+        call.due += 1
+        if portion.size > MAX_BATCH:
+            self.hand_in()
+
+    def hand_in(self) -> None:
+        """Give the noted commands to the backend."""
+        backend = self.services.backend
+        while self._portions:
+            writes, portion = self._portions.popitem()
+            self._due += 1
+            done = partial(self._answer, portion.calls, writes)
+            (backend.write if writes else backend.read)(portion.commands, portion.size, done)
+
+    def _answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
+        services = self.services
+        for call, outcome in zip(calls, outcomes, strict=True):
+            call.due -= 1
+            if isinstance(outcome, tuple | list):
+                services.respond(call, outcome)
+                if call.complete and call.method.many_requests and not call.due:
+                    call.end()
+            else:
+                call.end(status_of(outcome, writes))
+        self._due -= 1
+        self.flush()
+        if self.busy and not self._due:
+            self.busy = False
+            asyncio.get_running_loop().call_soon(self.proceed)
+
+    def flush(self) -> None:
+        self.services.unflushed.pop(self, None)
+        if self._speech is not None:
+            self._speech.flush()
+        if self.blocked and not self._choked:
+            for call in [call for call in self.blocked if not call.congested]:
+                self.blocked.pop(call)()
+
+    def left(self) -> None:
+        """End the calls that could last for ever; the others get their replies first."""
+        if self._speech is not None:
+            self._speech.leave()
+        for call in list(self.lasting):
+            call.end(errors.STOPPED)
+        self.busy = self._due > 0
+        self.flush()

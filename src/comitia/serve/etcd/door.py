@@ -1,0 +1,50 @@
+"""The port for etcd's clients.  Everything behind it is only imported when a client comes."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+from comitia.machines.etcd.machine import Etcd
+from comitia.net.application import Hosting
+from comitia.net.host import Host
+from comitia.service.beside import Beside
+from comitia.service.port import Port
+
+if TYPE_CHECKING:
+    from comitia.serve.etcd.connection import Client
+    from comitia.serve.etcd.services import Services
+
+PROTOCOLS = ["http/1.1", "h2"]
+"""For TLS.  Clients of gRPC offer only h2; those that offer both want JSON."""
+
+
+class EtcdDoor(Port["Client"]):
+    """Accepts the clients of one member."""
+
+    def __init__(self, backend: Beside, machine: Etcd) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        self._services: Services | None = None
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        assert isinstance(host, Host), (
+            "the door tells clients about members, metrics and the leader"
+        )
+        self.host = host
+        if host.certificates is not None:
+            self.tls = host.certificates.asking(PROTOCOLS)
+        await self.start(listen)
+
+    def connection(self) -> Client:
+        from comitia.serve.etcd.connection import Client
+        from comitia.serve.etcd.services import Services
+
+        if self._services is None:
+            self._services = Services(self)
+        return Client(self._services)
+
+    async def close(self) -> None:
+        await super().close()
+        if self._services is not None:
+            await self._services.close()

@@ -1,0 +1,212 @@
+"""gRPC on a connection of HTTP/2: each stream is one call."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import lru_cache
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from comitia.machines.etcd.errors import Code, Status
+from comitia.machines.etcd.records import Record, listed
+from comitia.machines.varints import varint
+from comitia.serve.etcd.call import LONGEST_MESSAGE, Call
+from comitia.wire import hpack
+from comitia.wire.etcd import METHODS
+from comitia.wire.http2 import ENHANCE_YOUR_CALM, Session, Stream, Violation
+from comitia.wire.protobuf import Malformed
+
+if TYPE_CHECKING:
+    from comitia.serve.etcd.connection import Client
+
+CONGESTED, ALL_CONGESTED = 256 << 10, 8 << 20
+"""The bytes that may wait in one stream, and in all, before watches and lists pause."""
+UNREAD = 128 << 20
+"""A client is disconnected if more bytes wait for it, or if its unfinished requests have more."""
+PORTIONS = 8
+"""The most writes to one client in a turn."""
+
+_BY_PATH = {method.path: method for method in METHODS.values()}
+_HEADERS = hpack.encode((b":status", b"200"), (b"content-type", b"application/grpc"))
+_OK = hpack.encode((b"grpc-status", b"0"))
+_PRINTABLE = bytes(range(0x20, 0x7F)).replace(b"%", b"")
+_PREFIX = 5  # a byte that marks compression, and the length
+
+
+@lru_cache(64)
+def _trailers(status: Status) -> bytes:
+    text = quote(status.text[:1000].encode(errors="replace"), _PRINTABLE)
+    return hpack.encode((b"grpc-status", b"%d" % status.code), (b"grpc-message", text.encode()))
+
+
+class Grpc:
+    """The `Speech` of a connection that began with the preface of HTTP/2."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.session = Session(self._accept)
+        self.unfinished = 0
+        """The bytes of requests that have not arrived completely."""
+
+    def _accept(self, headers: dict[bytes, bytes]) -> Stream:
+        call, client = GrpcCall(), self.client
+        call.grpc, call.client = self, client
+        method = _BY_PATH.get(headers.get(b":path", b""))
+        if method is None:
+            return Unknown(self.session, headers.get(b":path", b"").decode("latin-1"))
+        call.method = method
+        token = headers.get(b"token") or headers.get(b"authorization", b"")
+        call.credentials = client.services.access.credentials(client, token)
+        if method.many_responses:
+            call.needs_leader = headers.get(b"hasleader") == b"true"
+        return call
+
+    def feed(self, data: bytes) -> None:
+        try:
+            self.session.feed(data)
+        except Violation as violation:
+            self.session.leave(violation.code, str(violation))
+            self.session.close()
+            self.client.finish()
+
+    def flush(self) -> None:
+        session, client = self.session, self.client
+        for _ in range(PORTIONS):
+            session.choked = client.choked
+            if data := session.output():
+                client.write(data)
+            if not (data and session.queued):
+                break
+        else:
+            asyncio.get_running_loop().call_soon(client.flush)
+        session.choked = client.choked
+        if session.queued > UNREAD:
+            client.abort()
+
+    def leave(self) -> None:
+        self.session.leave()
+
+    def close(self) -> None:
+        self.session.close()
+        del self.session  # they refer to each other, and a member collects no old garbage
+
+
+class Unknown(Stream):
+    """A call of a method that does not exist here."""
+
+    def __init__(self, session: Session, path: str) -> None:
+        self._session, self._status = session, Status(Code.UNIMPLEMENTED, f"unknown method {path}")
+
+    def received(self, data: bytes, last: bool) -> None:
+        self._session.end(self, _HEADERS + _trailers(self._status))
+
+
+class GrpcCall(Stream, Call):
+    """A call by gRPC."""
+
+    grpc: Grpc
+    _begun = False  # the headers of the response have left
+    _asked = False  # a request has arrived
+    _partial: bytearray | None = None
+
+    def received(self, data: bytes, last: bool) -> None:
+        if self.over:
+            return
+        if self._partial is not None:
+            self._partial += data
+            self.grpc.unfinished += len(data)
+            if self.grpc.unfinished > UNREAD:
+                raise Violation(ENHANCE_YOUR_CALM, "too many requests are unfinished")
+            size = int.from_bytes(self._partial[1:_PREFIX])
+            if len(self._partial) < _PREFIX + size <= _PREFIX + LONGEST_MESSAGE and not last:
+                return
+            data = bytes(self._partial)
+            self._forget()
+        at = 0
+        while len(data) - at >= _PREFIX and not self.over:
+            size = int.from_bytes(data[at + 1 : at + _PREFIX])
+            if size > LONGEST_MESSAGE:
+                text = f"grpc: received message larger than max ({size} vs. {LONGEST_MESSAGE})"
+                self.end(Status(Code.RESOURCE_EXHAUSTED, text))
+            elif data[at]:
+                self.end(Status(Code.UNIMPLEMENTED, "grpc: this server takes no compression"))
+            elif at + _PREFIX + size <= len(data):
+                at += _PREFIX + size
+                self._request(data[at - size : at])
+            else:
+                break
+        if self.over:
+            return
+        if last and (at < len(data) or not (self._asked or self.method.many_requests)):
+            self.end(Status(Code.INTERNAL, "grpc: the request is cut off"))
+        elif last and self.method.many_requests:
+            self.client.services.completed(self)
+        elif at < len(data):
+            self._partial = bytearray(data[at:])
+            self.grpc.unfinished += len(self._partial)
+
+    def _request(self, message: bytes) -> None:
+        if self._asked and not self.method.many_requests:
+            return
+        self._asked = True
+        try:
+            request = self.method.request.decode(message)
+        except Malformed as error:
+            self.end(Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}"))
+        else:
+            self.client.services.handle(self, request, len(message))
+
+    def _forget(self) -> None:
+        if self._partial is not None:
+            self.grpc.unfinished -= len(self._partial)
+            self._partial = None
+
+    def _write(self, data: bytes) -> None:
+        session = self.grpc.session
+        if not self._begun:
+            self._begun = True
+            session.begin(self, _HEADERS)
+        session.send(self, data)
+
+    def send(self, message: bytes) -> None:
+        if self.over:
+            return
+        self._write(len(message).to_bytes(_PREFIX) + message)
+        if self.method.many_responses:
+            self.client.services.touch(self.client)
+        else:
+            self.end()
+
+    async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
+        size = len(first) + len(last)
+        for page in pages:
+            size += sum([1 + len(varint(len(each))) + len(each) for each in page])
+            await asyncio.sleep(0)
+        if size >> 31:
+            self.end(
+                Status(Code.RESOURCE_EXHAUSTED, "grpc: the response exceeds 2 GiB: set a limit")
+            )
+            return
+        self._write(size.to_bytes(_PREFIX) + first)
+        for page in pages:
+            self._write(listed(2, page))
+            self.client.flush()
+            await self.free()
+        self._write(last)
+        self.end()
+
+    def end(self, status: Status | None = None) -> None:
+        if self.over:
+            return
+        trailers = _OK if status is None else _trailers(status)
+        self.grpc.session.end(self, trailers if self._begun else _HEADERS + trailers)
+        self.client.services.touch(self.client)
+        self.reset()
+
+    def reset(self) -> None:
+        self._forget()
+        self.ended()
+
+    @property
+    def congested(self) -> bool:
+        return self.queued > CONGESTED or self.grpc.session.queued > ALL_CONGESTED

@@ -1,0 +1,176 @@
+"""The services Cluster and Maintenance, and the pages /version, /health and /metrics."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Callable
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.store import PAGE
+from comitia.machines.varints import number
+from comitia.net.operators import operations
+from comitia.net.operators.metrics import CONTENT_TYPE, Metrics
+from comitia.serve.etcd.call import Call
+from comitia.wire.etcd import MESSAGES
+from comitia.wire.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.serve.etcd.services import Services, Work
+
+VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
+"""Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
+TRANSFER_S = 10.0
+JSON, TEXT = "application/json", "text/plain; charset=utf-8"
+
+MEMBERS = Status(Code.FAILED_PRECONDITION, "comitia: change the members with `comitia members`")
+SNAPSHOT = Status(Code.UNIMPLEMENTED, "comitia: save the state with `comitia backup`")
+
+Answer = Callable[[int, bytes, str], None]
+"""Sends a page: the status, the body and its type."""
+
+
+class Maintenance:
+    """Tells clients about the cluster, in the words of etcd."""
+
+    def __init__(self, services: Services) -> None:
+        self._services, self._host = services, services.door.host
+        changes = ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote")
+        self.work: dict[str, Work] = {
+            "MemberList": self._members,
+            "Status": self._status,
+            "Defragment": self._defragment,
+            "Hash": self._hash,
+            "HashKV": self._hash,
+            "MoveLeader": self._move_leader,
+            "Snapshot": partial(_refuse, SNAPSHOT),
+            **dict.fromkeys(changes, partial(_refuse, MEMBERS)),
+        }
+        self._addresses: dict[int, str] = {}  # a member that is down keeps its last one
+
+    def _response(self, name: str, values: Values) -> tuple[int, bytes]:
+        return self._services.machine.store.revision, MESSAGES[name].encode(values)
+
+    async def _members(self, call: Call, request: Values) -> tuple[int, bytes]:
+        if request.get("linearizable"):
+            await self._services.sync()
+        host, view = self._host, self._host.view
+        scheme = "http" if host.certificates is None else "https"
+        self._addresses |= {id: str(at) for id, at in host.served_by("etcd").items() if at}
+        addresses = {host.id: call.client.local_address} | self._addresses
+        members = [
+            {
+                "ID": id,
+                "name": f"n{id}",
+                "peerURLs": [f"{scheme}://{p.peer}"] if (p := host.links.book.place(id)) else [],
+                "clientURLs": [f"{scheme}://{addresses[id]}"] if id in addresses else [],
+                "isLearner": id in view.learners,
+            }
+            for id in sorted({*view.voters, *view.learners})
+        ]
+        return self._response("MemberListResponse", {"members": members})
+
+    async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
+        view, machine = self._host.view, self._services.machine
+        size = machine.store.size + 1  # tools divide by it
+        troubles = [
+            f"memberID:{id} alarm:{_ALARMS.get(kind, kind)} " for id, kind in machine.alarms
+        ]
+        status = {
+            "version": VERSION,
+            "dbSize": size,
+            "leader": view.leader or 0,
+            "raftIndex": max(view.committed, self._host.applied),
+            "raftTerm": view.epoch,
+            "raftAppliedIndex": self._host.applied,
+            "errors": sorted(troubles) + ([] if view.leader else [errors.NO_LEADER.text]),
+            "dbSizeInUse": size,
+            "isLearner": self._host.id in view.learners,
+        }
+        return self._response("StatusResponse", status)
+
+    async def _as_root(self, call: Call) -> None:
+        await self._services.ask(b"ISROOT", call.credentials, {}, False)
+
+    async def _defragment(self, call: Call, request: Values) -> tuple[int, bytes]:
+        """Free all compacted records; there is no file that could have gaps."""
+        await self._as_root(call)
+        while self._services.machine.store.free():
+            await asyncio.sleep(0)
+        return self._response("DefragmentResponse", {})
+
+    async def _hash(self, call: Call, request: Values) -> tuple[int, bytes]:
+        """Hash the keys at a revision: the result compares members, but not with etcd's."""
+        await self._as_root(call)
+        store, crc = self._services.machine.store, 0
+        store.check(revision := request.get("revision", 0))
+        newest, compacted = store.revision, store.compacted or -1
+        for count, record in enumerate(store.copy().keys(revision if revision > 0 else newest)):
+            crc = zlib.crc32(record, crc)
+            if not count % PAGE:
+                await asyncio.sleep(0)
+        return newest, number(2, crc) + number(3, compacted if call.method.name == "HashKV" else 0)
+
+    async def _move_leader(self, call: Call, request: Values) -> tuple[int, bytes]:
+        await self._as_root(call)
+        host, target = self._host, request.get("targetID", 0)
+        if host.view.leader != host.id:
+            raise Refused(errors.NOT_LEADER)
+        if target not in host.view.voters:
+            raise Refused(errors.BAD_TRANSFEREE)
+        try:
+            if target != host.id:
+                await asyncio.wait_for(host.operations.transfer(target), TRANSFER_S)
+        except operations.Refused as error:
+            raise Refused(Status(Code.FAILED_PRECONDITION, f"comitia: {error}")) from None
+        except TimeoutError:
+            raise Refused(errors.TIMED_OUT) from None
+        return self._response("MoveLeaderResponse", {})
+
+    # -- pages --
+
+    @cached_property
+    def _metrics(self) -> Metrics:
+        return Metrics(self._host)
+
+    def page(self, path: str, query: str, answer: Answer) -> None:
+        """Answer a request for anything but a method."""
+        if path == "/version":
+            answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
+        elif path == "/metrics":
+            answer(200, self._metrics.text(), CONTENT_TYPE)
+        elif path == "/livez":
+            answer(200, b"ok\n", TEXT)
+        elif path in ("/health", "/readyz"):
+            self._services.spawn(self._health(path, query, answer))
+        else:
+            answer(404, b"404 page not found\n", TEXT)
+
+    async def _health(self, path: str, query: str, answer: Answer) -> None:
+        reason = ""
+        try:
+            if "serializable=true" not in query:
+                await self._services.sync()
+        except Refused:
+            reason = "RAFT NO LEADER"
+        for _, kind in self._services.machine.alarms if path == "/health" else ():
+            if f"exclude={_ALARMS.get(kind)}" not in query:
+                reason = f"ALARM {_ALARMS.get(kind, 'UNKNOWN')}"
+        code = 503 if reason else 200
+        if path == "/health":
+            answer(code, _json({"health": "false" if reason else "true", "reason": reason}), JSON)
+        else:
+            answer(code, f"{reason or 'ok'}\n".encode(), TEXT)
+
+
+_ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
+_json = msgspec.json.encode
+
+
+async def _refuse(status: Status, call: Call, request: Values) -> Any:
+    raise Refused(status)

@@ -1,0 +1,286 @@
+"""Hands each request to the machine, or to the module of its service, and completes the replies."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from hashlib import blake2b
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.machine import GET, LONG, encode
+from comitia.machines.etcd.records import Record, key_of, without_value
+from comitia.machines.etcd.store import PAGE
+from comitia.machines.reply import Failure
+from comitia.machines.varints import number, varint
+from comitia.net.pauses import Regularly
+from comitia.serve.etcd.access import Access
+from comitia.serve.etcd.call import LONGEST, Call, new_lease, status_of
+from comitia.serve.etcd.locks import Locks
+from comitia.serve.etcd.maintenance import Maintenance
+from comitia.serve.etcd.watches import Watches
+from comitia.service.outcome import GivenUp
+from comitia.wire.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.serve.etcd.connection import Client
+    from comitia.serve.etcd.door import EtcdDoor
+
+LOOK_S = 0.25
+LEADERLESS_S = 2.0
+"""Streams that ask for a leader survive an election that is shorter than this."""
+
+_READS = {
+    "LeaseTimeToLive": b"TIMETOLIVE",
+    "LeaseLeases": b"LEASES",
+    **{n: n.upper().encode() for n in ("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList")},
+}
+_WRITES = {
+    "Put": b"PUT",
+    "DeleteRange": b"DELETE",
+    "Compact": b"COMPACT",
+    "LeaseRevoke": b"REVOKE",
+    "Load": b"LOAD",
+    **{
+        name: name.upper().encode()
+        for name in (
+            *("AuthDisable", "UserDelete", "UserGrantRole", "UserRevokeRole", "RoleAdd"),
+            *("RoleDelete", "RoleGrantPermission", "RoleRevokePermission"),
+        )
+    },
+}
+"""The methods that are one command of the machine, with its name."""
+
+Work = Callable[[Call, Values], Coroutine[Any, Any, Any]]
+"""Serves a call in a task; it returns revision and response, or None if it has sent them."""
+
+
+class Services:
+    """All services of one member."""
+
+    def __init__(self, door: EtcdDoor) -> None:
+        self.door, self.backend, self.machine = door, door.backend, door.machine
+        self.unflushed: dict[Client, None] = {}
+        """The clients that have responses to write."""
+        self.access = Access(self)
+        self.watches = Watches(self)
+        self.maintenance = Maintenance(self)
+        self._work: dict[str, Work] = self.access.work | self.maintenance.work | Locks(self).work
+        self._quick: dict[str, Callable[[Call, Values, int], None]] = {
+            "Range": self._range,
+            "Txn": self._txn,
+            "Watch": self.watches.handle,
+            "LeaseGrant": self._grant,
+            "LeaseKeepAlive": self._keep_alive,
+            "Alarm": self._alarm,
+        }
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._flushing = self._looks = False
+        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._led_s = time.monotonic()  # when this member last knew of a leader
+        self._who = self._term = b""
+        self._header = 0, b""
+
+    # -- requests --
+
+    def handle(self, call: Call, request: Values, size: int) -> None:
+        """Begin to serve a request of `size` bytes."""
+        name = call.method.name
+        if size > LONGEST and name != "Load":
+            call.end(errors.TOO_LARGE)
+        elif (word := _WRITES.get(name)) is not None:
+            call.client.submit(call, [word, call.credentials, encode(request)], size, True)
+        elif (quick := self._quick.get(name)) is not None:
+            quick(call, request, size)
+        elif (word := _READS.get(name)) is not None:
+            call.client.submit(call, [word, call.credentials, encode(request)], size, False)
+        else:
+            self._start(call, partial(self._work[name], call, request))
+
+    def completed(self, call: Call) -> None:
+        """The client has sent the last request of a stream; its watches go on."""
+        call.complete = True
+        if not call.due and call.on_request is None:
+            call.end()
+
+    def _read(self, call: Call, word: bytes, request: Values, size: int, stale: bool) -> None:
+        command = [word, call.credentials, encode(request)]
+        if not stale:
+            call.client.submit(call, command, size, False)
+        elif isinstance(reply := self.backend.glance(command), Failure):
+            call.end(Status.of(reply))
+        else:
+            self.respond(call, reply)
+
+    def _range(self, call: Call, request: Values, size: int) -> None:
+        call.request = request
+        self._read(call, b"RANGE", request, size, request.get("serializable", False))
+
+    def _txn(self, call: Call, request: Values, size: int) -> None:
+        steps = [*request.get("success", ()), *request.get("failure", ())]
+        if all(step.keys() == {"request_range"} for step in steps):
+            stale = bool(steps) and all(step["request_range"].get("serializable") for step in steps)
+            self._read(call, b"READINGTXN", request, size, stale)
+        else:
+            call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
+
+    def _grant(self, call: Call, request: Values, size: int) -> None:
+        request["ID"] = request.get("ID") or new_lease()
+        call.client.submit(call, [b"GRANT", call.credentials, encode(request)], size, True)
+
+    def _keep_alive(self, call: Call, request: Values, size: int) -> None:
+        if call.on_end is None:
+            call.last(lambda: None)
+        call.client.submit(call, [b"KEEPALIVE", call.credentials, encode(request)], size, True)
+
+    def _alarm(self, call: Call, request: Values, size: int) -> None:
+        writes = request.get("action", GET) != GET
+        command = [b"ALARM" if writes else b"ALARMS", call.credentials, encode(request)]
+        call.client.submit(call, command, size, writes)
+
+    # -- work that takes several turns --
+
+    def _start(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+        """Serve `call` in a task, which is cancelled if the call ends first."""
+        task = self.spawn(self._serve(call, work))
+        call.last(task.cancel)
+
+    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `coroutine` in a task that ends with the door at the latest."""
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _serve(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+        try:
+            response = await work()
+        except Refused as refusal:
+            call.end(refusal.status)
+        except Exception as error:
+            call.end(Status(Code.INTERNAL, f"comitia: {error!r}"))
+            raise
+        else:
+            if response is not None:
+                revision, body = response
+                call.send(self.header(revision) + body)
+
+    async def ask(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
+        """Return the machine's reply to one command.  Raises Refused."""
+        command = [word, credentials, encode(request)]
+        answers: asyncio.Queue[Sequence[Any]] = asyncio.Queue()
+        act = self.backend.write if writes else self.backend.read
+        act([command], len(command[2]), answers.put_nowait)
+        (outcome,) = await answers.get()
+        if not isinstance(outcome, tuple | list):
+            raise Refused(status_of(outcome, writes))
+        return outcome
+
+    async def sync(self) -> None:
+        """Wait until this member has all that was decided before.  Raises Refused."""
+        answers: asyncio.Queue[object] = asyncio.Queue()
+        self.backend.sync(answers.put_nowait)
+        if type(await answers.get()) is GivenUp:
+            raise Refused(errors.NO_LEADER)
+
+    # -- responses --
+
+    def header(self, revision: int) -> bytes:
+        """Return the first field of every response."""
+        if revision != self._header[0]:
+            fields = b"%b\x18%b%b" % (self._who, varint(revision), self._term)
+            self._header = revision, b"\n%c%b" % (len(fields), fields)
+        return self._header[1]
+
+    def respond(self, call: Call, reply: Any) -> None:
+        """Send the response for a reply of the machine."""
+        if len(reply) == 2:
+            call.send(self.header(reply[0]) + reply[1])
+        elif call.method.name == "LeaseTimeToLive":
+            revision, body, name, ttl_s = reply
+            left_ms = self.backend.left_ms(name)  # None if the lease is too new to be timed
+            left_s = ttl_s - 1 if left_ms is None else min(left_ms // 1000, ttl_s - 1)
+            call.send(self.header(revision) + body + number(3, left_s))
+        elif not call.over:
+            self._start(call, partial(self._list, call, *reply))
+
+    async def _list(
+        self, call: Call, revision: int, last: bytes, records: list[Record], missing: int
+    ) -> None:
+        """Send a long range: gather its records page by page, and never copy all at once."""
+        request = call.request
+        at = request["revision"] if request.get("revision", 0) > 0 else revision
+        async with call.client.lists:
+            pages = _pages(records)
+            while missing:
+                await asyncio.sleep(0)
+                store = self.machine.store
+                store.check(at)
+                rest = store.records(key_of(records[-1]) + b"\0", request["range_end"], at)
+                records = list(islice(rest, min(missing, PAGE)))
+                missing -= len(records)
+                pages += _pages(
+                    [*map(without_value, records)] if request.get("keys_only") else records
+                )
+            await call.send_list(self.header(revision), pages, last)
+
+    def touch(self, client: Client) -> None:
+        """`client` has responses to write: at the end of this turn, unless it flushes before."""
+        self.unflushed[client] = None
+        if not self._flushing:
+            self._flushing = True
+            asyncio.get_running_loop().call_soon(self._flush_late)
+
+    def _flush_late(self) -> None:
+        self._flushing = False
+        self.flush()
+
+    def flush(self) -> None:
+        """Write all responses."""
+        while self.unflushed:
+            self.unflushed.popitem()[0].flush()
+
+    # -- regular checks, while there are clients --
+
+    def welcome(self) -> None:
+        """A client has connected."""
+        if not self._looks:
+            self._looks, self._led_s = True, time.monotonic()
+            self._looking.start()
+            self._look()
+
+    def _look(self) -> None:
+        host, now_s = self.door.host, time.monotonic()
+        view, gate = host.view, host.links.gate
+        cluster = host.cluster_name.encode() + (gate.admission.papers.cluster if gate else b"")
+        cluster_id = int.from_bytes(blake2b(cluster, digest_size=8).digest())
+        self._who, self._term = number(1, cluster_id) + number(2, host.id), number(4, view.epoch)
+        self._header = 0, b""
+        if view.leader is not None:
+            self._led_s = now_s
+        elif now_s - self._led_s > LEADERLESS_S:
+            for client in self.door.connections.values():
+                for call in [call for call in client.lasting if call.needs_leader]:
+                    call.end(errors.NO_LEADER)
+        self.watches.look(now_s)
+        if not self.door.connections:
+            self._looks = False
+            self._looking.stop()
+
+    async def close(self) -> None:
+        """Stop all work."""
+        self._looking.stop()
+        self.watches.close()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+def _pages(records: list[Record]) -> list[list[Record]]:
+    """Return `records` in lists of a moderate number of bytes."""
+    step = max(1, 4 * LONG // max(map(len, records), default=1))
+    return [records[at : at + step] for at in range(0, len(records), step)]

@@ -1,0 +1,221 @@
+"""Protocol Buffers (proto3) and their JSON form, both from one table of messages.
+
+A decoded message is a dict with the fields that were present, by name.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from comitia.machines.varints import MASK, delimited, read_varint, signed, varint
+
+Values = dict[str, Any]
+
+DEEPEST = 64
+"""The most messages that may lie inside each other."""
+_VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
+_RANGES = {
+    "int64": range(-(1 << 63), 1 << 63),
+    "uint64": range(1 << 64),
+    "uint32": range(1 << 32),
+    "enum": range(-(1 << 31), 1 << 31),
+}
+_URL_SAFE = str.maketrans("-_", "+/")
+
+
+class Malformed(ValueError):
+    """Bytes or JSON are not the expected message; the text says why."""
+
+
+class Field(NamedTuple):
+    """One field of a message."""
+
+    number: int
+    name: str
+    kind: str
+    """bytes, string, bool, int64, uint64, uint32, enum or message."""
+    repeated: bool
+    of: Any
+    """The `Message` inside, or the names of the enum's values."""
+
+
+class Message:
+    """One type of message."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.fields: dict[str, Field] = {}
+        self._numbered: dict[int, Field] = {}
+        self._spelled: dict[str, Field] = {}
+        self._plain: dict[int, str] = {}  # the names of single fields of bytes, by tag
+
+    def add(self, field: Field) -> None:
+        """Declare a field."""
+        camel = re.sub(r"_(.)", lambda found: found[1].upper(), field.name)
+        self.fields[field.name] = self._numbered[field.number] = field
+        self._spelled[field.name] = self._spelled[camel] = field
+        if field.kind == "bytes" and not field.repeated and field.number < 16:
+            self._plain[field.number << 3 | _DELIMITED] = field.name
+
+    def decode(self, data: bytes) -> Values:
+        """Return the fields in `data`, without unknown ones.  Raises Malformed."""
+        try:
+            return self._decode(data, {}, DEEPEST)
+        except (IndexError, UnicodeDecodeError) as error:
+            raise Malformed(f"a {self.name} is cut off or damaged: {error}") from None
+
+    def _decode(self, data: bytes, values: Values, depth: int) -> Values:
+        at, end, plain = 0, len(data), self._plain
+        while at < end:
+            name = plain.get(data[at])
+            if name is not None and (size := data[at + 1]) < 0x80:  # most keys and short values
+                at += 2 + size
+                values[name] = data[at - size : at]
+                continue
+            tag, at = read_varint(data, at)
+            form, field = tag & 7, self._numbered.get(tag >> 3)
+            if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
+                raise Malformed(f"a {self.name} has the impossible tag {tag}")
+            if form in (_FIXED64, _FIXED32):
+                at += 8 if form == _FIXED64 else 4
+                continue
+            number, at = read_varint(data, at)
+            if form == _DELIMITED:
+                at += number
+                if field is not None and at <= end:
+                    _take(field, data[at - number : at], values, depth)
+            elif field is not None and (field.kind in _RANGES or field.kind == "bool"):
+                _set(field, _scalar(field.kind, number), values)
+        if at > end:
+            raise Malformed(f"a {self.name} is cut off")
+        return values
+
+    def encode(self, values: Mapping[str, Any]) -> bytes:
+        """Return the bytes of a message; single fields that are zero or empty are left out."""
+        parts = []
+        for name, given in values.items():
+            number, _, kind, repeated, of = self.fields[name]
+            for value in given if repeated else [given] if given or kind == "message" else []:
+                if kind == "message":
+                    parts.append(delimited(number, of.encode(value)))
+                elif kind in ("bytes", "string"):
+                    parts.append(delimited(number, value if kind == "bytes" else value.encode()))
+                else:
+                    parts.append(varint(number << 3) + varint(value))
+        return b"".join(parts)
+
+    def to_json(self, values: Values) -> Values:
+        """Return the JSON form: bytes in base64, long numbers as text, and no zeros."""
+        found = {}
+        for name, value in values.items():
+            field = self.fields[name]
+            if field.repeated:
+                found[name] = [_to_json(field, each) for each in value]
+            elif value or field.kind == "message":
+                found[name] = _to_json(field, value)
+        return found
+
+    def from_json(self, given: object, depth: int = DEEPEST) -> Values:
+        """Return the fields in the JSON form, without unknown ones.  Raises Malformed."""
+        if not isinstance(given, dict) or not depth:
+            raise Malformed(f"a {self.name} must be an object, at most {DEEPEST} deep")
+        values: Values = {}
+        for name, value in given.items():
+            field = self._spelled.get(name)
+            if field is None or value is None:
+                continue
+            if not field.repeated:
+                values[field.name] = _from_json(field, value, depth)
+            elif isinstance(value, list):
+                values[field.name] = [_from_json(field, each, depth) for each in value]
+            else:
+                raise Malformed(f"{name} must be an array")
+        return values
+
+
+def _scalar(kind: str, number: int) -> int:
+    if kind == "bool":
+        return number != 0
+    if kind == "int64":
+        return signed(number)
+    if kind == "enum":
+        return signed(number << 32 & MASK) >> 32
+    return number if kind == "uint64" else number & 0xFFFFFFFF
+
+
+def _set(field: Field, value: object, values: Values) -> None:
+    if field.repeated:
+        values.setdefault(field.name, []).append(value)
+    else:
+        values[field.name] = value
+
+
+def _take(field: Field, data: bytes, values: Values, depth: int) -> None:
+    """Add a field that came with a length."""
+    if field.kind == "message":
+        if depth == 1:
+            raise Malformed(f"messages are more than {DEEPEST} deep")
+        before = {} if field.repeated else values.get(field.name, {})  # parts are merged
+        _set(field, field.of._decode(data, before, depth - 1), values)
+    elif field.kind in ("bytes", "string"):
+        _set(field, data if field.kind == "bytes" else data.decode(), values)
+    elif field.repeated:  # packed numbers
+        at = 0
+        while at < len(data):
+            number, at = read_varint(data, at)
+            _set(field, _scalar(field.kind, number), values)
+
+
+def _to_json(field: Field, value: Any) -> Any:
+    if field.kind == "bytes":
+        return b64encode(value).decode()
+    if field.kind == "message":
+        return field.of.to_json(value)
+    if field.kind == "enum":
+        return field.of[value] if 0 <= value < len(field.of) else value
+    return str(value) if field.kind in ("int64", "uint64") else value
+
+
+def _from_json(field: Field, value: Any, depth: int) -> Any:
+    kind, given = field.kind, type(value)
+    if kind == "message":
+        return field.of.from_json(value, depth - 1)
+    try:
+        if kind == "bytes" and given is str:
+            text = "".join(value.split()).rstrip("=").translate(_URL_SAFE)
+            return b64decode(text + "=" * (-len(text) % 4), validate=True)
+        if kind == "string" and given is str:
+            return value.encode().decode()  # refuses half of a surrogate pair
+        if kind == "bool" and given is bool:
+            return value
+        if kind == "enum" and value in field.of:
+            return field.of.index(value)
+        whole = given in (int, str) or (given is float and value.is_integer())
+        if kind in _RANGES and whole and int(value) in _RANGES[kind]:
+            return int(value)
+    except ValueError as error:
+        raise Malformed(f"{field.name}: {error}") from None
+    wanted = {"bytes": "base64", "enum": " or ".join(field.of or ())}.get(kind, kind)
+    raise Malformed(f"{field.name} must be {wanted}, not {str(value)[:40]!r}")
+
+
+def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, Message]:
+    """Return messages by name.
+
+    A message is given as "1 bytes key, 2 Other* others", where a star marks a repeated field.  An
+    enum is given as the names of its values, from 0 on.
+    """
+    made = {name: Message(name) for name in messages}
+    for name, fields in messages.items():
+        for number, kind, star, field in re.findall(r"(\d+) (\w+)(\*?) (\w+)", fields):
+            of: Any = None
+            if kind in made:
+                kind, of = "message", made[kind]
+            elif kind in enums:
+                kind, of = "enum", enums[kind].split()
+            assert of or kind in (*_RANGES, "bytes", "string", "bool"), f"{name}: no type {kind}"
+            made[name].add(Field(int(number), field, kind, bool(star), of))
+    return made
