@@ -11,7 +11,10 @@ from typing import Any
 import pytest
 from browser import browser, explorer, tab
 
+from comitia.explorer.session import Scenario, Session
 from comitia.explorer.specification import Page, Where
+from comitia.protocols.raft import PROTOCOL as RAFT
+from comitia.tla.refinement import refining
 from comitia.tla.walk import Recording
 
 __all__ = ["browser", "tab"]
@@ -103,3 +106,29 @@ def test_a_counterexample_opens_at_the_violation(tab: Any, path: str, tmp_path: 
         playwright.expect(tab.locator(".promises li.bad")).to_have_text("Few")
         tab.keyboard.press("ArrowLeft")
         playwright.expect(tab.locator(".promises li.bad")).to_have_count(0)
+
+
+@pytest.mark.slow
+@pytest.mark.peer("chromium")
+def test_a_class_and_its_specification_stand_side_by_side(tab: Any) -> None:
+    playwright = pytest.importorskip("playwright.sync_api")
+    with explorer("two_generals", "--refines") as served:
+        tab.goto(served)
+        card = tab.get_by_role("region", name="n1 in TwoGenerals.tla")
+        playwright.expect(card.locator("dt")).to_have_text(["received", "decision"], timeout=60_000)
+        tab.get_by_role("tab", name="n2").click()
+        playwright.expect(tab.locator(".specified h2")).to_have_text("n2 in TwoGenerals.tla")
+        playwright.expect(tab.locator(".promises li", has_text="Refinement")).to_have_count(1)
+
+
+def test_the_variables_of_the_specification_follow_the_run_and_go_back_with_it() -> None:
+    session = Session(Scenario(protocol="raft"), refining(RAFT))
+
+    def terms(moment: int) -> list[str]:
+        stage = session.at(moment)
+        assert stage.broken is None
+        shown = stage.watch.late[-1].shown(stage.hosts)
+        return [variables["currentTerm"] for variables in shown["nodes"].values()]
+
+    assert set(terms(150)) == {"1"}
+    assert set(terms(0)) == {"0"}

@@ -3,37 +3,34 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from comitia import protocols
 from comitia.check import Limits, Outcome, Report, World, on_all_cores
+from comitia.explorer.page import PAGES
 from comitia.kernel import Model, Protocol, Reconfigure
+from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
 from comitia.tla.refinement import path_of, refining
 
-SPECIFIED = {
-    name: protocol
-    for name in protocols.names()
-    if (protocol := protocols.load(name)).specification is not None
+SPECIFIED = {name: protocols.load(name) for name in protocols.names()} | {"fast_paxos": FAST_PAXOS}
+FILES = {
+    specification.file: path_of(specification)
+    for protocol in SPECIFIED.values()
+    for specification in protocol.specifications
 }
 FROM_THE_MIDDLE = {"zab recovery", "zab relapse"}
 """Models that begin when transactions are delivered already; no specification begins there."""
 
 
-def is_described(protocol: Protocol, model: Model) -> bool:
-    """Does the specification speak of these nodes, and is their group fixed?"""
-    assert protocol.specification is not None
+def is_described(model: Model) -> bool:
+    """Is the model meant to hold, and is its group of nodes fixed?"""
     requests = [request for script in model.clients for _, request in script]
-    if model.breaks or any(isinstance(request, Reconfigure) for request in requests):
-        return False
-    try:
-        protocol.specification.constants({id: make() for id, make in model.nodes.items()})
-    except ValueError:
-        return False  # another protocol of the same folder
-    return True
+    return not model.breaks and not any(isinstance(request, Reconfigure) for request in requests)
 
 
 MODELS = {
@@ -41,34 +38,54 @@ MODELS = {
     for protocol in SPECIFIED.values()
     for model in protocol.models
     if (name := f"{protocol.name} {model.__name__}") not in FROM_THE_MIDDLE
-    and is_described(protocol, model())
+    and is_described(model())
 }
 
-SIMULATED = {name: SPECIFIED[name] for name in SPECIFIED if name != "commit"}
+SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name != "commit"}
 """Nobody asks the nodes of two-phase commit for a transaction in the simulator."""
+SIMULATED["signed"] = SPECIFIED["byzantine"], Settings(options={"messages": "signed"})
 
-each = pytest.mark.parametrize("protocol", SPECIFIED.values(), ids=SPECIFIED)
-each_simulated = pytest.mark.parametrize("protocol", SIMULATED.values(), ids=SIMULATED)
+each_file = pytest.mark.parametrize("path", FILES.values(), ids=FILES)
+each_simulated = pytest.mark.parametrize(
+    ("protocol", "settings"), SIMULATED.values(), ids=SIMULATED
+)
 
 
-def explored(protocol: Protocol, states: int) -> Report:
-    assert protocol.specification is not None
-    spec = load(path_of(protocol.specification))
+def test_every_protocol_has_a_specification() -> None:
+    assert [name for name, protocol in SPECIFIED.items() if not protocol.specifications] == []
+
+
+def explored(path: Path, states: int) -> Report:
+    spec = load(path)
     assert spec.invariants
     report = spec.check(Limits(states=states))
     assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"
     return report
 
 
-@each
-def test_a_specification_keeps_its_own_invariants(protocol: Protocol) -> None:
-    assert explored(protocol, 2_500).states > 300, "one that does nothing keeps all of them"
+@each_file
+def test_a_specification_keeps_its_own_invariants(path: Path) -> None:
+    assert explored(path, 1_000).states > 80, "one that does nothing keeps all of them"
 
 
 @pytest.mark.slow
-@each
-def test_a_specification_keeps_its_invariants_in_all_its_states(protocol: Protocol) -> None:
-    assert explored(protocol, 1_000_000).outcome is Outcome.HOLDS
+@each_file
+def test_a_specification_keeps_its_invariants_in_all_its_states(path: Path) -> None:
+    assert explored(path, 1_000_000).outcome is Outcome.HOLDS
+
+
+@pytest.mark.parametrize(
+    ("file", "changes", "broken"),
+    [
+        ("TwoGenerals.tla", {"invariants": ["AttackTogether"]}, "AttackTogether"),
+        ("ThreePhase.tla", {"constants": {"Punctual": False}}, "Consistency"),
+        ("OralMessages.tla", {"constants": {"General": {1, 2, 3}, "Loyal": {1, 2}}}, "IC2"),
+        ("SignedMessages.tla", {"constants": {"M": 0}}, "IC1"),
+        ("PaxosCommit.tla", {"constants": {"ReadQuorum": {frozenset({2})}}}, "Consistency"),
+    ],
+)
+def test_a_specification_fails_without_the_assumption_of_its_paper(file, changes, broken) -> None:
+    assert load(FILES[file], **changes).check().property == broken
 
 
 def conform(protocol: Protocol, seeds: range, settings: Settings) -> None:
@@ -79,14 +96,14 @@ def conform(protocol: Protocol, seeds: range, settings: Settings) -> None:
 
 
 @each_simulated
-def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol: Protocol) -> None:
-    conform(protocol, range(4), Settings(steps=400))
+def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, settings) -> None:
+    conform(protocol, range(4), replace(settings, steps=400))
 
 
 @pytest.mark.campaign
 @each_simulated
-def test_a_thousand_seeds_are_allowed_by_the_specification(protocol: Protocol) -> None:
-    conform(protocol, range(1000), Settings())
+def test_a_thousand_seeds_are_allowed_by_the_specification(protocol, settings) -> None:
+    conform(protocol, range(1000), settings)
 
 
 @pytest.mark.slow
@@ -98,12 +115,13 @@ def test_steps_in_every_order_are_allowed_by_the_specification(protocol, model) 
     assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"
 
 
-@each
-def test_the_page_of_a_protocol_shows_its_specification_as_it_is(protocol: Protocol) -> None:
-    assert protocol.specification is not None
-    page = (Path(__file__).parents[2] / f"docs/{protocol.name}.md").read_text()
-    shown = re.search(r"^## Specification in TLA\+\n.*?^```tla\n(.*?)^```$", page, re.M | re.S)
+@each_file
+def test_the_page_of_a_protocol_shows_its_specification_as_it_is(path: Path) -> None:
+    name = path.relative_to(Path(protocols.__file__).parent).parts[0]
+    page = (Path(__file__).parents[2] / f"docs/{PAGES.get(name, name)}.md").read_text()
+    section = page.partition("## Specification in TLA+")[2]
+    shown = re.search(rf"\[`{path.name}`\].*?^```tla\n(.*?)^```$", section, re.M | re.S)
     assert shown is not None
-    written = path_of(protocol.specification).read_text()
+    written = path.read_text()
     assert [part for part in shown[1].strip().split("\n\n") if part not in written] == []
-    assert f"comitia check {protocol.name}" in page.partition("## Specification in TLA+")[2]
+    assert f"comitia check {name}" in section

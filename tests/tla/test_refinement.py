@@ -12,8 +12,7 @@ from comitia.cli import main
 from comitia.protocols.paxos import PROTOCOL
 from comitia.tla.refinement import path_of
 
-assert PROTOCOL.specification is not None
-PAXOS = path_of(PROTOCOL.specification).read_text()
+PAXOS = path_of(PROTOCOL.specifications[0]).read_text()
 
 
 def run(*words: object) -> tuple[int, str]:
@@ -63,7 +62,10 @@ def test_a_failing_seed_can_be_repeated_with_the_specification(changed) -> None:
     ("words", "says"),
     [
         (("check", "Paxos.tla", "--refines"), "write the protocol first"),
-        (("check", "redlock", "--refines"), "give its Protocol a `specification`"),
+        (("check", "comitia.protocols.commit:TRANSACTIONS", "--refines"), "a `specification`"),
+        (("check", "commit", "--refines", "nowhere.tla"), "nowhere.tla: No such file"),
+        (("explore", "--refines", "raft"), "write the protocol first"),
+        (("explore", "Paxos.tla", "--refines"), "--refines wants a protocol"),
         (("sim", "paxos", "--refines", "nowhere.tla"), "nowhere.tla: No such file"),
     ],
 )

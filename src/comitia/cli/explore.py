@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli._named import protocol_named
+from comitia.cli._named import protocol_named, refined
 from comitia.cli._pages import browser_option, port_option, serve
 from comitia.cli._specifications import loaded, recording, specification_options
 
@@ -30,12 +30,21 @@ USUAL_PORT = 8137
     show_default=True,
     help="Another seed, another run.",
 )
+@click.option(
+    "--refines",
+    is_flag=False,
+    flag_value="",
+    metavar="[FILE]",
+    help="Show the state of this TLA+ specification beside that of PROTOCOL, and stop at a step "
+    "that it does not allow.  [default: the one that comes with PROTOCOL]",
+)
 @specification_options
 @browser_option
 def command(
     what: str,
     port: int | None,
     seed: int,
+    refines: str | None,
     config: str | None,
     constants: tuple[str, ...],
     invariants: tuple[str, ...],
@@ -49,13 +58,17 @@ def command(
 
     Example: comitia explore raft
     """
+    if refines is not None and (what.endswith(".tla") or _is_file(what)):
+        raise click.UsageError(f"--refines wants a protocol, and {what} is a file")
+    if refines and not refines.endswith(".tla"):
+        raise click.UsageError(f"write the protocol first: comitia explore {refines} --refines")
     if what.endswith(".tla"):
         wanted = recording(what, config, constants, invariants, properties)
         app = _of_specification(wanted)
     else:
         if config or constants or invariants or properties:
             raise click.UsageError(f"{what} is no TLA+ specification that could be configured")
-        app = _of_run(what) or _of_protocol(what, seed)
+        app = _of_run(what) or _of_protocol(what, seed, refines)
     serve(app, f"{what} is at", port, USUAL_PORT, not no_browser)
 
 
@@ -79,7 +92,7 @@ def _of_run(what: str) -> Starlette | None:
         raise click.ClickException(f"{what}: {error}") from error
 
 
-def _of_protocol(what: str, seed: int) -> Starlette:
+def _of_protocol(what: str, seed: int, refines: str | None) -> Starlette:
     from comitia.explorer.page import of_protocols
     from comitia.explorer.server import Explorer
 
@@ -88,6 +101,8 @@ def _of_protocol(what: str, seed: int) -> Starlette:
         about: dict[str, Any] = _of_file(Path(what))
     else:
         own = protocol_named(what)
+        if refines is not None:
+            own = refined(own, refines)
         about = {**of_protocols(own), "scenario": {"protocol": own.name, "seed": seed}}
         if ":" in what:  # a place where a test finds it
             path, _, name = what.rpartition(":")

@@ -90,6 +90,8 @@ def of_protocols(own: Protocol | None = None) -> dict[str, Any]:
     known = [protocols.load(name) for name in protocols.names()]
     if own is not None and own.name not in protocols.names():
         known.insert(0, own)
+    elif own is not None:
+        known[protocols.names().index(own.name)] = own
     return {
         "version": __version__,
         "protocols": [described(protocol) for protocol in known],

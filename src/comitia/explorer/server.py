@@ -26,6 +26,7 @@ from comitia.explorer.session import MOMENTS, Action, Scenario, Session
 from comitia.explorer.stage import Stage
 from comitia.kernel import Protocol
 from comitia.net.operators.answers import answer, deny, foreign, sent
+from comitia.tla.refinement import Refinement
 
 SESSIONS: Final = 8
 BODY_BYTES: Final = 1 << 20
@@ -176,7 +177,9 @@ def _usual(lesson: str) -> list[int]:
 
 def _choices(stage: Stage, asked: Question) -> dict[str, Any]:
     verdict = stage.verdict()
+    refinement = next((each for each in stage.watch.late if isinstance(each, Refinement)), None)
     return {
+        "specification": refinement and refinement.shown(stage.hosts),
         "choices": stage.choices(),
         "unsynced": {id: len(host.pending) for id, host in stage.hosts.items() if host.pending},
         "verdict": {"ok": verdict.ok, "text": str(verdict)},

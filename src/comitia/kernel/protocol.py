@@ -85,5 +85,14 @@ class Protocol:
     """
     asks: frozenset[Timer] = frozenset()
     """Those of the `patient` timers after which the node repeats a request."""
-    specification: Specification | None = None
-    """The protocol in TLA+, with which `--refines` compares every step of the class."""
+    specification: Specification | tuple[Specification, ...] = ()
+    """The protocol in TLA+, with which `--refines` compares every step of the class.
+
+    Several algorithms have one each: the first whose `constants` accept the nodes applies.
+    """
+
+    @property
+    def specifications(self) -> tuple[Specification, ...]:
+        """The specifications, however many there are."""
+        given = self.specification
+        return given if isinstance(given, tuple) else (given,)

@@ -28,7 +28,10 @@ class Specification:
     file: str
     constants: Callable[[Mapping[int, Any]], Mapping[str, Any]]
     """constants(nodes): a value for each constant.  `int` and `str` stand for the set of all
-    numbers and of all strings: an action may choose its parameters there."""
+    numbers and of all strings: an action may choose its parameters there.
+
+    It raises ValueError if the module does not describe these nodes.
+    """
     variables: Callable[[Any, Mapping[str, Any]], Mapping[str, Any]]
     """variables(node, former): the values that `node` has after a step; a variable that is missing
     keeps its value.

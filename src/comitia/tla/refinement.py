@@ -19,6 +19,7 @@ from comitia.kernel.specification import Specification, Through
 from comitia.tla.errors import SpecError
 from comitia.tla.occurring import Occurring, must_be_witnessed, news
 from comitia.tla.reasons import Reasons
+from comitia.tla.scopes import read
 from comitia.tla.spec import Spec, State, load
 from comitia.tla.values import Function, apply, changed, function, plain, show
 
@@ -26,20 +27,22 @@ from comitia.tla.values import Function, apply, changed, function, plain, show
 def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
     """Return `protocol` with the invariant that its steps are allowed by the specification in
     `file`, by default its own.  Raises SpecError."""
-    found = protocol.specification
-    if found is None:
+    found = protocol.specifications
+    if not found:
         raise SpecError(
             f"{protocol.name} does not say what the variables of a specification are in its class: "
             "give its Protocol a `specification`"
         )
-    path = Path(file) if file else path_of(found)
-    attributes = {"mapping": found, "path": path, "known": {}}
+    path = Path(file) if file else None
+    attributes = {"mappings": found, "path": path, "known": {}}
     invariant: type[Refinement] = type("Refinement", (Refinement,), attributes)
-    voters = tuple(range(1, min(protocol.sizes) + 1))
-    invariant.comparison(invariant.constants_of({id: protocol.make(id, voters) for id in voters}))
-    return replace(
-        protocol, promises=(*protocol.promises, invariant), spared=protocol.spared | found.spared
-    )
+    if len(found) == 1:
+        voters = tuple(range(1, min(protocol.sizes) + 1))
+        invariant.comparison(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
+    elif path is not None:
+        read(path)  # only the nodes of a run will tell which constants it has
+    spared = protocol.spared.union(*(each.spared for each in found))
+    return replace(protocol, promises=(*protocol.promises, invariant), spared=spared)
 
 
 def path_of(specification: Specification) -> Path:
@@ -50,42 +53,73 @@ def path_of(specification: Specification) -> Path:
     return Path(found.origin).parent / specification.file
 
 
+Group = tuple[int, Function]
+"""The number of the specification that describes a group of nodes, and its constants."""
+
+
 class Refinement(Invariant):
     """Every step of a node is one or several steps of the specification, or changes no variable."""
 
     released: ClassVar[bool] = True
-    mapping: ClassVar[Specification]
-    path: ClassVar[Path]
-    known: ClassVar[dict[Function, Comparison]]
-    """By the constants: those of a simulation depend on the number of nodes."""
+    mappings: ClassVar[tuple[Specification, ...]]
+    path: ClassVar[Path | None]
+    """The file that replaces the protocol's own, if any."""
+    known: ClassVar[dict[Group, Comparison]]
+    """By group: the constants of a simulation depend on the number of nodes."""
 
     def __init__(self) -> None:
-        self.constants: Function | None = None
+        self.group: Group | None = None
         """None before the first step."""
         self.state: State = ()
 
     def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
         try:
-            if self.constants is None:
-                self.constants = self.constants_of({**nodes, node.id: node})
-                self.state = self.comparison(self.constants).first
-            comparison = self.comparison(self.constants)
+            if self.group is None:
+                self.group = self.group_of({**nodes, node.id: node})
+                self.state = self.comparison(self.group).first
+            comparison = self.comparison(self.group)
             self.state = comparison.judge(node.id, comparison.ways(self.state, node))
         except ValueError as error:  # also one of the mapping, which may not know the node
             raise Broken(str(error)) from error
 
     @classmethod
-    def constants_of(cls, nodes: Mapping[NodeId, Node]) -> Function:
-        """Return the values of the constants for a group of nodes."""
-        given = cls.mapping.constants(nodes)
-        return Function({name: value_of(value) for name, value in given.items()})
+    def group_of(cls, nodes: Mapping[NodeId, Node]) -> Group:
+        """Return the first specification that describes `nodes`.  Raises ValueError."""
+        reasons = []
+        for number, mapping in enumerate(cls.mappings):
+            try:
+                given = mapping.constants(nodes)
+            except ValueError as error:
+                reasons.append(f"{mapping.file} does not describe these nodes: {error}")
+            else:
+                return number, Function({name: value_of(value) for name, value in given.items()})
+        raise ValueError("; ".join(reasons))
 
     @classmethod
-    def comparison(cls, constants: Function) -> Comparison:
+    def comparison(cls, group: Group) -> Comparison:
         """Return the specification with these constants.  Raises SpecError."""
-        if constants not in cls.known:
-            cls.known[constants] = Comparison(cls.path, constants, cls.mapping)
-        return cls.known[constants]
+        if group not in cls.known:
+            mapping = cls.mappings[group[0]]
+            cls.known[group] = Comparison(cls.path or path_of(mapping), group[1], mapping)
+        return cls.known[group]
+
+    def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
+        """Return the module's name and its variables as texts, for each of the nodes `ids` those
+        that concern it; None before the first step."""
+        if self.group is None:
+            return None
+        comparison = self.comparison(self.group)
+        values = dict(zip(comparison.spec.variables, self.state, strict=True))
+        shared = comparison.mapping.shared
+        nodes = {
+            id: {
+                name: show(value if name in shared else apply(value, id))
+                for name, value in values.items()
+                if name in shared or has(value, id)
+            }
+            for id in ids
+        }
+        return {"name": comparison.spec.module.name, "nodes": nodes}
 
 
 MOST = 10_000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral, majority
 from comitia.protocols.byzantine.signed import SignedGeneral, choice
 from comitia.sim.run import Settings, build
+from comitia.tla.refinement import refining
 
 ORDERS = (ATTACK, RETREAT)
 
@@ -249,6 +251,38 @@ def test_a_mutant_is_killed(
     # What is broken is the line, not the configuration.
     honest = OralGeneral if issubclass(kind, OralGeneral) else SignedGeneral
     assert exhaust(honest, n, m, traitors).broken == ""
+    with pytest.raises(Broken, match="does not allow this step"):
+        compare(kind, n, m, traitors, found)
+
+
+def compare(kind: type[General], n: int, m: int, traitors: set[int], found: Search) -> None:
+    """Compare each step of the run that a search reports with the specification."""
+    punctual = tuple(
+        replace(each, constants=lambda nodes, of=each.constants: {**of(nodes), "Punctual": True})
+        for each in PROTOCOL.specifications
+    )
+    refinement = refining(replace(PROTOCOL, specification=punctual)).promises[-1]()
+    ids = tuple(range(1, n + 1))
+    nodes = {id: kind(id, ids, m, ATTACK) for id in ids if id not in traitors}
+    for general in nodes.values():
+        general.on_start(Outbox(general.id))
+        refinement.on_step(general, nodes)
+    for heard in found.lies:
+        for src, to, message in heard:
+            nodes[to].on_message(src, message, Outbox(to))
+            refinement.on_step(nodes[to], nodes)
+        for general in nodes.values():
+            if general.order is None:
+                general.on_timer(ROUND, Outbox(general.id))
+                refinement.on_step(general, nodes)
+
+
+@pytest.mark.parametrize(("kind", "n", "m"), [(OralGeneral, 3, 1), (SignedGeneral, 4, 1)])
+def test_the_specification_allows_honest_generals_to_lose_against_too_many(kind, n, m) -> None:
+    traitors = {3} if kind is OralGeneral else {1, 2}
+    found = exhaust(kind, n, m, traitors)
+    assert found.broken
+    compare(kind, n, m, traitors, found)
 
 
 def replay(kind: type[General], n: int, m: int, traitors: set[int], found: Search) -> set[str]:

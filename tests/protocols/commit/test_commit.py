@@ -6,12 +6,14 @@ import dataclasses
 from functools import partial
 
 import pytest
+from refinements import REFINEMENT, explored
 
 from comitia.check import Limits, Outcome, Report, breadth_first, space_of
 from comitia.kernel import ZERO, Model, Node
 from comitia.protocols.commit import PROTOCOL, models
 from comitia.protocols.commit.messages import ABORTED, COMMITTED, Abort, Commit, Inquire, Phase2a
 from comitia.protocols.commit.paxos_commit import Acceptor, Leader, Participant
+from comitia.protocols.commit.three_phase import ThreePhaseManager, ThreePhaseResource
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
 from comitia.quorums import Majority
 
@@ -94,6 +96,7 @@ def test_the_model_checker_kills_a_mutant_of_paxos_commit(more) -> None:  # type
     assert report.outcome is Outcome.BROKEN, report
     assert report.property in ("Consistency", "n1 works"), report
     print(f"{more}: {report.states} states, depth {report.depth}")
+    assert explored(PROTOCOL, models.paxos_commit(**more), 100_000).property == REFINEMENT
 
 
 class DecidesAlone(ResourceManager):
@@ -127,31 +130,57 @@ class CommitsWithTheFirst(TransactionManager):
             super().on_message(src, message, out)
 
 
-def broken(
+def two_phase_with(
     resource: type = ResourceManager, manager: type = TransactionManager, willing: bool = True
-) -> Report:
+) -> Model:
     model = models.two_phase(managers=2, crashes=1)
     nodes = {1: partial(resource, 1, 3), 2: partial(resource, 2, 3, willing)}
     nodes[3] = partial(manager, 3, (1, 2))
-    return explore(dataclasses.replace(model, nodes=nodes))
+    return dataclasses.replace(model, nodes=nodes)
 
 
-def test_the_model_checker_kills_every_mutant() -> None:
-    for report in (
-        broken(resource=DecidesAlone),
-        broken(manager=CommitsWithTheFirst, willing=False),
-        broken(manager=TellsBeforeItWrites),
+def test_the_model_checker_and_the_specification_kill_every_mutant() -> None:
+    for model in (
+        two_phase_with(resource=DecidesAlone),
+        two_phase_with(manager=CommitsWithTheFirst, willing=False),
+        two_phase_with(manager=TellsBeforeItWrites),
     ):
+        assert explored(PROTOCOL, model, 100_000).property == REFINEMENT
+        report = explore(model)
         assert report.outcome is Outcome.BROKEN, report
         # Either all see it, or a resource manager is told what it never can be.
         assert report.property in ("Consistency", "n1 works", "n2 works"), report
 
 
 def test_one_resource_manager_that_refuses_keeps_all_from_committing() -> None:
-    report = broken(willing=False)
+    report = explore(two_phase_with(willing=False))
     assert (
         report.outcome is Outcome.BROKEN and report.property == "sometimes the transaction commits"
     )
+
+
+class SkipsAPhase(ThreePhaseManager):
+    """The manager commits as soon as all are prepared."""
+
+    def on_all_prepared(self, out) -> None:  # type: ignore[no-untyped-def]
+        self.decide(COMMITTED, out)
+
+
+class CommitsAfterSilence(ThreePhaseResource):
+    """A resource manager that is merely prepared commits when it hears nothing."""
+
+    def on_silence(self, out) -> None:  # type: ignore[no-untyped-def]
+        self.end(COMMITTED, out)
+
+
+def test_the_specification_of_three_phase_commit_allows_its_split_and_no_mutant() -> None:
+    report = explored(PROTOCOL, two_phase_with(ThreePhaseResource, ThreePhaseManager), 100_000)
+    assert report.outcome is Outcome.HOLDS, report.story
+    for model in (
+        two_phase_with(ThreePhaseResource, SkipsAPhase),
+        two_phase_with(CommitsAfterSilence, ThreePhaseManager),
+    ):
+        assert explored(PROTOCOL, model, 100_000).property == REFINEMENT
 
 
 class Voted(Participant):

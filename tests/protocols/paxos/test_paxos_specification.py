@@ -1,12 +1,16 @@
-"""Paxos.tla refuses the steps of a broken Synod."""
+"""Paxos.tla refuses the steps of a broken Synod, and FastPaxos.tla those of broken Fast Paxos."""
+
+from dataclasses import replace
 
 import pytest
-from refinements import REFINEMENT, explored, refused
+from paxos_mutants import FAST_MUTANTS
+from refinements import REFINEMENT, explored, fails, refused
 from test_synod_in_every_order import MUTANTS
 
-from comitia.protocols.paxos import PROTOCOL
+from comitia.protocols.paxos import FAST_PAXOS, PROTOCOL
 from comitia.protocols.paxos.proposer import Proposer
 from comitia.sim.mutants import edited
+from comitia.sim.run import Settings
 
 NOT_ASKED = {
     "ForgetsItsBallot": "an assertion of the acceptor fails before it accepts a second value",
@@ -29,3 +33,9 @@ def test_the_specification_refuses(mutant) -> None:
 def test_the_specification_refuses_the_value_of_a_lower_ballot() -> None:
     lowest = edited("the lowest vote counts", Proposer.accept, "max(self", "min(self")
     assert "Safe(b, v)" in refused(PROTOCOL, lowest, range(300)).text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", FAST_MUTANTS, ids=lambda mutant: mutant.__name__)
+def test_the_specification_of_fast_paxos_refuses(mutant) -> None:
+    assert fails(replace(FAST_PAXOS, make=mutant), range(200), Settings(steps=300, liveness=False))

@@ -4,7 +4,7 @@ import { isolated, linkDeeds, nodeDeeds } from 'deeds'
 import { Diagram, asSvg } from 'diagram'
 import { icon } from 'icons'
 import { Lesson, LessonList } from 'lessons'
-import { Card, Clients, Logs, Message, Next, NodeState, Promises } from 'panels'
+import { Card, Clients, Logs, Message, Next, NodeState, Promises, Specified } from 'panels'
 import { Dialog, Menu } from 'popups'
 import { Ring } from 'ring'
 import { asPage, asTest, copy, fromHash, save, toHash } from 'share'
@@ -20,7 +20,7 @@ const calm = matchMedia('(prefers-reduced-motion: reduce)').matches // nothing m
 const it = {
   live: !about.trace, scenario: about.scenario ?? { protocol: about.protocols[0]?.name ?? '' }, actions: [], lesson: null, task: 0, reached: [], usual: [], guess: null, praised: -1, given: 0,
   trace: new Trace(), moment: 0, pos: 0, seen: 0, over: false, playing: false, speed: 2,
-  node: 1, picked: null, menu: null, dialog: null, notice: '', ways: [], way: 0, choices: null, verdict: null,
+  node: 1, picked: null, menu: null, dialog: null, notice: '', ways: [], way: 0, choices: null, verdict: null, specification: null,
 }
 let redraw = () => {}
 const protocol = () => about.protocols.find(known => known.name === it.scenario.protocol) ?? { name: about.trace?.header.protocol ?? '', source: '', promises: [], verbs: [], look: { nodes: 3, epoch: 'epoch', seeks: [], log: '', era: [], value: ['value'], fields: [], eras: 1 } }
@@ -77,7 +77,7 @@ function look() {
   looking = setTimeout(() => inLine(async () => {
     const moment = it.moment
     const found = await ask('next', question({ moment }))
-    if (moment === it.moment && !it.playing) Object.assign(it, { choices: found.choices, verdict: found.verdict })
+    if (moment === it.moment && !it.playing) Object.assign(it, { choices: found.choices, verdict: found.verdict, specification: found.specification })
     redraw()
   }), 60)
 }
@@ -210,7 +210,7 @@ function open(wanted, { playing = false, further = true } = {}) {
   const tasks = about.lessons?.find(lesson => lesson.name === wanted.lesson)?.tasks.length ?? 1
   const task = Math.min(wanted.task ?? 0, tasks - 1)
   it.playing = false
-  Object.assign(it, { scenario: { ...wanted.scenario }, actions: wanted.actions ?? [], lesson: wanted.lesson ?? null, task, reached: [], guess: null, praised: task - 1, picked: null, menu: null, dialog: null, ways: [], way: 0, choices: null, verdict: null, node: 1 })
+  Object.assign(it, { scenario: { ...wanted.scenario }, actions: wanted.actions ?? [], lesson: wanted.lesson ?? null, task, reached: [], guess: null, praised: task - 1, picked: null, menu: null, dialog: null, ways: [], way: 0, choices: null, verdict: null, specification: null, node: 1 })
   inLine(async () => {
     const moment = wanted.moment ?? 0
     let answer
@@ -480,7 +480,8 @@ function App() {
       <section class="cards">
         <div>${!lesson && html`<${Logs} state=${state} moment=${it.moment} look=${look} />`}
         <${Clients} state=${state} verdict=${it.verdict} /></div>
-        <div><${NodeState} state=${state} moment=${it.moment} chosen=${it.node} look=${look} onChoose=${id => { it.node = id; redraw() }} /></div>
+        <div><${NodeState} state=${state} moment=${it.moment} chosen=${it.node} look=${look} onChoose=${id => { it.node = id; redraw() }} />
+        <${Specified} specification=${it.specification} chosen=${it.node} stale=${it.playing} /></div>
         <div><${Next} choices=${it.choices} stale=${it.playing} live=${it.live} onAct=${act} />
         <${Promises} protocol=${protocol()} violation=${violation} moment=${it.moment} onSeek=${moment => { it.playing = false; show(moment) }} /></div>
       </section>

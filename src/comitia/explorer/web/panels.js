@@ -64,6 +64,15 @@ export function NodeState({ state, moment, chosen, look, onChoose }) {
   <//>`
 }
 
+// The variables of the TLA+ specification that the class refines, as they are for the chosen node.
+export function Specified({ specification, chosen, stale }) {
+  if (!specification) return null
+  const values = Object.entries(specification.nodes[chosen] ?? {})
+  return html`<${Card} name="specified" title=${say('specified', { who: `n${chosen}`, module: specification.name })} aside=${html`<small>${say('specified.hint')}</small>`}>
+    <dl class=${stale ? 'stale' : ''}>${values.map(([name, value]) => html`<div><dt>${name}</dt><dd title=${value.slice(0, 2000)}>${value.length > 300 ? `… ${value.slice(-300)}` : value}</dd></div>`)}</dl>
+  <//>`
+}
+
 export function Next({ choices, stale, live, onAct }) {
   const text = choice => say(`next.${choice.kind}`, { who: `n${choice.node}`, peer: `n${choice.peer}`, what: choice.kind === 'fire' ? named('timer', choice.what) : client(choice.what) })
   const act = choice => (choice.kind === 'deliver' && choice.message !== undefined && choice.message !== null ? `deliver ${choice.message}` : choice.kind === 'fire' ? `fire ${choice.node} ${choice.what}` : '')

@@ -31,6 +31,7 @@ from comitia.protocols.byzantine.messages import ATTACK, MESSAGES, RETREAT
 from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral
 from comitia.protocols.byzantine.signed import SignedGeneral
+from comitia.protocols.byzantine.specification import SPECIFICATIONS
 from comitia.protocols.byzantine.view import LOOK, view
 
 
@@ -62,6 +63,7 @@ PROTOCOL = Protocol(
     view=view,
     look=LOOK,
     models=(oral, three_generals),
+    specification=SPECIFICATIONS,
 )
 
 __all__ = [

@@ -16,7 +16,7 @@ the acknowledgements of commits in memory, and asks for them again after a resta
 from comitia.kernel import Codec, Node, NodeId, Protocol
 from comitia.protocols.commit import messages, models
 from comitia.protocols.commit.invariants import Consistency
-from comitia.protocols.commit.specification import SPECIFICATION
+from comitia.protocols.commit.specification import SPECIFICATIONS
 from comitia.protocols.commit.transactions import Transactions
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
 from comitia.protocols.commit.view import LOOK, transactions_view, view
@@ -62,7 +62,7 @@ PROTOCOL = Protocol(
         models.paxos_commit,
         models.paxos_commit_quorums_that_miss,
     ),
-    specification=SPECIFICATION,
+    specification=SPECIFICATIONS,
 )
 
 TRANSACTIONS = Protocol(

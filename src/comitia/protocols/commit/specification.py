@@ -1,4 +1,4 @@
-"""The variables of TwoPhase.tla in the classes of two-phase commit."""
+"""The variables of TwoPhase.tla, ThreePhase.tla and PaxosCommit.tla in their classes."""
 
 from __future__ import annotations
 
@@ -6,26 +6,59 @@ from collections.abc import Mapping
 from typing import Any
 
 from comitia.kernel import Node
-from comitia.kernel.specification import Specification
+from comitia.kernel.specification import Specification, number
+from comitia.protocols.commit.messages import PREPARED
+from comitia.protocols.commit.paxos_commit import Acceptor, Leader
+from comitia.protocols.commit.three_phase import ThreePhaseManager
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
+from comitia.quorums.table import minimal_quorums
 
 
-def constants(nodes: Mapping[int, Node]) -> dict[str, Any]:
+def two_phase(nodes: Mapping[int, Node]) -> dict[str, Any]:
     for node in nodes.values():
         if isinstance(node, TransactionManager):
             return {"RM": {*node.managers}}
-    raise ValueError("TwoPhase.tla describes two-phase commit, and no other protocol")
+    raise ValueError("no node is a transaction manager")
+
+
+def three_phase(nodes: Mapping[int, Node]) -> dict[str, Any]:
+    if not any(isinstance(node, ThreePhaseManager) for node in nodes.values()):
+        raise ValueError("no node is a transaction manager of three-phase commit")
+    return {**two_phase(nodes), "Punctual": False}  # timers may fire at any time
+
+
+def paxos_commit(nodes: Mapping[int, Node]) -> dict[str, Any]:
+    leaders = [node for node in nodes.values() if isinstance(node, Leader)]
+    if not leaders:
+        raise ValueError("no node is a leader of Paxos Commit")
+    system: Any = leaders[0].system
+    return {
+        "RM": {*leaders[0].managers},
+        "Acceptor": {*system},
+        "Leader": {leader.id for leader in leaders},
+        "ReadQuorum": {*minimal_quorums(system.reads)},
+        "WriteQuorum": {*minimal_quorums(system.writes)},
+        "Ballot": int,
+    }
 
 
 def variables(node: Node, former: Mapping[str, Any]) -> dict[str, Any]:
     match node:
         case ResourceManager():
-            return {"rmState": node.state}
+            return {"rmState": node.state, "voted": former.get("voted") or node.state == PREPARED}
         case TransactionManager():
             return {"tmState": node.state}
-    raise ValueError(f"TwoPhase.tla does not describe a {type(node).__name__}")
+        case Acceptor():
+            votes = {(ins, number(bal), val) for _, (ins, bal, val) in node.votes.items()}
+            return {"maxBal": number(node.bal), "votes": former["votes"] | votes}
+        case Leader() if node.outcome:
+            return {"outcome": former["outcome"] | {node.outcome}}
+    return {}
 
 
-SPECIFICATION = Specification(
-    __package__, "TwoPhase.tla", constants, variables, shared=frozenset({"tmState"})
+MANAGER = frozenset({"tmState", "tmAlive"})
+SPECIFICATIONS = (
+    Specification(__package__, "ThreePhase.tla", three_phase, variables, MANAGER),
+    Specification(__package__, "TwoPhase.tla", two_phase, variables, MANAGER),
+    Specification(__package__, "PaxosCommit.tla", paxos_commit, variables),
 )

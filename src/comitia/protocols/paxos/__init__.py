@@ -18,7 +18,7 @@ from comitia.kernel import Codec, Protocol
 from comitia.protocols.paxos import messages, models
 from comitia.protocols.paxos.fast import FastPaxos
 from comitia.protocols.paxos.invariants import Agreement, Nontriviality
-from comitia.protocols.paxos.specification import SPECIFICATION
+from comitia.protocols.paxos.specification import FAST_SPECIFICATION, SPECIFICATION
 from comitia.protocols.paxos.synod import Synod
 from comitia.protocols.paxos.view import LOOK, fast_view, view
 
@@ -68,4 +68,5 @@ FAST_PAXOS = Protocol(
     ask=lambda token, verb, key, value: messages.Decide(token, value),
     verbs=("write",),
     models=(models.fast, models.fast_quorums_too_small),
+    specification=FAST_SPECIFICATION,
 )

@@ -1,4 +1,4 @@
-"""The variables of Paxos.tla in the classes of this folder."""
+"""The variables of Paxos.tla and FastPaxos.tla in the classes of this folder."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from typing import Any
 
 from comitia.kernel.specification import Specification, number
 from comitia.protocols.paxos.acceptor import Acceptor
+from comitia.protocols.paxos.fast import FastPaxos
+from comitia.protocols.paxos.messages import Round
 from comitia.protocols.paxos.proposer import Proposer
 from comitia.quorums.table import minimal_quorums
 
@@ -33,4 +35,31 @@ def variables(node: Any, former: Mapping[str, Any]) -> dict[str, Any]:
     return found
 
 
+def fast_constants(nodes: Mapping[int, Any]) -> dict[str, Any]:
+    member = nodes[min(nodes)]
+    return {
+        "Acceptor": {*member.system},
+        "ReadQuorum": {*minimal_quorums(member.system.reads)},
+        "ClassicQuorum": {*minimal_quorums(member.system.writes)},
+        "FastQuorum": {*minimal_quorums(member.fast.writes)},
+        "Round": int,
+        "Value": str,
+    }
+
+
+def round_number(rnd: Round) -> int:
+    """Return an even number for a fast round, and the next one for the round that recovers it."""
+    return rnd.count * 1000 + 2 * rnd.coordinator + rnd.classic
+
+
+def fast_variables(member: FastPaxos, former: Mapping[str, Any]) -> dict[str, Any]:
+    voted = set() if member.vval is None else {(round_number(member.vrnd), member.vval)}
+    return {
+        "rnd": round_number(member.rnd),
+        "votes": former["votes"] | voted,
+        "learnt": former["learnt"] | {member.chosen} - {None},
+    }
+
+
 SPECIFICATION = Specification(__package__, "Paxos.tla", constants, variables)
+FAST_SPECIFICATION = Specification(__package__, "FastPaxos.tla", fast_constants, fast_variables)

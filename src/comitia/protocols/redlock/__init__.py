@@ -24,6 +24,7 @@ from comitia.protocols.redlock.invariants import Fenced, TokensGrow
 from comitia.protocols.redlock.master import Master
 from comitia.protocols.redlock.messages import MESSAGES
 from comitia.protocols.redlock.resource import Resource
+from comitia.protocols.redlock.specification import SPECIFICATION
 from comitia.protocols.redlock.view import LOOK, view
 
 
@@ -57,6 +58,7 @@ PROTOCOL = Protocol(
         models.one_round,
         models.no_token,
     ),
+    specification=SPECIFICATION,
 )
 
 __all__ = ["PROTOCOL", "make"]

@@ -24,6 +24,7 @@ from comitia.protocols.two_generals.general import General
 from comitia.protocols.two_generals.invariants import PROMISES
 from comitia.protocols.two_generals.messages import MESSAGES
 from comitia.protocols.two_generals.models import cautious, hopeful, stubborn
+from comitia.protocols.two_generals.specification import SPECIFICATION
 from comitia.protocols.two_generals.view import LOOK, view
 
 
@@ -50,6 +51,7 @@ PROTOCOL = Protocol(
     view=view,
     look=LOOK,
     models=(cautious, hopeful, stubborn),
+    specification=SPECIFICATION,
 )
 
 __all__ = ["PROTOCOL", "General", "make"]
