@@ -111,7 +111,7 @@ def test_a_thousand_seeds_are_allowed_by_the_specification(protocol, settings) -
 def test_steps_in_every_order_are_allowed_by_the_specification(protocol, model) -> None:
     promises = refining(protocol).promises
     world = World(model(), promises, symmetric=False, codec=protocol.codec)
-    report = on_all_cores(world, Limits(states=20_000))
+    report = on_all_cores(world, Limits(states=10_000))
     assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"
 
 

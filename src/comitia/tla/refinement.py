@@ -34,7 +34,7 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
             "give its Protocol a `specification`"
         )
     path = Path(file) if file else None
-    attributes = {"mappings": found, "path": path, "known": {}}
+    attributes: dict[str, Any] = {"mappings": found, "path": path, "known": {}}
     invariant: type[Refinement] = type("Refinement", (Refinement,), attributes)
     if len(found) == 1:
         voters = tuple(range(1, min(protocol.sizes) + 1))
