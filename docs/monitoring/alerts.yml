@@ -45,8 +45,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no room for more log on its disk"
-          action: "Make room; it goes on by itself."
+          summary: "{{ $labels.instance }} has no room for more log on its disk, or has lost a file"
+          action: "Make room; it goes on by itself. `comitia status` names a file that was removed."
       - alert: ComitiaDiskSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)

@@ -83,6 +83,18 @@ def test_what_a_crash_left_half_made_is_tidied_and_older_ones_are_forgotten(
     assert list(tmp_path.iterdir()) == [later]
 
 
+def test_files_of_other_programs_are_left_alone(tmp_path: Path) -> None:
+    old, kept = write(tmp_path, 3, [b"x"]), write(tmp_path, 5, [b"y"])
+    folder, copy = tmp_path / "lost+found", tmp_path / f"{old.name}.bak"
+    folder.mkdir()
+    copy.write_bytes(old.read_bytes())
+    for ending in ("receiving", "received"):
+        (tmp_path / f"{9:016x}-from-2.{ending}").touch()
+    forget_before(tmp_path, 5)
+    tidy(tmp_path, 5)
+    assert set(tmp_path.iterdir()) == {kept, folder, copy}
+
+
 def test_an_abandoned_snapshot_leaves_nothing_behind(tmp_path: Path) -> None:
     writer = SnapshotWriter(tmp_path, 5)
     writer.add(b"x")

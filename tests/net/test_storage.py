@@ -241,6 +241,32 @@ def test_a_missing_segment_is_refused(tmp_path: Path, monkeypatch: pytest.Monkey
         recovered(tmp_path)
 
 
+@pytest.mark.parametrize("name", ["wal", "wal/0000000000000001.wal", "snapshot"])
+def test_a_file_that_a_start_needs_is_missed_until_it_is_put_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr("comitia.net.disk.storage.WATCH_S", 0.01)
+
+    async def life() -> None:
+        storage = opened(tmp_path)
+        storage.recover()
+        (tmp_path / "snapshot").touch()
+        storage.watch(lambda: [tmp_path / "snapshot"])
+        for term in range(3):  # each fills a segment
+            storage.commit((term, Log[bytes]().append([bytes([term]) * 6000])), lambda: None)
+            await settled(lambda: not storage.in_flight and storage.wal.spare.exists())
+        assert storage.wal.segment > 1
+        assert storage.low is None
+        (tmp_path / name).rename(tmp_path / "away")
+        await settled(lambda: f"{tmp_path / name}" in str(storage.low))
+        assert "was removed while the node ran" in str(storage.low)
+        (tmp_path / "away").rename(tmp_path / name)
+        await settled(lambda: storage.low is None)
+        storage.close()
+
+    asyncio.run(life())
+
+
 def test_two_processes_cannot_share_a_data_directory(tmp_path: Path) -> None:
     async def life() -> None:
         first = opened(tmp_path)

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.net.disk.segment import CHANGE, FIRST, STOP, Corrupt, Identity, Item
-from comitia.net.disk.wal import Wal
+from comitia.net.disk.wal import Wal, identity_in
 
 WHO = Identity("demo", 1, "raft", 1)
 SMALL = FIRST + 512
@@ -207,6 +207,17 @@ def test_a_log_of_another_node_cluster_or_protocol_is_refused_by_name(tmp_path: 
     for other in (Identity("demo", 2, "raft", 1), Identity("prod", 1, "zab", 2)):
         with pytest.raises(ValueError, match="belongs to node 1 of cluster 'demo'"):
             opened(tmp_path, other)
+
+
+@pytest.mark.parametrize("name", ["._{}", "{}.bak", "{}~", "0.wal"])
+def test_files_of_other_programs_are_no_segments(tmp_path: Path, name: str) -> None:
+    written(tmp_path, [change(1)])
+    (segment,) = tmp_path.glob("*.wal")
+    (tmp_path / name.format(segment.name)).write_bytes(b"x" * 4096)
+    assert identity_in(tmp_path) == WHO
+    wal, found = opened(tmp_path)
+    wal.close()
+    assert found == [change(1)]
 
 
 def test_a_segment_under_another_name_is_refused(tmp_path: Path) -> None:

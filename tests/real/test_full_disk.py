@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import resource
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -45,6 +46,33 @@ def test_a_leader_whose_files_can_grow_no_more_makes_room_for_another_and_comes_
         cluster.settle()
         load.assert_nothing_lost()
         cluster.assert_equal_replicas()
+
+
+@pytest.mark.slow
+def test_nodes_whose_folders_were_removed_take_no_more_writes_and_can_be_backed_up(
+    tmp_path: Path,
+) -> None:
+    """etcd-io/etcd #13521: members went on acknowledging writes to files that were gone."""
+    with running(tmp_path) as cluster:
+        cluster.settle()
+        cluster.client(cluster.leader()).set("kept", "yes")
+        for id in cluster.ids:
+            wait((tmp_path / f"n{id}" / "wal" / "spare").exists, "a spare segment")
+            (tmp_path / f"n{id}").rename(tmp_path / f"removed{id}")
+            shutil.rmtree(tmp_path / f"removed{id}")
+        for id in cluster.ids:
+            wait(lambda id=id: (s := cluster.status(id)) and s.disk, "the node to miss its log")
+        with pytest.raises(redis.ResponseError, match="not executed"):
+            cluster.client(cluster.leader()).set("lost", "yes")
+        node = ["--node", f"127.0.0.1:{cluster.http[1]}"]
+        assert "was removed while the node ran" in " ".join(
+            comitia("status", *node, code=1).split()
+        )
+        assert "1 key" in comitia("backup", str(tmp_path / "backup"), *node)
+    volume = tmp_path / "volume"
+    (volume / "lost+found").mkdir(parents=True)
+    comitia("restore", str(tmp_path / "backup"), "--data", str(volume), "--yes")
+    assert (volume / "n3" / "wal").is_dir()
 
 
 @contextlib.contextmanager

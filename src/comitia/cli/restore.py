@@ -135,9 +135,11 @@ def new_name(cluster: str) -> str:
 
 
 def refuse_existing(data: Path) -> None:
-    """Raise ClickException if `data` is not empty."""
+    """Raise ClickException if `data` holds more than a new volume does."""
     try:
-        held = sorted(path.name for path in data.iterdir() if path.name != MAKING)
+        held = sorted(
+            path.name for path in data.iterdir() if path.name not in (MAKING, "lost+found")
+        )
     except FileNotFoundError:
         return
     except OSError as error:

@@ -132,6 +132,7 @@ class Host(Delivery):
         self.storage.on_space = self._on_space
         self.storage.on_failure = self.fail
         self.storage.on_works = self.links.tell
+        self.storage.watch(self._snapshot_files)
         self.on_settled()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
         self.links.reporter = self.report
@@ -172,6 +173,10 @@ class Host(Delivery):
         snapshots.tidy(self._snapshots, self._snapshot_slot)
         if self._snapshot_slot:
             self._restore(self._snapshot_slot)
+
+    def _snapshot_files(self) -> list[Path]:
+        slot = self.compaction.durable
+        return [snapshots.snapshot_path(self._snapshots, slot)] if slot else []
 
     def _on_report(self, peer: NodeId, report: Report) -> None:
         self.clocks.heard(peer, report)

@@ -27,6 +27,8 @@ CHUNK_LIMIT = 1 << 30
 SYNC_BYTES = 4 << 20
 _HEAD = struct.Struct("<II")
 _NAME = re.compile(r"([0-9a-f]{16})\.snapshot")
+_OWN = re.compile(r"[0-9a-f]{16}(\.snapshot|\.writing|-from--?\d+\.receiv(ing|ed))")
+"""The names that a node gives to files here.  People and file systems may add others."""
 
 
 class SnapshotError(Exception):
@@ -188,13 +190,13 @@ def tidy(directory: Path, keep: Slot) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     sync_directory(directory.parent)
     for path in directory.iterdir():
-        if path != snapshot_path(directory, keep):
+        if _OWN.fullmatch(path.name) and path != snapshot_path(directory, keep):
             path.unlink()
 
 
 def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> None:
     """Remove the snapshots of slots before `slot`, `but` keep these."""
     for path in directory.iterdir():
-        match = _NAME.match(path.name)
+        match = _NAME.fullmatch(path.name)
         if match and (of := int(match[1], 16)) < slot and of not in but:
             path.unlink()

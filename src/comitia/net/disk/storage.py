@@ -49,12 +49,15 @@ LATE_S = 0.1
 """If a write takes longer, others are notified, and again after each such time."""
 RETRY_S = 0.5
 """How often a full disk is tried again."""
+WATCH_S = 1.0
+"""How often the node checks that its files are still there."""
 PART_PAUSE_S = 0.004
 """The time between two parts, so that the accompanying turns are not slowed."""
 NO_ROOM = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 )
 """These errors pass: the disk is full, or programs have too many files open."""
+GONE = "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
 
 Done = Callable[[], None]
 
@@ -97,6 +100,10 @@ class Storage:
         self._preparing: Piece[None] | None = None
         self._closed = False
         self._retrying: asyncio.TimerHandle | None = None
+        self._watching: asyncio.TimerHandle | None = None
+        self._looked: Piece[list[Path]] | None = None
+        self._no_room: str | None = None
+        self._gone: str | None = None
         self._p90_s = FAST_SYNC_S / 2
         self.values: Values | None = None
         """The stable attributes as of the newest commit."""
@@ -105,7 +112,7 @@ class Storage:
         self.stuck: str | None = None
         """Why writes do not become durable: there is no room, or the disk hangs; else None."""
         self.low: str | None = None
-        """Why no further segment can be made; None while there is room for one."""
+        """Why the log should not grow: no further segment fits, or a file is gone; else None."""
         self.paces_threads = True
         """Whether, on slow disks, all threads of the process take turns more often."""
         self.syncs = Durations()
@@ -296,7 +303,7 @@ class Storage:
 
     def _retry(self) -> None:
         self._retrying = None
-        if self.low:
+        if self._no_room:
             self._prepare_spare()
         if self.stuck and not self._syncing:
             self._sync()
@@ -314,22 +321,52 @@ class Storage:
     def _prepared(self, error: BaseException | None) -> None:
         if self._closed:
             return
-        low: str | None = None
+        self._no_room = None
         if isinstance(error, OSError) and error.errno in NO_ROOM:
-            low = f"{self.wal.directory}: {error.strerror}"
+            self._no_room = f"{self.wal.directory}: {error.strerror}"
             self._retry_later()
         elif error is not None:
             self.on_failure(error)
             return
-        if low != self.low:
+        self._note_low()
+
+    def _note_low(self) -> None:
+        if (low := self._gone or self._no_room) != self.low:
             self.low = low
             self.on_space()
+
+    def watch(self, others: Callable[[], list[Path]]) -> None:
+        """Check regularly that the log still exists, and the `others` that a start would need.
+
+        The system lets a process write and sync a file that was removed, so no write tells.
+        """
+
+        def needed() -> list[Path]:
+            return [*map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)), *others()]
+
+        def look() -> None:
+            # In the thread that removes old segments, so that none is caught half removed.
+            paths = needed()
+            looking = self._disk.begin(lambda: [path for path in paths if not path.exists()])
+            looking.then(lambda: self._tell_loop(looked, looking))
+
+        def looked(looking: Piece[list[Path]]) -> None:
+            if self._closed or looking is self._looked:
+                return
+            self._looked, self._watching = looking, self._loop.call_later(WATCH_S, look)
+            if looking.error is None:  # the next write tells whether the disk has failed
+                gone = [path for path in looking.result() if path in needed()]
+                self._gone = f"{gone[0]} {GONE}" if gone else None
+                self._note_low()
+
+        self._watching = self._loop.call_later(WATCH_S, look)
 
     def close(self) -> None:
         """Stop cleanly; writes that are not durable yet were not acknowledged either."""
         self._closed = True
-        if self._retrying is not None:
-            self._retrying.cancel()
+        for timer in (self._retrying, self._watching):
+            if timer is not None:
+                timer.cancel()
         stopping = self._disk.begin(self.wal.stop if self._recovered else lambda: None)
         if not (stopping.wait(CLOSING_S) and self._spares.end(CLOSING_S)):
             log.error("stopped without waiting for the disk, which hangs")

@@ -42,7 +42,7 @@ STOP_BYTES = 32
 PART_BYTES = 4 << 20
 """Larger frames are made durable in parts of this size, which shows a slow disk's progress."""
 _ZEROS = bytes(1 << 20)
-_NAME = re.compile(r"([0-9a-f]{16})\.wal")
+_NAME = re.compile(r"[0-9a-f]{16}\.wal")
 _sync = sync_data
 
 
@@ -78,10 +78,7 @@ class Wal:
         self.directory.mkdir(parents=True, exist_ok=True)
         for spare in self.directory.glob("spare*"):
             spare.unlink()
-        ids = sorted(
-            int(match[1], 16) for p in self.directory.iterdir() if (match := _NAME.match(p.name))
-        )
-        if ids:
+        if ids := [int(path.stem, 16) for path in _segments(self.directory)]:
             yield from self._read(ids)
         else:
             self._begin(1, 0, previous_end=0)
@@ -258,10 +255,17 @@ class Wal:
 
 def identity_in(directory: Path) -> Identity | None:
     """Return the owner of the log in `directory`, None without one.  Raises Corrupt, OSError."""
-    for path in sorted(directory.glob("*.wal")):
+    for path in _segments(directory):
         with path.open("rb") as file:
             return read_header(path, file.read(FIRST), path.stat().st_size).identity
     return None
+
+
+def _segments(directory: Path) -> list[Path]:
+    """Return the segments in `directory`, oldest first, without the files of other programs."""
+    if not directory.is_dir():
+        return []
+    return sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
 
 
 def _zeroed(path: Path, size: int) -> Iterator[None]:
