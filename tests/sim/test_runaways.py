@@ -1,4 +1,4 @@
-"""Protocols that exit, take their process with them, or never rest: findings, and no silence."""
+"""Protocols that exit or never rest: findings, and no silence."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,11 +24,6 @@ from comitia.sim.story import story
 class Exits(Durable):  # type: ignore[misc]
     def on_message(self, src: int, message: Any, out: Any) -> None:
         raise SystemExit(0)
-
-
-class Dies(Durable):  # type: ignore[misc]
-    def on_message(self, src: int, message: Any, out: Any) -> None:
-        os._exit(7)
 
 
 class Spins(Durable):  # type: ignore[misc]
@@ -57,18 +51,8 @@ def test_a_node_that_exits_is_a_finding() -> None:
     assert failure.text.startswith("Exits.on_message raised SystemExit: 0 (test_runaways.py, line ")
 
 
-def test_a_process_that_dies_ends_the_campaign_and_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.cli.sim.protocol_named", lambda name: with_nodes(Dies))
-    monkeypatch.setattr("comitia.cli.sim.partial", lambda load, *names: partial(with_nodes, Dies))
-    result = CliRunner().invoke(command, ["mine", "--seeds", "40", "--jobs", "2"])
-    assert result.exit_code == 1
-    assert "a process of the campaign died, with exit code 7" in result.output
-    assert "alone:   comitia sim mine --first 0 --seeds 40 --jobs 1" in result.output
-
-
 def test_ctrl_c_names_the_step_that_never_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("comitia.cli.sim.protocol_named", lambda name: with_nodes(Spins))
-    monkeypatch.setattr("comitia.cli.sim.partial", lambda load, *names: partial(with_nodes, Spins))
     result = CliRunner().invoke(command, ["mine", "--seed", "0"])
     assert result.exit_code == 130
     assert "in the middle of a step: Spins.on_message raised KeyboardInterrupt" in result.output

@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner
 from primary import tutorial_code
 
+from comitia.campaigns.results import Line
 from comitia.cli.sim import _option, command
 from comitia.history.trace import read_trace
 from comitia.protocols import raft
-from comitia.sim import campaign as campaigns
 from comitia.sim.campaign import Tally
 from comitia.sim.run import Failure, Outcome, Settings
 
@@ -25,12 +25,14 @@ def outcome(seed: int, promise: str = "") -> Outcome:
 
 
 def test_ctrl_c_says_how_far_it_came_and_how_to_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(*arguments: Any) -> Iterator[Outcome]:
+    def interrupted(*arguments: Any) -> Iterator[Line]:
         for seed in (100, 101, 104, 103):  # as workers return them
-            yield outcome(seed)
+            line = Line([(seed, seed + 1)])
+            line.tally.add(outcome(seed))
+            yield line
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(campaigns, "campaign", interrupted)
+    monkeypatch.setattr("comitia.campaigns.simulating._Dealer.run", interrupted)
     arguments = ["raft", "--first", "100", "--seeds", "50", "--faults", "crash"]
     result = CliRunner().invoke(command, arguments)
     assert "interrupted after 4 of 50 seeds" in result.output
@@ -53,7 +55,7 @@ def test_a_failure_prints_its_promise_a_story_a_line_that_replays_it_and_a_trace
 
     broken = replace(raft.PROTOCOL, make=refuse_to_propose)
     monkeypatch.setattr("comitia.cli.sim.protocol_named", lambda name: broken)
-    arguments = ["raft", "--seeds", "3", "--jobs", "1", "--steps", "200", "--trace", str(tmp_path)]
+    arguments = ["raft", "--seed", "0", "--steps", "200", "--trace", str(tmp_path)]
     result = CliRunner().invoke(command, arguments)
     assert result.exit_code == 1
     (first, *_) = [line for line in result.output.splitlines() if " is broken by seed " in line]
@@ -67,10 +69,10 @@ def test_a_failure_prints_its_promise_a_story_a_line_that_replays_it_and_a_trace
 
 
 def test_a_campaign_of_any_length_keeps_one_failure_of_each_promise() -> None:
-    tally = Tally(next_seed=5)
+    tally = Tally()
     for seed in (9, 8, 7, 6, 5, 11):
         tally.add(outcome(seed, "Agreement" if seed % 2 else "Validity"))
-    assert (tally.failed, tally.next_seed, tally.ahead) == (6, 10, {11})
+    assert tally.failed == 6
     assert {name: failure.seed for name, failure in tally.first.items()} == {
         "Agreement": 5,
         "Validity": 6,

@@ -102,11 +102,13 @@ def _choose_hashes(words: list[str]) -> None:
 
     Python orders sets of text differently in each process.  A node that depends on this order
     breaks an invariant in one campaign and keeps it in the next: the command that replays a seed
-    fixes the order.
+    fixes the order.  A campaign with a folder needs one order in all its processes and runs.
     """
-    own = words[:1] == ["sim"] and any(":" in word for word in words)
+    kept = any(word.partition("=")[0] in ("--out", "--folder") for word in words)
+    verbs = (["sim"], ["check"]) if kept else (["sim"],)
+    own = words[:1] in verbs and any(":" in word for word in words)
     if own and os.environ.get("PYTHONHASHSEED", "random") == "random":
-        environment = {**os.environ, "PYTHONHASHSEED": str(1 + os.urandom(1)[0])}
+        environment = {**os.environ, "PYTHONHASHSEED": "1" if kept else str(1 + os.urandom(1)[0])}
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 

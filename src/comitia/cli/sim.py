@@ -7,17 +7,21 @@ import shlex
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli._allowed import processors
+from comitia.cli._engines import PROCESSES, bundle_of, on_option, slots
 from comitia.cli._named import protocol_named, refined
+from comitia.cli._signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
+    from comitia.campaigns.results import Line, Results
     from comitia.history.trace import Header, TraceEvent
     from comitia.kernel import Protocol
     from comitia.sim.campaign import Tally
@@ -31,6 +35,8 @@ ELSEWHERE = 300
 """The number of further seeds that a campaign searches for a shorter story."""
 REPORT_S = 60
 """Without a progress bar, a line is printed this often."""
+SHOWN = 20
+"""The most failures that are printed while a campaign runs."""
 
 
 def _option(text: str) -> tuple[str, Any]:
@@ -70,6 +76,20 @@ def _option(text: str) -> tuple[str, Any]:
     "--steps", type=click.IntRange(1), help="How many steps nodes take before everything heals."
 )
 @click.option("--jobs", type=click.IntRange(1), help="Processes.  [default: one a core]")
+@on_option
+@click.option(
+    "--out",
+    type=click.Path(file_okay=False),
+    metavar="FOLDER",
+    help="Append the results to a file in this folder; the same command then runs only the seeds "
+    "that are missing there.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="Report a seed of --seeds that takes longer, and go on.  [default: 60 per 1,000 steps]",
+)
 @click.option(
     "--trace",
     type=click.Path(path_type=Path),
@@ -108,6 +128,9 @@ def command(
     clients: int | None,
     steps: int | None,
     jobs: int | None,
+    on: str,
+    out: str | None,
+    timeout: float | None,
     trace: Path | None,
     form: str,
     options: tuple[str, ...],
@@ -144,18 +167,21 @@ def command(
         refines=refines,
     )
     _check(found, settings)
-    if seed is not None:
-        first, seeds, jobs = seed, 1, 1
-    span = range(first, first + seeds)
-    tally, code = _run(protocol, settings, span, jobs or processors())
-    _tell(found, settings, tally, seed, trace, form)
-    sys.exit(1 if tally.failed else code)
+    if seed is not None and (on != PROCESSES or out is not None):
+        raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
+    span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
+    campaign = _Campaign(protocol, settings, span)
+    code = campaign.on_workers(on, jobs, out, timeout) if seed is None else campaign.here(found)
+    _tell(found, settings, campaign.results.tally, seed, trace, form)
+    sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
 
 
 def _protocol(name: str, refines: str | None) -> Protocol:
     """Return the protocol `name`, compared with the specification in the file `refines`, if any."""
+    from comitia.campaigns.bundle import shipped
+
     found = protocol_named(name)
-    return found if refines is None else refined(found, refines)
+    return found if refines is None else refined(found, shipped(refines))
 
 
 def _check(protocol: Protocol, settings: Settings) -> None:
@@ -193,58 +219,133 @@ def _check(protocol: Protocol, settings: Settings) -> None:
     )
 
 
-def _run(name: str, settings: Settings, span: range, jobs: int) -> tuple[Tally, int]:
-    """Return the findings, and the exit code of a campaign that was interrupted."""
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+class _Campaign:
+    """Runs seeds, and shows their progress and their results."""
 
-    from comitia.kernel.blame import culprit
-    from comitia.sim.campaign import LostWorker, Tally, campaign
+    def __init__(self, name: str, settings: Settings, span: range) -> None:
+        from rich.console import Console
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
-    console, began = Console(soft_wrap=True), time.monotonic()
-    tally, code = Tally(next_seed=span.start), 0
-    bar = Progress(
-        BarColumn(),
-        MofNCompleteColumn(),
-        TextColumn("{task.fields[rates]}"),
-        console=console,
-        transient=True,
-    )
-    try:
-        with bar:
-            reported = began
-            task = bar.add_task(name, total=len(span), rates="")
-            for outcome in campaign(
-                partial(_protocol, name, settings.refines), settings, span, jobs
-            ):
-                tally.add(outcome)
-                if outcome.failure is not None and tally.failed <= 20:
-                    bar.console.print(f"✘ {outcome.failure}", highlight=False, markup=False)
-                bar.update(task, completed=tally.seeds, rates=_rates(tally, began))
-                if not console.is_terminal and time.monotonic() > reported + REPORT_S:
-                    reported = time.monotonic()
-                    console.print(f"{tally.seeds:,} seeds  {_rates(tally, began)}", highlight=False)
-    except KeyboardInterrupt as error:
-        code = INTERRUPTED
-        who, where = culprit(error)
-        if who is not None:
-            console.print(f"it was in the middle of a step: {where}", highlight=False, markup=False)
-        elif not tally.seeds and jobs > 1:
-            console.print("no seed has ended: with --jobs 1 Ctrl-C names the step that does not")
-        rest = f"--first {tally.next_seed} --seeds {span.stop - tally.next_seed}"
-        console.print(f"interrupted after {tally.seeds:,} of {len(span):,} seeds", highlight=False)
-        if tally.next_seed < span.stop:
-            console.print(f"go on:   {settings.command(name, rest)}", highlight=False)
-    except LostWorker as error:
-        code = 1
-        alone = f"--first {tally.next_seed} --seeds {span.stop - tally.next_seed} --jobs 1"
-        console.print(
-            f"✘ {error}: for lack of memory, or by the protocol's own doing", markup=False
+        from comitia.campaigns.results import Results
+        from comitia.sim.campaign import Tally
+
+        self._name, self._settings, self._span = name, settings, span
+        self.results = Results()
+        self._new = Tally()
+        """The seeds of this run, without those of earlier runs in the file."""
+        self._console = Console(soft_wrap=True, highlight=False, markup=False)
+        self._began = self._reported = time.monotonic()
+        columns = BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[rates]}")
+        self._bar = Progress(*columns, console=self._console, transient=True)
+        self._task = self._bar.add_task(name, total=len(span), rates="")
+
+    def here(self, protocol: Protocol) -> int:
+        """Run the only seed in this process, where a debugger reaches it; return the exit code."""
+        from comitia.campaigns.results import Line
+        from comitia.sim.twice import certain
+
+        def run() -> None:
+            line = Line([(self._span.start, self._span.stop)])
+            line.tally.add(certain(protocol, self._span.start, self._settings))
+            self.results.add(line)
+            self._show(self.results, line)
+
+        return self._watch(run, "", None)
+
+    def on_workers(self, on: str, jobs: int | None, out: str | None, timeout: float | None) -> int:
+        """Run the seeds on an engine; return the exit code of a campaign without a failure."""
+        from comitia.campaigns import seeds
+
+        def run() -> None:
+            with self._bar:
+                seeds(
+                    partial(_protocol, self._name, self._settings.refines),
+                    self._span,
+                    self._settings,
+                    on=on,
+                    jobs=slots(on, jobs),
+                    out=out,
+                    timeout_s=timeout,
+                    bundle=bundle_of(self._name, [self._settings.refines]),
+                    on_progress=self._show,
+                )
+
+        given = {"--on": on != PROCESSES and on, "--jobs": jobs, "--timeout": timeout, "--out": out}
+        options = "".join(f" {flag} {shlex.quote(str(it))}" for flag, it in given.items() if it)
+        return self._watch(run, options, out)
+
+    def _watch(self, run: Callable[[], None], options: str, out: str | None) -> int:
+        from comitia.campaigns import CampaignError
+        from comitia.kernel.blame import culprit
+
+        say, span, code = self._console.print, self._span, 0
+        try:
+            with stopping_like_ctrl_c():
+                run()
+        except KeyboardInterrupt as error:
+            code = INTERRUPTED
+            who, where = culprit(error)
+            if who is not None:
+                say(f"it was in the middle of a step: {where}")
+            elif not self.results.tally.seeds:
+                say("no seed has ended: with --seed, Ctrl-C names a step that does not")
+            say(f"interrupted after {len(span) - self._missing():,} of {len(span):,} seeds")
+            if "--on" in options.split():
+                say("tasks that have begun on the cluster run to their end, and are not counted")
+        except CampaignError as error:
+            if not self._new.seeds and not self.results.lost:
+                raise click.UsageError(str(error)) from error
+            code = 2
+            say(f"✘ {error}")
+        if gaps := self.results.done.gaps(span):
+            rest = span if out is not None else range(gaps[0].start, span.stop)
+            which = f"--first {rest.start} --seeds {len(rest)}{options}"
+            say(f"go on:   {self._settings.command(self._name, which)}")
+        if self.results.tally.seeds or self.results.lost:
+            self._summary()
+        return code
+
+    def _missing(self) -> int:
+        return sum(map(len, self.results.done.gaps(self._span)))
+
+    def _show(self, results: Results, line: Line) -> None:
+        self.results = results
+        if self._new.failed < SHOWN:
+            for failure in line.tally.first.values():
+                self._console.print(f"✘ {failure}")
+        for seed, why in line.lost.items():
+            self._console.print(f"✘ seed {seed} {why}")
+        self._new.merge(line.tally)
+        missing, now = self._missing(), time.monotonic()
+        rates, done = self._rates(), len(self._span) - missing
+        if self._new.seeds:
+            left = timedelta(seconds=round(missing * (now - self._began) / self._new.seeds))
+            rates += f"  {left} left"
+        self._bar.update(self._task, completed=done, rates=rates)
+        if not self._console.is_terminal and now > self._reported + REPORT_S:
+            self._reported = now
+            self._console.print(f"{done:,} of {len(self._span):,} seeds  {rates}")
+
+    def _rates(self) -> str:
+        took = max(time.monotonic() - self._began, 1e-9)
+        return (
+            f"{self._new.seeds / took:,.0f} seeds/s  {self._new.events / took:,.0f} events/s  "
+            f"{self.results.tally.failed} failures"
         )
-        console.print(f"alone:   {settings.command(name, alone)}", highlight=False)
-    if tally.seeds or not code:
-        _summary(console, name, tally, began)
-    return tally, code
+
+    def _summary(self) -> None:
+        say, tally, lost = self._console.print, self.results.tally, self.results.lost
+        mark = "✘" if tally.failed or lost else "✔"
+        say(
+            f"{mark} {tally.seeds - tally.failed:,} of {tally.seeds + len(lost):,} seeds clean: "
+            f"{tally.events:,} events, {tally.served:,} operations served, "
+            f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
+        )
+        for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
+            say(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
+        if lost:
+            say(f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}")
+            say(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
 
 
 def _tell(
@@ -258,7 +359,7 @@ def _tell(
     """Shrink and describe one failure of each promise; write traces if requested."""
     from comitia.sim.story import record, story
 
-    for failure in tally.first.values():
+    for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
         told = story(protocol, failure, settings, 0 if seed is not None else ELSEWHERE)
         failure = told.failure
         click.echo(f"\n{told}")
@@ -289,25 +390,3 @@ def _write(path: Path, form: str, header: Header, events: list[TraceEvent]) -> N
     click.echo(f"trace:   {path}")
     if form == "jsonl":
         click.echo(f"open:    comitia explore {shlex.quote(str(path))}")
-
-
-def _rates(tally: Tally, began: float) -> str:
-    took = max(time.monotonic() - began, 1e-9)
-    return (
-        f"{tally.seeds / took:,.0f} seeds/s  {tally.events / took:,.0f} events/s  "
-        f"{tally.failed} failures"
-    )
-
-
-def _summary(console: Any, name: str, tally: Tally, began: float) -> None:
-    clean = tally.seeds - tally.failed
-    mark = "✘" if tally.failed else "✔"
-    console.print(
-        f"{mark} {clean:,} of {tally.seeds:,} seeds clean: {tally.events:,} events, "
-        f"{tally.served:,} operations served, {tally.virtual_ms / 3_600_000:,.1f} virtual hours; "
-        f"{_rates(tally, began)}",
-        highlight=False,
-    )
-    for promise, count in tally.broken.most_common():
-        seed = tally.first[promise].seed
-        console.print(f"  {promise}: {count} seeds, the first is {seed}", highlight=False)

@@ -1,0 +1,124 @@
+"""Engines: the processes of this machine, Dask and Spark, each as a `concurrent.futures.Executor`.
+
+The driver connects only to an address that the user has named.  Left to themselves, Dask and Spark
+would take any address that they find in the environment.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from typing import Any
+
+from comitia.campaigns.errors import CampaignError
+
+PROCESSES = "processes"
+CONNECTING_S = 30
+
+_DASK = re.compile(r"(tcp|tls)://.+:\d+")
+_SPARK = re.compile(r"(spark|k8s)://.+|yarn|local\[.+\]")
+_SPARK_HERE = re.compile(r"local\[.+\]|spark://(127\.0\.0\.1|localhost):\d+")
+
+
+@dataclass(frozen=True)
+class Engine:
+    """An executor, and the facts about it that `Executor` does not offer."""
+
+    executor: Executor
+    slots: Callable[[], int]
+    """Returns how many tasks can run at once; a cluster may grow and shrink."""
+    local: bool = False
+    """The workers are threads of the driver, and their children see its files and modules."""
+
+
+@contextmanager
+def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
+    """Provide the engine that `on` names; `jobs` replaces its own number of slots."""
+    here = jobs or os.cpu_count() or 1
+    if isinstance(on, Executor):
+        yield Engine(on, lambda: here)
+    elif on == PROCESSES:
+        with ThreadPoolExecutor(here) as threads:
+            yield Engine(threads, lambda: here, local=True)
+    elif _DASK.fullmatch(on):
+        with _dask(on) as client:
+            executor = client.get_executor(pure=False)  # or it would not repeat a lost task
+            yield Engine(executor, lambda: jobs or sum(client.nthreads().values()))
+    elif _SPARK.fullmatch(on):
+        with _spark(on) as context:
+            yield Engine(SparkJobs(context), lambda: jobs or context.defaultParallelism)
+    else:
+        raise CampaignError(
+            f"{on!r} names no engine: write {PROCESSES}, tcp://HOST:PORT for a Dask scheduler, "
+            "or spark://HOST:PORT, yarn or local[N] for Spark"
+        )
+
+
+def needed(module: str, extra: str) -> Any:
+    """Return a module that only an extra installs."""
+    try:
+        return import_module(module)
+    except ImportError as error:
+        raise CampaignError(f"this needs {module}: pip install 'comitia[{extra}]'") from error
+
+
+@contextmanager
+def _dask(address: str) -> Iterator[Any]:
+    distributed = needed("distributed", "dask")
+    try:
+        client = distributed.Client(address, timeout=CONNECTING_S, set_as_default=False)
+    except (OSError, RuntimeError, TypeError) as error:
+        raise CampaignError(f"no Dask scheduler answers at {address}: {error}") from error
+    with client:
+        yield client
+
+
+@contextmanager
+def _spark(master: str) -> Iterator[Any]:
+    pyspark = needed("pyspark", "spark")
+    settings = {
+        "spark.master": master,
+        "spark.app.name": "comitia",
+        "spark.ui.enabled": "false",
+        "spark.ui.showConsoleProgress": "false",
+        "spark.log.level": "ERROR",
+    }
+    if _SPARK_HERE.fullmatch(master):
+        settings |= {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
+        os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
+        os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
+    try:
+        context = pyspark.SparkContext(conf=pyspark.SparkConf().setAll(list(settings.items())))
+    except Exception as error:
+        raise CampaignError(f"Spark does not start on {master}: {first_line(error)}") from error
+    with context:
+        yield context
+
+
+def first_line(error: BaseException) -> str:
+    """Return the beginning of an engine's error, without the stack that it may contain."""
+    lines = [line.strip(": ") for line in str(error).splitlines() if line.strip()]
+    causes = [line for line in lines[1:] if re.match(r"[\w.]+(Error|Exception): ", line)]
+    return f"{type(error).__name__}: {' '.join(lines[:1] + causes[:2])[:400]}"
+
+
+class SparkJobs(ThreadPoolExecutor):
+    """Runs each task as a job of a `SparkContext`, so that each result arrives when it is ready."""
+
+    def __init__(self, context: Any) -> None:
+        super().__init__(4096)  # a thread starts only when all others wait for their jobs
+        self._context = context
+
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        """Start a job that calls `function` on an executor of Spark."""
+        return super().submit(self._job, partial(function, *args, **kwargs))
+
+    def _job(self, call: Callable[[], Any]) -> Any:
+        return self._context.parallelize([0], 1).map(lambda _: call()).collect()[0]

@@ -1,0 +1,9 @@
+"""The error that ends a campaign."""
+
+from __future__ import annotations
+
+from comitia.errors import Error
+
+
+class CampaignError(Error):
+    """The campaign cannot start or continue; the results that it has stored remain valid."""

@@ -1,0 +1,39 @@
+"""Sets of seeds, kept as ranges: a billion seeds without a gap are one pair of numbers."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+
+
+class Ranges:
+    """Disjoint ranges, in ascending order."""
+
+    def __init__(self) -> None:
+        self._ranges: list[range] = []
+
+    def __iter__(self) -> Iterator[range]:
+        return iter(self._ranges)
+
+    def add(self, new: range) -> None:
+        """Add `new`, and join it with its neighbours.  Raises ValueError if it overlaps one."""
+        if not new:
+            return
+        ranges = self._ranges
+        first = last = bisect_left(ranges, new.start, key=lambda known: known.stop)
+        start, stop = new.start, new.stop
+        while last < len(ranges) and (known := ranges[last]).start <= new.stop:
+            if known.stop > new.start and known.start < new.stop:
+                raise ValueError(f"seed {max(known.start, new.start)} is counted twice")
+            start, stop, last = min(start, known.start), max(stop, known.stop), last + 1
+        ranges[first:last] = [range(start, stop)]
+
+    def gaps(self, within: range) -> list[range]:
+        """Return the parts of `within` that are missing."""
+        starts = [within.start, *(known.stop for known in self._ranges)]
+        stops = [*(known.start for known in self._ranges), within.stop]
+        between = (
+            range(max(start, within.start), min(stop, within.stop))
+            for start, stop in zip(starts, stops, strict=True)
+        )
+        return [gap for gap in between if gap]

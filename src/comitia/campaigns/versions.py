@@ -1,0 +1,40 @@
+"""Describes the code that runs here: with other code, a seed or a state means something else."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import sys
+from functools import cache
+from pathlib import Path
+
+import comitia
+
+_DECISIVE = (
+    "campaigns",
+    "check",
+    "history",
+    "kernel",
+    "machines",
+    "protocols",
+    "quorums",
+    "sim",
+    "tla",
+)
+"""The packages on which the results of a campaign depend."""
+
+
+@cache
+def versions() -> str:
+    """Return the versions of Python and Comitia, with a digest that tells two checkouts apart."""
+    root, digest = Path(comitia.__file__).parent, hashlib.sha256()
+    for path in sorted(path for name in _DECISIVE for path in (root / name).rglob("*.py")):
+        digest.update(path.read_bytes())
+    python = ".".join(map(str, sys.version_info[:2]))
+    return f"Comitia {comitia.__version__} ({digest.hexdigest()[:8]}) on Python {python}"
+
+
+def hash_seed() -> str:
+    """Return the PYTHONHASHSEED of all children: the driver's own, if it has one."""
+    chosen = os.environ.get("PYTHONHASHSEED", "")
+    return chosen if chosen.isdecimal() else "1"

@@ -1,0 +1,20 @@
+from __future__ import annotations
+
+import sys
+from functools import partial
+from importlib import import_module
+
+import pytest
+
+from .own import write_tokens
+
+
+@pytest.fixture
+def tokens(tmp_path, monkeypatch):
+    """Write the user's protocols into the current folder; return a maker of their loaders."""
+    write_tokens(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield partial(partial, import_module("tokens").named)
+    for name in ("tokens", "tokens_rules"):
+        sys.modules.pop(name, None)
