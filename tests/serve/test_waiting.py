@@ -367,6 +367,22 @@ def test_nobody_hears_of_a_change_of_leader(hasty_stage: Stage, hasty: Callable[
     assert two.reply().endswith(b"2\r\n")
 
 
+def test_a_member_that_is_cut_off_disconnects_clients_that_would_wait_for_ever(
+    hasty_stage: Stage, hasty: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As etcd-io/etcd #7593: the others have elements, and this member never hears of them."""
+    ticking(hasty_stage)
+    some = [hasty() for _ in range(3)]
+    for one, command in zip(
+        some, (b"BLPOP k 0", b"BLPOP j 0", b"XREAD BLOCK 0 STREAMS s $"), strict=True
+    ):
+        one.socket.sendall(command + b"\r\n")
+    waits(hasty(), 3)
+    monkeypatch.setattr(waiting, "CUT_OFF_S", 0.2)
+    hasty_stage.set(lambda cluster: setattr(cluster, "leader", None))
+    assert [one.socket.recv(100) for one in some] == [b""] * 3
+
+
 def test_a_try_without_an_answer_is_told(hasty_stage: Stage, hasty: Callable[[], Peer]) -> None:
     ticking(hasty_stage)
     one, other = hasty(), hasty()

@@ -8,7 +8,8 @@ client that has gone, unless it left while its command was under way.
 
 A client may only be told that there is no element if that is true: when its command arrives, and
 this member sees no element, the cluster is asked.  Clients do not notice a change of leader:
-commands that were certainly not executed are tried again.
+commands that were certainly not executed are tried again.  A member that is cut off disconnects its
+waiting clients, as it does subscribers, so that they can wait at a member that gets elements.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
+from time import monotonic
 from typing import Protocol, cast
 
 from comitia.machines.machine import Command as Args
@@ -32,6 +34,8 @@ AGAIN_S = 0.1
 """The pause before the cluster is asked again: it had no leader, or served another client."""
 CHECK_S = 5.0
 """How often the cluster is asked for a waiting client: the node may have been removed."""
+CUT_OFF_S = 10.0
+"""How long the cluster may leave all questions unanswered before waiting clients must leave."""
 POLL_S = 0.25
 """How often all commands are tried, if the backend does not report which keys were filled."""
 
@@ -103,6 +107,7 @@ class Room:
         self._new: list[Waiter] = []
         self._marked: dict[Place, None] = {}  # the places to check
         self._looking = self._checking = False  # whether a check is scheduled
+        self._unanswered_s: float | None = None  # since when the cluster has answered no question
 
     def __len__(self) -> int:
         """Return how many clients wait, without those whose first question is still open."""
@@ -159,8 +164,10 @@ class Room:
                 del queues[waiter.rivals]
             if not queues:
                 del self._queues[place]
-        if not self._everybody and self._telling is not None:
-            self._telling.listen(None)
+        if not self._everybody:
+            self._unanswered_s = None
+            if self._telling is not None:
+                self._telling.listen(None)
         waiter.answered(replies or None)
 
     # -- events --
@@ -273,6 +280,7 @@ class Room:
                 if not each.busy:
                     self._finish(each, replies)
         elif isinstance(reply, list):
+            self._unanswered_s = None
             waiter.args = cast(list[bytes], reply[1:])
             if not reply[0]:
                 self._nothing(waiter)
@@ -296,14 +304,20 @@ class Room:
 
     def _ask_later(self, waiter: Waiter, replies: Replies) -> None:
         """There was no leader."""
+        if self._unanswered_s is None:
+            self._unanswered_s = monotonic()
         if waiter.end is not None:
             self._finish(waiter, waiter.end and replies)
+        elif monotonic() > self._unanswered_s + CUT_OFF_S:
+            for each in [*self._everybody]:
+                if not each.ended:
+                    self.leave(each)
         else:
             asyncio.get_running_loop().call_later(AGAIN_S, self._ask, waiter)
 
     def _nothing(self, waiter: Waiter) -> None:
         """The cluster said that there is no element for the client."""
-        waiter.known = True
+        waiter.known, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)
 
