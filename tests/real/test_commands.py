@@ -23,6 +23,7 @@ from processes import ENVIRONMENT, comitia, first_port, running, wait
 from replicated_logs import every_log
 
 from comitia.cli import _nodes, doctor
+from comitia.net.local import Ports
 from comitia.net.ports import free_ports
 
 started: list[subprocess.Popen[str]] = []
@@ -289,6 +290,31 @@ def test_serve_says_what_is_wrong_before_it_starts(tmp_path: Path) -> None:
     )
     assert optimised.returncode == 2
     assert "python -O" in optimised.stderr
+
+
+@pytest.mark.slow
+def test_a_node_serves_although_its_standard_streams_are_closed(tmp_path: Path) -> None:
+    """hashicorp/consul #1688: a server ended because nobody took its log."""
+    ports = Ports.free(1)[1]
+    words = ["--node", "1", "--data", str(tmp_path), "--members", f"1=127.0.0.1:{ports.peer}"]
+    for name in ("redis", "peer", "http"):
+        words += [f"--{name}", f"127.0.0.1:{getattr(ports, name)}"]
+    closing = ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
+    with subprocess.Popen(
+        [*closing, sys.executable, "-m", "comitia", "serve", *words], env=ENVIRONMENT
+    ) as node:
+
+        def serves() -> bool:
+            assert node.poll() is None
+            with contextlib.suppress(redis.RedisError), redis.Redis(port=ports.redis) as client:
+                return bool(client.set("k", "v"))
+            return False
+
+        try:
+            wait(serves, "the node to serve")
+        finally:
+            node.terminate()
+    assert node.returncode == 0
 
 
 def test_without_a_cluster_status_says_how_to_start_one() -> None:

@@ -78,6 +78,7 @@ class Verbs(click.Group):
         if os.getpid() == 1:
             _end_by_signals()
         if not args and not options:  # the program itself, not a call from another one
+            _open_streams()
             _choose_hashes(sys.argv[1:])
         return super().main(*args, **options)
 
@@ -95,6 +96,19 @@ def _end_by_signals() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, end)
+
+
+def _open_streams() -> None:
+    """Give the null device to standard streams that are closed, as some supervisors leave them.
+
+    Otherwise a file of the log could get the number of standard error, and a library's warning
+    would be written into it.
+    """
+    for number, name in enumerate(("stdin", "stdout", "stderr")):
+        if getattr(sys, name) is None:
+            opened = os.open(os.devnull, os.O_RDWR)  # it gets the lowest free number
+            os.set_inheritable(opened, True)
+            setattr(sys, name, os.fdopen(opened, "w" if number else "r", encoding="utf-8"))
 
 
 def _choose_hashes(words: list[str]) -> None:

@@ -11,6 +11,7 @@ from comitia.net.application import Application
 from comitia.net.assembly import assemble
 from comitia.net.clocks import wall_ms
 from comitia.net.config import Config, ConfigError
+from comitia.net.disk.owners import check_owners
 from comitia.net.disk.renumbering import renumbered
 from comitia.net.disk.wal import SEGMENT_BYTES
 from comitia.net.host import Host
@@ -31,6 +32,7 @@ def host_of(
     `operated`: whether operators may reach it over HTTP. Raises Locked, BookError, SnapshotError,
     KeysError, CertificateError, ConfigError, OSError.
     """
+    check_owners(Path(config.data))
     listed, config = config.node, renumbered(config)
     data, chosen = Path(config.data), options(config, protocol)
     ring = None if protocol.keys is None else keyring(config)

@@ -1,0 +1,43 @@
+"""Refuses a data folder with files of another user, as `sudo comitia restore` leaves them."""
+
+from __future__ import annotations
+
+import os
+import pwd
+from pathlib import Path
+
+WRITTEN = ("lock", "wal", "snapshots", "wal/[0-9a-f]*.wal")
+READ = ("identity", "book", "clock", "snapshots/[0-9a-f]*.snapshot")
+"""A node replaces these files as a whole, which only takes the right to write their folder."""
+
+
+def check_owners(directory: Path) -> None:
+    """Raise PermissionError, with the remedy, if another user's file would stop the node.
+
+    Otherwise a node could serve for weeks and then be unable to take its first snapshot.
+    """
+    needs = [(directory, os.R_OK | os.W_OK)] if directory.is_dir() else []
+    for patterns, rights in ((WRITTEN, os.R_OK | os.W_OK), (READ, os.R_OK)):
+        needs += [(path, rights) for pattern in patterns for path in _found(directory, pattern)]
+    for path, rights in needs:
+        if not os.access(path, rights, effective_ids=True):
+            owner, user = path.stat().st_uid, os.geteuid()
+            if owner != user:
+                raise PermissionError(
+                    f"{path} belongs to {_name(owner)}, and this node runs as {_name(user)}: "
+                    f"chown -R {_name(user)} {directory}"
+                )
+
+
+def _found(directory: Path, pattern: str) -> list[Path]:
+    try:
+        return sorted(directory.glob(pattern))
+    except PermissionError:  # the folder above it is checked first
+        return []
+
+
+def _name(user: int) -> str:
+    try:
+        return pwd.getpwuid(user).pw_name
+    except KeyError:  # containers often run under a number without a name
+        return str(user)
