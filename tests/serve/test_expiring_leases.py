@@ -115,3 +115,13 @@ def test_a_wait_for_news_ends_with_nothing_when_its_time_is_up(
     client = connect()
     client.call(b"COORDINATION.DO OPEN a 60000 -\r\n")
     assert client.call(b"COORDINATION.AWAIT a 0 0.01\r\n") == b"*-1\r\n"
+
+
+def test_a_lease_that_is_renewed_for_a_shorter_time_ends_after_that_time() -> None:
+    deadlines = Deadlines(0)
+    deadlines.renew([(b"session", 1, 600_000)], 0)
+    deadlines.renew([(b"session", 2, 800)], 100)
+    deadlines.renew((), 1000)
+    assert deadlines.over() == []
+    deadlines.renew((), 1100)
+    assert deadlines.over() == [(b"session", 2)]

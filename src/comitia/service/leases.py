@@ -50,9 +50,10 @@ class Deadlines:
         if passed_ms <= PAUSE_MS:
             self._running_ms += passed_ms
         for name, renewal, ttl_ms in leases:
-            if name not in self._leases:
-                heappush(self._order, (self._end(ttl_ms), name))
-            self._leases[name] = renewal, ttl_ms, self._end(ttl_ms)
+            known, end_ms = self._leases.get(name), self._end(ttl_ms)
+            if known is None or end_ms < known[2]:  # a renewal may shorten the time to live
+                heappush(self._order, (end_ms, name))
+            self._leases[name] = renewal, ttl_ms, end_ms
 
     def _end(self, ttl_ms: int) -> int:
         return self._running_ms + ttl_ms + ttl_ms // SPARE
