@@ -7,7 +7,7 @@ import re
 import secrets
 import shutil
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -161,10 +161,18 @@ def make(
 ) -> None:
     """Make the directories, all or none.  Raises ClickException."""
     from comitia.machines.sessions import RESTORED
+    from comitia.machines.together import resumed
+    from comitia.net.clocks import wall_ms
     from comitia.net.operators.founding import Founding
+    from comitia.serve.fronts import FURTHER
+
+    others, now_ms = {door.encode(): each.machine for door, each in FURTHER.items()}, wall_ms()
+
+    def state() -> Iterator[bytes]:
+        return resumed(backup.chunks(), others, now_ms)
 
     def founding(making: Path) -> Coroutine[Any, Any, None]:
-        return Founding(protocol, name, ids, making).run(backup.chunks, RESTORED, origins)
+        return Founding(protocol, name, ids, making).run(state, RESTORED, origins)
 
     make_by(founding, data)
 

@@ -89,6 +89,17 @@ class Changing(Protocol):
 
 
 @runtime_checkable
+class Resuming(Protocol):
+    """The further method of a machine whose clients remember numbers that it gave them."""
+
+    def resume(self, time_ms: Millis) -> None:
+        """The state comes from a backup, and a new cluster begins with it at `time_ms`.
+
+        Clients may have seen later states, so no number that they got there may come again.
+        """
+
+
+@runtime_checkable
 class Leasing(Protocol):
     """The further methods of a machine that keeps leases: entries that end unless
     they are renewed.

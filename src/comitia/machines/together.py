@@ -15,7 +15,7 @@ from operator import itemgetter
 from typing import TypeVar
 
 from comitia.kernel import DecodeError
-from comitia.machines.machine import Command, Leasing, Machine, Millis, Told
+from comitia.machines.machine import Command, Leasing, Machine, Millis, Resuming, Told
 from comitia.machines.reply import Reply
 
 MARK = b"\xc1"
@@ -169,6 +169,25 @@ class Together:
         for name in self.used - found:
             self.others[name].restore(self._make[name]().snapshot())
         self.used = found
+
+
+def resumed(
+    chunks: Iterable[bytes], others: Mapping[bytes, Callable[[], Machine]], time_ms: Millis
+) -> Iterator[bytes]:
+    """Yield the snapshot with which a new cluster goes on from a backup: see `Resuming`.
+
+    The chunks of all other machines pass unchanged, and are not held in memory.
+    """
+    parts = _Parts(chunks)
+    yield from map(_escaped, parts.next())
+    while name := parts.name:
+        machine, own = others[name](), parts.next()
+        if isinstance(machine, Resuming):
+            machine.restore(own)
+            machine.resume(time_ms)
+            own = machine.snapshot()
+        yield MARK + name
+        yield from map(_escaped, own)
 
 
 def _escaped(chunk: bytes) -> bytes:

@@ -23,9 +23,13 @@ class Lease(NamedTuple):
 class Leases:
     """All leases, by their IDs."""
 
-    def __init__(self, held: dict[int, Lease] | None = None, renewals: int = 0) -> None:
+    def __init__(
+        self, held: dict[int, Lease] | None = None, renewals: int = 0, resumed: int = 0
+    ) -> None:
         self.held = held or {}
         self.renewals = renewals
+        self.resumed = resumed
+        """Leases granted up to this renewal come from a backup: they run out, unrenewed."""
         self._renewed = set(self.held)
 
     def grant(self, id: int, ttl_s: int) -> int:
@@ -42,7 +46,7 @@ class Leases:
     def renew(self, id: int) -> int:
         """Renew a lease; return its time to live, or 0 if it has ended."""
         lease = self.held.get(id)
-        if lease is None:
+        if lease is None or lease.grant <= self.resumed:
             return 0
         self.renewals += 1
         self.held[id] = Lease(lease.ttl_s, lease.grant, self.renewals)

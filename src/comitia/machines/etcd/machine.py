@@ -33,6 +33,10 @@ FORMAT = "etcd 1"
 CHUNK = 256 << 10
 LONG = 64 << 10
 """The records of a RANGE are not copied into the reply if they have more bytes than this."""
+LEAP, REVISIONS_PER_MS = 10**9, 1000
+"""After a restore, revisions leap at least this far, and to the time in microseconds: so they
+also grow when the same backup is restored twice.  They still fit into a JavaScript number.
+"""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
 _KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
@@ -59,6 +63,7 @@ class _Head(msgspec.Struct, array_like=True):
     retention: Retention
     loaded: int
     loading: tuple[int, dict[int, int], int] | None
+    resumed: int = 0
 
 
 class Etcd:
@@ -317,6 +322,17 @@ class Etcd:
     def forget(self, origin: int) -> None:
         """Do nothing: no state belongs to a connection."""
 
+    def resume(self, time_ms: Millis) -> None:
+        """Go on from a backup, beyond all revisions that clients may have seen since.
+
+        Their watches end as "compacted", so they read all keys again.  Their leases end, too: a
+        client that could renew one would go on trusting a lock that the backup lacks.
+        """
+        store = self.store
+        store.revision = max(store.revision + LEAP, time_ms * REVISIONS_PER_MS)
+        store.floor = store.compacted = store.revision
+        self.leases.resumed = self.leases.renewals
+
     def digest(self) -> bytes:
         """Return 32 bytes that equal states share, however much each member has freed."""
         digest = blake2b(digest_size=32)
@@ -340,6 +356,7 @@ class Etcd:
             self._retention,
             self._loaded,
             None if loading is None else (loading.id, loading.leases, loading.newest),
+            self.leases.resumed,
         )
         return chain(
             [encode(head)],
@@ -366,7 +383,7 @@ class Etcd:
         if (head.format, head.revision) != (FORMAT, store.revision):
             raise DecodeError(f"no complete snapshot of {FORMAT}")
         store.compacted, store.written = head.compacted, head.written
-        self.store, self.leases = store, Leases(dict(head.leases), head.renewals)
+        self.store, self.leases = store, Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded = loading, head.loaded
         if self._tell is not None:

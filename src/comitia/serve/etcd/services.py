@@ -17,6 +17,7 @@ from comitia.machines.etcd.records import Record, key_of, without_value
 from comitia.machines.etcd.store import PAGE
 from comitia.machines.reply import Failure
 from comitia.machines.varints import number, varint
+from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
 from comitia.serve.etcd.access import Access
 from comitia.serve.etcd.call import LONGEST, Call, new_lease, status_of
@@ -263,8 +264,10 @@ class Services:
         if view.leader is not None:
             self._led_s = now_s
         elif now_s - self._led_s > LEADERLESS_S:
+            # A member that was removed will never hear of events again.
+            removed = host.id not in (*view.voters, *view.learners) or outside(host) is not None
             for client in self.door.connections.values():
-                for call in [call for call in client.lasting if call.needs_leader]:
+                for call in [call for call in client.lasting if call.needs_leader or removed]:
                     call.end(errors.NO_LEADER)
         self.watches.look(now_s)
         if not self.door.connections:
