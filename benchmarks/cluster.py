@@ -2,6 +2,9 @@
 
     python benchmarks/cluster.py [--rounds 6] [--quick]
 
+One redis-server syncs every write.  Another does too and has two replicas, and its clients send
+`WAIT 1 0` behind each SET.  `COMITIA_EXTENSION=off` measures the nodes without their extension.
+
 Everything runs on this machine and shares its processors and its disk, one system at a time under
 load.  Rounds alternate, every second one backwards: a figure is the median of its rounds, a ratio
 the median of the ratios of the rounds, so that a machine whose speed drifts hurts nobody more.
@@ -14,11 +17,15 @@ built with as much care as Debian builds the others: see docs/benchmarks.md.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import csv
 import io
 import os
 import platform
+import random
+import select
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -28,10 +35,13 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 
+import redis
 from etcd_load import put
 
+from comitia import extension
+
 ROOT = Path(__file__).parents[1]
-CLIENTS = 64
+CLIENTS, CROWD = 64, 640
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "src")}
 
 
@@ -45,15 +55,50 @@ class Result:
         return f"{self.rate:10,.0f}/s   p50 {self.p50_ms:7.2f} ms   p99 {self.p99_ms:7.2f} ms"
 
 
-def redis_benchmark(port: int, test: str, count: int, pipeline: int = 1) -> Result:
+def redis_benchmark(
+    port: int, test: str, count: int, pipeline: int = 1, clients: int = CLIENTS
+) -> Result:
     """Run Debian's redis-benchmark once."""
-    command = f"redis-benchmark -p {port} -c {CLIENTS} -n {count} -P {pipeline} -t {test}"
+    command = f"redis-benchmark -p {port} -c {clients} -n {count} -P {pipeline} -t {test}"
     output = subprocess.run(
         [*command.split(), "-r", "100000", "--csv"], capture_output=True, text=True, check=True
     ).stdout
     rows = list(csv.reader(io.StringIO(output)))
     row = dict(zip(rows[-2], rows[-1], strict=True))
     return Result(float(row["rps"]), float(row["p50_latency_ms"]), float(row["p99_latency_ms"]))
+
+
+def set_and_wait(port: int, count: int, waits: bool) -> Result:
+    """Send SETs as redis-benchmark does, which cannot follow each with WAIT."""
+    wait = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n" * waits
+    form = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$3\r\nxxx\r\n" + wait
+    requests = [form % random.randrange(100_000) for _ in range(count)]
+    complete = (b"+OK\r\n:1\r\n", b"+OK\r\n:2\r\n") if waits else (b"+OK\r\n",)
+    connections = [socket.create_connection(("127.0.0.1", port)) for _ in range(CLIENTS)]
+    poll, took_s, begun_s = select.epoll(), [], time.perf_counter()
+    waiting: dict[int, tuple[float, bytes]] = {}  # since when, and the replies so far
+    for connection in connections:
+        poll.register(connection, select.EPOLLIN)
+        waiting[connection.fileno()] = time.perf_counter(), b""
+        connection.sendall(requests.pop())
+    while len(took_s) < count:
+        for fd, _ in poll.poll():
+            sent_s, replies = waiting[fd]
+            replies += (more := os.read(fd, 256))
+            if replies in complete:
+                took_s.append((now_s := time.perf_counter()) - sent_s)
+                waiting[fd] = now_s, b""
+                if requests:
+                    os.write(fd, requests.pop())
+            elif more and any(each.startswith(replies) for each in complete):
+                waiting[fd] = sent_s, replies
+            else:
+                raise SystemExit(f"port {port} answered {replies!r}")
+    rate = count / (time.perf_counter() - begun_s)
+    for each in (poll, *connections):
+        each.close()
+    took_s.sort()
+    return Result(rate, 1000 * took_s[count // 2], 1000 * took_s[count * 99 // 100])
 
 
 def middle(results: list[Result]) -> Result:
@@ -117,11 +162,27 @@ class Peers:
     def redis(self, fsync: bool) -> int:
         """Start one redis-server; return its port."""
         port = self._port + (31 if fsync else 32)
-        command = ["redis-server", "--port", str(port), "--save", ""]
+        command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
         if fsync:
             command += ["--appendonly", "yes", "--appendfsync", "always"]
         self._start(f"redis-{fsync}", command)
         return port
+
+    def replicated_redis(self) -> int:
+        """Start a redis-server with two replicas, all of which sync; return its port."""
+        port = self._port + 33
+        for number in range(3):
+            flags = f"--port {port + number} --bind 127.0.0.1 --appendonly yes --appendfsync always"
+            flags += " --repl-diskless-sync-delay 0"
+            flags += f" --replicaof 127.0.0.1 {port}" if number else ""
+            self._start(f"redis-{number}", ["redis-server", "--save", "", *flags.split()])
+        with redis.Redis("127.0.0.1", port) as primary:
+            for _ in range(300):
+                time.sleep(0.1)
+                with contextlib.suppress(redis.ConnectionError):  # it may not listen yet
+                    if primary.set("begun", 1) and primary.wait(2, 100) == 2:
+                        return port
+        raise SystemExit("the replicas of redis-server do not follow")
 
     def etcd(self) -> int:
         """Start three nodes; return the leader's client port."""
@@ -160,12 +221,17 @@ class Peers:
 def measure(peers: Peers, scale: float, rounds: int) -> dict[str, list[Result]]:
     """Load every system in turn, `rounds` times."""
     ours, synced, plain = peers.comitia(), peers.redis(True), peers.redis(False)
+    replicated = peers.replicated_redis()
     some, many = int(40_000 * scale), int(400_000 * scale)
     loads: dict[str, Callable[[], Result]] = {
         "comitia SET": lambda: redis_benchmark(ours, "set", some),
         "redis always SET": lambda: redis_benchmark(synced, "set", some),
         "comitia SET x16": lambda: redis_benchmark(ours, "set", many, 16),
         "redis always SET x16": lambda: redis_benchmark(synced, "set", many, 16),
+        "comitia SET, 640": lambda: redis_benchmark(ours, "set", some, clients=CROWD),
+        "redis always SET, 640": lambda: redis_benchmark(synced, "set", some, clients=CROWD),
+        "comitia SET, own load": lambda: set_and_wait(ours, some // 2, waits=False),
+        "redis SET and WAIT 1": lambda: set_and_wait(replicated, some // 2, waits=True),
         "comitia GET": lambda: redis_benchmark(ours, "get", 2 * some),
         "redis GET": lambda: redis_benchmark(plain, "get", 2 * some),
         "comitia GET x16": lambda: redis_benchmark(ours, "get", many, 16),
@@ -190,6 +256,7 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=23000, help="the first of 60 free ports")
     arguments = parser.parse_args()
     print(f"Comitia runs on Python {platform.python_version()}, {sys.executable}")
+    print(f"Its extension in C is {extension.described()}")
     with tempfile.TemporaryDirectory(dir=".") as directory:
         peers = Peers(Path(directory).resolve(), arguments.port)
         try:
@@ -201,11 +268,13 @@ def main() -> None:
         print(f"{name:22} {middle(results)}")
     print()
     for name, ours, theirs, bar in (
-        ("durable SET / redis always", "comitia SET", "redis always SET", 0.5),
-        ("durable SET / etcd put", "comitia SET", "etcd put", 4.0),
-        ("durable SET x16 / redis always", "comitia SET x16", "redis always SET x16", 0.0),
-        ("leased GET / redis", "comitia GET", "redis GET", 0.9),
-        ("leased GET x16 / redis", "comitia GET x16", "redis GET x16", 0.0),
+        ("durable SET / redis always", "comitia SET", "redis always SET", 0.55),
+        ("durable SET / etcd put", "comitia SET", "etcd put", 5.0),
+        ("durable SET x16 / redis always", "comitia SET x16", "redis always SET x16", 0.75),
+        ("SET, 640 clients / redis always", "comitia SET, 640", "redis always SET, 640", 0.85),
+        ("durable SET / redis with WAIT 1", "comitia SET, own load", "redis SET and WAIT 1", 0.0),
+        ("leased GET / redis", "comitia GET", "redis GET", 1.0),
+        ("leased GET x16 / redis", "comitia GET x16", "redis GET x16", 1.1),
     ):
         if theirs in found:
             pairs = zip(found[ours], found[theirs], strict=True)

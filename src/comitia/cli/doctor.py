@@ -12,11 +12,12 @@ from pathlib import Path
 
 import click
 
+from comitia import extension
 from comitia.cli._changes import spared
 from comitia.cli._nodes import Unreachable, node_option, output_option, statuses
 from comitia.kernel.clock import AGREE_MS
 from comitia.net.disk.syncing import sync, sync_data
-from comitia.net.operators.outlook import different_versions, judge
+from comitia.net.operators.outlook import different_versions, extensions, judge
 from comitia.net.operators.status import Status
 from comitia.net.peers.frames import slow_checksums
 
@@ -112,6 +113,7 @@ def cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield not nodes, "no cluster answers" + ("" if nodes else " here; name one with --node")
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         yield open_files("a node started from here", files)
+        yield True, f"the extension in C is {extension.described()}"
         return
     outlook = judge(found, failed)
     newest = outlook.lookout
@@ -124,6 +126,8 @@ def cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield outlook.serves, f"leader: {leader}"
     if not different_versions(found):
         yield True, f"version: {newest.version}"
+    for line in extensions(found):
+        yield True, line
     for note in outlook.notes:
         yield False, note
     for id, status in sorted(found.items()):

@@ -7,7 +7,7 @@ import sys
 import click
 
 from comitia.cli._nodes import node_option, output_option, statuses
-from comitia.net.operators.outlook import Outlook, judge
+from comitia.net.operators.outlook import Outlook, extensions, judge
 from comitia.net.operators.status import Status
 
 
@@ -87,6 +87,8 @@ def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -
             status.version,
         )
     console.print(table)
+    for line in extensions(found):
+        click.echo(line)
     for note in outlook.notes:
         click.echo(f"! {note}")
 

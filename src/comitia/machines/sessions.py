@@ -22,6 +22,7 @@ from typing import Annotated
 
 import msgspec
 
+from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
 from comitia.machines.machine import Machine, Told
 from comitia.machines.reply import Failure, Reply, Shaped, pack_replies, unpack_replies
@@ -45,12 +46,21 @@ class Batch(Record):
     commands: Sequence[_Command]
 
 
-encode_batch = msgspec.msgpack.Encoder().encode
+def _as_it_is(commands: object) -> msgspec.Raw:
+    """Return packed commands for the encoder, which does not know their type."""
+    if type(commands) is not Packed:
+        raise TypeError(f"a batch cannot hold {type(commands).__name__}")
+    return msgspec.Raw(commands.encoded())
+
+
+encode_batch = msgspec.msgpack.Encoder(enc_hook=_as_it_is).encode
 _decode = msgspec.msgpack.Decoder(Batch).decode
 
 
 def decode_batch(value: bytes) -> Batch | None:
     """Return the batch in `value`, or None if it holds none."""
+    if USED and (fields := native.unpack(value)) is not None:
+        return Batch(*fields)
     try:
         return _decode(value)
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -179,7 +189,7 @@ class Sessions:
         A leader gets the same object back and does not decode it again.  So the batch must be valid
         for the others, who ignore a batch that contains an empty command.
         """
-        assert all(batch.commands), "an empty command"
+        assert type(batch.commands) is Packed or all(batch.commands), "an empty command"
         value = encode_batch(batch)
         self._proposed = (value, batch)
         return value

@@ -14,6 +14,7 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TypeVar
 
+from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.machine import Command, Leasing, Machine, Millis, Resuming, Told
 from comitia.machines.reply import Reply
@@ -58,7 +59,11 @@ class Together:
 
     def _each(self) -> list[tuple[bytes, Machine]]:
         """Return the machines that were used, always in the same order."""
-        return [(name, self.others[name]) for name in sorted(self.used)]
+        return [(name, self.others[name]) for name in sorted(self.used)] if self.used else []
+
+    def _all_for_first(self, commands: Sequence[Command]) -> bool:
+        names = commands.names() if type(commands) is Packed else map(_name, commands)
+        return self._names.isdisjoint(names)
 
     def _runs(self, commands: Sequence[Command]) -> Iterator[tuple[bytes, list[Command]]]:
         """Yield runs of consecutive commands for one machine, with its name; b"" is the
@@ -77,7 +82,7 @@ class Together:
         told: Told | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order, each by its machine."""
-        if self._names.isdisjoint(map(_name, commands)):
+        if self._all_for_first(commands):
             replies = self.first.apply(commands, time_ms, origin, told)
         else:
             replies = []
@@ -95,7 +100,7 @@ class Together:
         self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read, each by its machine."""
-        if self._names.isdisjoint(map(_name, commands)):
+        if self._all_for_first(commands):
             return self.first.read(commands, now_ms, told)
         replies: list[Reply] = []
         for name, run in self._runs(commands):
@@ -104,7 +109,9 @@ class Together:
 
     def due(self, now_ms: Millis) -> bool:
         """Would any data expire by `now_ms`?"""
-        return self.first.due(now_ms) or any(each.due(now_ms) for _, each in self._each())
+        if self.first.due(now_ms):
+            return True
+        return bool(self.used) and any(self.others[name].due(now_ms) for name in self.used)
 
     def facts(self) -> Mapping[str, str]:
         """Return the amount of data stored by all machines."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 
+from comitia.extension import Packed
 from comitia.kernel import BYTES_A_MS
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
@@ -35,7 +36,8 @@ class Gathered:
     )
 
     def __init__(self, since_ms: int = 0, before: int = 0) -> None:
-        self.commands: list[Command] = []
+        self.commands: list[Command] | Packed = []
+        """They stay packed as long as all of them arrive so."""
         self._waiting: list[tuple[int, Done]] = []  # the number of commands, and their callback
         self._told = 0  # how many of them have their replies
         self._replies: Sequence[Reply] = ()  # the first replies for the client whose turn it is
@@ -61,7 +63,10 @@ class Gathered:
 
     def add(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Add the commands of one connection."""
-        self.commands += commands
+        if self.commands or type(commands) is not Packed:
+            self.commands += commands  # type: ignore[operator]  # both types have +=
+        else:
+            self.commands = commands
         self._waiting.append((len(commands), done))
         self.size += size
 

@@ -14,6 +14,7 @@ from time import monotonic, perf_counter, time
 from types import NoneType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from comitia.extension import Packed
 from comitia.machines.machine import Command, Told
 from comitia.machines.reply import Failure, Reply
 
@@ -194,6 +195,22 @@ class Measures:
     ) -> None:
         """Count `commands`, at least one, that took `took_s` together."""
         each_s = took_s / len(commands)
+        if type(commands) is Packed:  # none of them has a prefix, or is a bundle
+            for name, calls in commands.names().items():
+                self.count(name, calls, each_s)
+        else:
+            commands = self._count_each(commands, each_s)
+        kinds = set(map(type, replies))
+        if reads:
+            self.reads += len(commands)
+            self.misses += replies.count(None) if NoneType in kinds else 0
+        if Failure in kinds:
+            for command, reply in zip(commands, replies, strict=True):
+                if isinstance(reply, Failure):
+                    self.failed(command[0], reply)
+
+    def _count_each(self, commands: Sequence[Command], each_s: float) -> Sequence[Command]:
+        """Count `commands` and those that they carry; return them from their names on."""
         names, vocabulary = set(map(_name, commands)), self.vocabulary
         if not names.isdisjoint(vocabulary.prefixes):
             commands = list(map(vocabulary.bare, commands))
@@ -208,14 +225,7 @@ class Measures:
                 carried = vocabulary.carried(command) if command[0] == vocabulary.bundle else ()
                 for each in carried:
                     self.count(each[0], 1, each_s / len(carried))
-        kinds = set(map(type, replies))
-        if reads:
-            self.reads += len(commands)
-            self.misses += replies.count(None) if NoneType in kinds else 0
-        if Failure in kinds:
-            for command, reply in zip(commands, replies, strict=True):
-                if isinstance(reply, Failure):
-                    self.failed(command[0], reply)
+        return commands
 
     def count(self, name: bytes, calls: int, each_s: float) -> None:
         """Count `calls` of a command."""

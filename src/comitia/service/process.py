@@ -11,6 +11,7 @@ from typing import Any
 
 import structlog
 
+from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.net import collector
 from comitia.net.config import Config
@@ -68,6 +69,7 @@ class Member:
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
             await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
         await self.front.open(self.host, self.sockets)
+        log.info("extension in C", node=self.host.id, state=extension.described())
         log.info("serving", node=self.host.id, http=self.config.http, **self.doors)
 
     async def close(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from comitia.extension import USED, native
 from comitia.machines.reply import (
     OK,
     BigNumber,
@@ -144,6 +145,8 @@ ENCODERS: dict[int, Encode] = {2: _encoder(2), 3: _encoder(3)}
 
 def join(replies: Sequence[Reply], version: int) -> bytes:
     """Return the encoded `replies`, one after the other."""
+    if USED and (joined := native.join(replies, version)) is not None:
+        return joined
     if replies and replies[0] is OK and replies.count(OK) == len(replies):
         return b"+OK\r\n" * len(replies)
     return b"".join(map(ENCODERS[version], replies))

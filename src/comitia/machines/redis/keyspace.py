@@ -19,7 +19,7 @@ and `update`.  Those for containers read one with `look`, and change it like thi
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, TypeVar, cast
 from zlib import crc32
@@ -32,7 +32,9 @@ from comitia.machines.redis.chunks import Deadlines, Part, Values
 from comitia.machines.redis.values import Container, Value
 
 if TYPE_CHECKING:
+    from comitia.extension import Packed
     from comitia.machines.redis.databases import Databases
+    from comitia.machines.reply import Reply
 
 SHARDS = 1024
 _MASK = SHARDS - 1
@@ -177,6 +179,22 @@ class Keyspace:
             shards[index][key] = value
             if index in deadlines:
                 self._live_on(key)
+
+    def execute(
+        self,
+        commands: Packed,
+        start: int,
+        stop: int,
+        otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]],
+    ) -> list[Reply]:
+        """Let the extension execute a range of `commands`; `otherwise` executes all but the simple.
+
+        `extension/keys.h` repeats the simple cases of `value`, `put` and `remove`.
+        """
+        shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
+        return commands.execute(
+            start, stop, shards, deadlines, frozen, self._ears, self.time_ms, otherwise
+        )
 
     def update(self, key: bytes, value: bytes) -> None:
         """Give `key` this string, and keep a deadline that has not passed."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
 
+from comitia.extension import Packed
 from comitia.machines.machine import Told
 from comitia.machines.redis.arguments import Refusal
 from comitia.machines.redis.command import LEVEL, Command, Function
@@ -152,6 +153,8 @@ class Redis:
         return [addressing(number, command) for number, command in found.items()]
 
     def _run(self, commands: Sequence[Sequence[bytes]], told: Told | None) -> list[Reply]:
+        if type(commands) is Packed:
+            return self._run_packed(commands, told)
         execute = self._quickest(commands)
         if told is None:
             return list(execute(commands))
@@ -159,6 +162,18 @@ class Redis:
         size = piece_of(len(commands))
         for start in range(0, len(commands), size):
             piece = execute(commands[start : start + size])
+            told(piece)
+            replies += piece
+        return replies
+
+    def _run_packed(self, commands: Packed, told: Told | None) -> list[Reply]:
+        count, execute = len(commands), self._db.execute
+        if told is None:
+            return execute(commands, 0, count, self._execute)
+        replies: list[Reply] = []
+        size = piece_of(count)
+        for start in range(0, count, size):
+            piece = execute(commands, start, start + size, self._execute)
             told(piece)
             replies += piece
         return replies

@@ -163,6 +163,15 @@ def _warnings(
             yield peer.passwords
 
 
+def extensions(found: Mapping[int, Status]) -> list[str]:
+    """Return which nodes use the extension in C, and why the others do not."""
+    nodes: dict[str, list[str]] = {}
+    for id, status in sorted(found.items()):
+        if status.extension:
+            nodes.setdefault(status.extension, []).append(f"n{id}")
+    return [f"on {', '.join(names)} the extension in C is {how}" for how, names in nodes.items()]
+
+
 def different_versions(found: Mapping[int, Status]) -> list[str]:
     """Report the nodes' versions if they differ: during an upgrade, or after half of one."""
     running: dict[str, list[str]] = {}

@@ -7,7 +7,7 @@ import resource
 
 import msgspec
 
-from comitia import __version__
+from comitia import __version__, extension
 from comitia.kernel import Replica
 from comitia.net.host import Host
 from comitia.net.operators.health import health, outside
@@ -96,6 +96,8 @@ class Status(msgspec.Struct, kw_only=True):
     """
     revenants: tuple[str, ...] = ()
     """Advice about nodes that run on the data from which this cluster was made."""
+    extension: str = ""
+    """Whether the node uses the extension in C, or why not; empty from an earlier version."""
 
 
 def status(host: Host, doors: dict[str, str]) -> Status:
@@ -109,6 +111,7 @@ def status(host: Host, doors: dict[str, str]) -> Status:
         node=host.id,
         protocol=host.protocol.name,
         version=__version__,
+        extension=extension.described(),
         role=view.role,
         epoch=view.epoch,
         led=isinstance(host.node, Replica),

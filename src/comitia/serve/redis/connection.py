@@ -7,7 +7,8 @@ commands and replies in order, limits the commands that a client can have under 
 nothing to schedule: no task, no future and no object for a command.
 
 A portion of plain commands goes straight through after one check of their names and lengths
-(`_quick`).  All others are handled one by one (`portion.py`): those that this member answers by
+(`_quick`); `comitia.extension` does the same for the commonest ones without parsing them into
+objects.  All others are handled one by one (`portion.py`): those that this member answers by
 itself, changes of the connection, transactions, errors.
 
 After a command was given up, the client's later commands are refused (`refusal.py`).  Whichever
@@ -23,6 +24,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
+from comitia.extension import USED, native
 from comitia.machines.redis.databases import addressing
 from comitia.machines.redis.users import User
 from comitia.machines.reply import OK, Failure, Reply
@@ -85,6 +87,7 @@ class Connection(connection.Connection):
         self.copies: Copies | None = None
         """Client-side caching: the invalidations that this client wants, see `copies.py`."""
         self._requests = Requests()
+        self._packs = door.packs  # and the next byte begins a command
         self._due = 0  # replies to plain commands that went to the backend together
         self._begun = 0  # bytes of an incomplete command
         self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
@@ -137,10 +140,28 @@ class Connection(connection.Connection):
     # -- portions --
 
     def take(self, data: bytes) -> None:
-        commands = self._requests.feed(data)
+        door = self.door
+        ordinary = not (
+            self.transaction.open
+            or self.silent
+            or self.silent_once
+            or self.subscribed
+            or self.copies is not None
+            or door.pause.on
+        )
+        if self._packs and ordinary and not self.database:
+            packed = native.parse(data, self.plain)
+            if packed is not None:
+                self.said, self.busy, self._due = packed.last, True, len(packed)
+                backend = self._refusing or door.backend
+                (backend.write if packed.writes else backend.read)(packed, len(data), self._replied)
+                return
+        requests = self._requests
+        commands = requests.feed(data)
         size = self._begun + len(data)
-        self._begun = 0 if commands or not self._requests.pending else size
-        if not commands or not self._quick(commands, size):
+        self._begun = 0 if commands or not requests.pending else size
+        self._packs = door.packs and not requests.pending and requests.error is None
+        if not (commands and ordinary and self._quick(commands, size)):
             self._commands.extend(commands)
             self.proceed()
             if self.user is None and self._begun > STRANGE:
@@ -153,10 +174,6 @@ class Connection(connection.Connection):
 
     def _quick(self, commands: list[list[bytes]], size: int) -> bool:
         """Hand plain commands to the backend together; return whether that was possible."""
-        if self.transaction.open or self.silent or self.silent_once or self.subscribed:
-            return False
-        if self.copies is not None or self.door.pause.on:
-            return False
         if size > LARGE and any(args[0] in MOVING for args in commands):
             return False
         find, writes = self.plain.get, False
@@ -191,13 +208,15 @@ class Connection(connection.Connection):
             return
         if type(replies) is GivenUp:
             self._refuse(told(replies), replies.behind)
-        elif len(replies) == 1 and not self._choked:
+        elif self._choked or len(replies) > PIECE:
+            self._write(replies)
+        elif USED and (joined := native.join(replies, self.version)) is not None:
+            self._transport.write(joined)
+        elif len(replies) == 1:
             reply = replies[0]
             self._transport.write(b"+OK\r\n" if reply is OK else ENCODERS[self.version](reply))
-        elif len(replies) <= PIECE and not self._choked:
-            self._transport.write(join(replies, self.version))
         else:
-            self._write(replies)
+            self._transport.write(join(replies, self.version))
         if self._backlog or self._commands or self._ended or self.closing or self._requests.error:
             self.proceed()
 

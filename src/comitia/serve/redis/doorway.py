@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from comitia import extension
 from comitia.machines.redis.command import CommandTable
 from comitia.machines.redis.databases import COUNT
 from comitia.net.application import Hosting
@@ -23,6 +24,7 @@ from comitia.serve.redis.waiting import Room
 from comitia.service.backend import Backend, Served
 from comitia.service.measures import Measures
 from comitia.service.port import Port
+from comitia.service.replicated import Service
 
 if TYPE_CHECKING:
     from comitia.serve.redis.connection import Connection
@@ -41,6 +43,8 @@ class Doorway(Port["Connection"]):
         """Clients may choose among this many `databases`."""
         super().__init__(backend.intake, max_clients)
         self.backend, self.databases = backend, databases
+        self.packs = extension.USED and type(backend) is Service
+        """Whether the backend takes packed commands: see `comitia.extension`."""
         self.host: Hosting | None = None
         """The host of the member behind this door; a gateway has none."""
         self.loading = False

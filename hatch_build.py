@@ -1,0 +1,64 @@
+"""Compiles `comitia.extension` into a wheel, or beside its sources for an editable installation.
+
+Without a compiler, the package is built without the extension.  `COMITIA_EXTENSION=off` leaves it
+out in any case, and `COMITIA_EXTENSION=required` makes a failure to compile it an error.
+"""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+FOLDER = Path(__file__).parent / "src" / "comitia" / "extension"
+NAME = f"native{sysconfig.get_config_var('EXT_SUFFIX')}"
+
+
+def compile_to(target: Path, checksum: str) -> str | None:
+    """Compile the extension; return the reason if that fails."""
+    if sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return "it needs CPython with its global lock"
+    shared = "-bundle -undefined dynamic_lookup" if sys.platform == "darwin" else "-shared"
+    given = " ".join(os.environ.get(name, "") for name in ("CFLAGS", "ARCHFLAGS", "LDFLAGS"))
+    headers = [f"-I{sysconfig.get_path(kind)}" for kind in ("include", "platinclude")]
+    command = shlex.split(f"{os.environ.get('CC') or 'cc'} -O2 -fPIC -DNDEBUG {shared} {given}")
+    command += [*headers, f'-DSOURCES="{checksum}"', str(FOLDER / "native.c"), "-o", str(target)]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, errors="replace")
+    except OSError as error:
+        return f"{command[0]}: {error.strerror}"
+    return f"{command[0]} failed: {done.stderr.strip()}" if done.returncode else None
+
+
+class Extension(BuildHookInterface):
+    """Hatchling calls this before and after it builds a wheel."""
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        self._scratch = tempfile.TemporaryDirectory()
+        loader = runpy.run_path(str(FOLDER / "__init__.py"))
+        wish = os.environ.get(loader["SWITCH"], "").lower()
+        if wish in loader["OFF"]:
+            return
+        built = Path(self._scratch.name) / NAME
+        if (reason := compile_to(built, loader["checksum"]())) is not None:
+            if wish == "required":
+                raise RuntimeError(f"the extension in C cannot be built: {reason}")
+            self.app.display_warning(f"Comitia is built without its extension in C: {reason}")
+        elif version == "editable":
+            # A running node has the old file mapped, so the new one must not overwrite its bytes.
+            os.replace(shutil.copy(built, FOLDER / f"{os.getpid()}.so"), FOLDER / NAME)
+        else:
+            build_data["force_include"][str(built)] = f"comitia/extension/{NAME}"
+            build_data.update(pure_python=False, infer_tag=True)
+
+    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+        self._scratch.cleanup()

@@ -1,0 +1,68 @@
+"""The optional extension in C, which handles common Redis commands without an object for each.
+
+The extension parses a client's commands into the form that they have in the log (`Packed`),
+executes them from that form, and encodes their replies.  `Packed` is also an ordinary sequence of
+commands, so all other code handles it like a list, only more slowly.  The extension decides
+nothing: whatever is unusual goes to the code in Python, which alone defines the behaviour.
+
+`hatch_build.py` compiles it during the installation, if there is a compiler.
+`COMITIA_EXTENSION=off` leaves it unused.  See docs/extension.md.
+"""
+
+from __future__ import annotations
+
+import os
+from importlib import import_module
+from types import ModuleType
+from typing import TYPE_CHECKING
+from zlib import crc32
+
+__all__ = ["MISSING", "USED", "Packed", "checksum", "described", "native"]
+
+SWITCH = "COMITIA_EXTENSION"
+OFF = ("off", "0", "no", "false")
+
+
+def checksum() -> str:
+    """Return the checksum of the sources in C; `hatch_build.py` compiles it into the extension."""
+    total = 0
+    for name in ("formats.h", "keys.h", "native.c"):
+        with open(os.path.join(os.path.dirname(__file__), name), "rb") as source:
+            total = crc32(source.read(), total)
+    return f"{total:08x}"
+
+
+def _load() -> tuple[ModuleType | None, str]:
+    """Return the extension, or the reason why it is not used."""
+    if os.environ.get(SWITCH, "").lower() in OFF:
+        return None, f"{SWITCH} turns it off"
+    try:
+        module = import_module("comitia.extension.native")
+        # After `git pull`, an editable installation still has the extension of the old sources.
+        if checksum() != module.SOURCES:
+            return None, "it was built from other sources; install Comitia again"
+    except ModuleNotFoundError:
+        return None, "it was not built; install a C compiler, then Comitia again"
+    except (ImportError, OSError) as error:
+        return None, f"it cannot be loaded: {error}"
+    return module, ""
+
+
+_module, MISSING = _load()
+"""`MISSING` is the reason why the extension is not used; empty if it is."""
+USED = _module is not None
+"""Whether `native` may be called."""
+
+if TYPE_CHECKING:
+    from comitia.extension import native
+    from comitia.extension.native import Packed
+else:
+    native = _module
+    Packed = native.Packed if USED else type("Packed", (), {})
+
+
+def described() -> str:
+    """Return whether this process uses the extension, for people."""
+    if not USED:
+        return f"not used: {MISSING}"
+    return "used" if native.PREFETCHES else "used, without prefetching on this version of Python"

@@ -1,0 +1,285 @@
+/* The commonest commands, on the dictionaries of `comitia.machines.redis.keyspace.Keyspace`.
+ *
+ * Each function handles the simple case of its command and returns the reply.  In any other case
+ * it changes nothing and returns NULL, and the function in Python executes the command.  NULL with
+ * an exception means that memory ran out.
+ */
+
+#define SHARDS 1024
+
+static PyObject *OK, *INDEXES[SHARDS];
+static uint32_t CRC[256];
+
+/* The attributes of a `Keyspace`. */
+typedef struct {
+    PyObject *shards, *deadlines, *frozen, *ears, *time_ms;
+} Keyspace;
+
+typedef struct {
+    PyObject *bytes; /* a reference of its own */
+    Py_hash_t hash;
+    unsigned index; /* of its shard */
+} Key;
+
+/* A command whose name and first key have been read; `rest` holds `more` further words. */
+typedef struct {
+    const Key *key;
+    size_t more;
+    Reader rest;
+} Call;
+
+static bool prepare_keys(void)
+{
+    for (uint32_t byte = 0; byte < 256; byte++) {
+        CRC[byte] = byte;
+        for (int bit = 0; bit < 8; bit++)
+            CRC[byte] = CRC[byte] >> 1 ^ (CRC[byte] & 1 ? 0xedb88320 : 0);
+    }
+    for (long index = 0; index < SHARDS; index++)
+        if (!(INDEXES[index] = PyLong_FromLong(index)))
+            return false;
+    return (OK = PyUnicode_InternFromString("OK")) != NULL;
+}
+
+/* Returns the next word of a command that was checked when it was packed. */
+static Word next_word(Reader *in)
+{
+    Word word = {in->at, 0};
+    unpack_word(in, &word);
+    return word;
+}
+
+static PyObject *bytes_of(Word word)
+{
+    return PyBytes_FromStringAndSize((const char *)word.at, (Py_ssize_t)word.size);
+}
+
+static bool make_key(Word word, Key *key)
+{
+    uint32_t crc = ~0u; /* as zlib.crc32 */
+    for (size_t place = 0; place < word.size; place++)
+        crc = CRC[(crc ^ word.at[place]) & 0xff] ^ crc >> 8;
+    key->index = ~crc % SHARDS;
+    if (!(key->bytes = bytes_of(word)))
+        return false;
+    key->hash = PyObject_Hash(key->bytes);
+    return true;
+}
+
+static PyObject *shard_of(const Keyspace *db, const Key *key)
+{
+    return PyList_GET_ITEM(db->shards, key->index);
+}
+
+/* -- Prefetching --
+ *
+ * A lookup of a random key waits for memory five times: for the dictionary, its table, the slot,
+ * the entry, and the stored key and value.  If the processor is asked for the same step of many
+ * keys at once, these waits overlap.  This only reads, but it needs CPython's private layout of
+ * dictionaries (Include/internal/pycore_dict.h), so other versions go without it.
+ */
+
+#if PY_VERSION_HEX < 0x030e0000 && !defined(Py_GIL_DISABLED)
+#define PREFETCHES 1
+
+typedef struct {
+    Py_ssize_t references;
+    uint8_t log2_slots, log2_slot_bytes, kind;
+    uint32_t version;
+    Py_ssize_t usable, entries;
+    char slots[]; /* the entries follow them */
+} Table;
+
+typedef struct {
+    Py_hash_t hash;
+    PyObject *key, *value;
+} Entry;
+
+/* Returns the address that a lookup of `key` reads in this step, from 0 to 5; NULL for none. */
+static const void *needed(const Keyspace *db, const Key *key, int step)
+{
+    PyObject *shard = shard_of(db, key);
+    if (step == 0 || !PyDict_CheckExact(shard))
+        return shard;
+    const Table *table = (const Table *)((PyDictObject *)shard)->ma_keys;
+    if (step == 1 || table->kind != 0) /* tables of other kinds have other entries */
+        return table;
+    int wide = table->log2_slot_bytes - table->log2_slots;
+    size_t number = (size_t)key->hash & (((size_t)1 << table->log2_slots) - 1);
+    const void *slot = table->slots + (number << wide);
+    if (step == 2 || wide > 2)
+        return slot;
+    int32_t place = wide == 0   ? *(const int8_t *)slot
+                    : wide == 1 ? *(const int16_t *)slot
+                                : *(const int32_t *)slot;
+    if (place < 0 || place >= table->entries)
+        return NULL;
+    const Entry *entry = (const Entry *)(table->slots + ((size_t)1 << table->log2_slot_bytes));
+    entry += place;
+    return step == 3 ? (const void *)entry : step == 4 ? entry->key : entry->value;
+}
+
+static void prefetch(const Keyspace *db, const Key *keys, size_t count)
+{
+    for (int step = 0; step <= 5; step++)
+        for (size_t place = 0; place < count; place++) {
+            uintptr_t address = (uintptr_t)needed(db, &keys[place], step);
+            __builtin_prefetch((const void *)address);
+            if (step >= 4) /* the content of bytes follows their header */
+                __builtin_prefetch((const void *)(address + sizeof(PyBytesObject)));
+        }
+}
+#else
+#define PREFETCHES 0
+#define prefetch(db, keys, count)
+#endif
+
+/* -- Keys: these functions return borrowed references -- */
+
+static PyObject *of_shard(PyObject *by_index, const Key *key)
+{
+    return PyDict_GET_SIZE(by_index) ? PyDict_GetItemWithError(by_index, INDEXES[key->index]) : NULL;
+}
+
+static PyObject *deadline_of(const Keyspace *db, const Key *key)
+{
+    PyObject *deadlines = of_shard(db->deadlines, key);
+    return deadlines ? PyDict_GetItemWithError(deadlines, key->bytes) : NULL;
+}
+
+/* As `Keyspace.value`: a key whose deadline has passed is invisible. */
+static PyObject *value_of(const Keyspace *db, const Key *key)
+{
+    PyObject *value = PyDict_GetItemWithError(shard_of(db, key), key->bytes);
+    PyObject *deadline = value ? deadline_of(db, key) : NULL;
+    return deadline && PyObject_RichCompareBool(deadline, db->time_ms, Py_LE) ? NULL : value;
+}
+
+/* Does a change of `key` concern its shard alone: no listener, no snapshot and no deadline? */
+static bool is_simple(const Keyspace *db, const Key *key)
+{
+    return !PyList_GET_SIZE(db->ears) && of_shard(db->frozen, key) != shard_of(db, key)
+           && !deadline_of(db, key);
+}
+
+static bool store(const Keyspace *db, const Key *key, Word string)
+{
+    PyObject *value = bytes_of(string);
+    bool stored = value && PyDict_SetItem(shard_of(db, key), key->bytes, value) == 0;
+    Py_XDECREF(value);
+    return stored;
+}
+
+/* -- Commands -- */
+
+static PyObject *set(const Keyspace *db, Call *call)
+{
+    if (call->more != 1 || !is_simple(db, call->key))
+        return NULL;
+    return store(db, call->key, next_word(&call->rest)) ? Py_NewRef(OK) : NULL;
+}
+
+static PyObject *get(const Keyspace *db, Call *call)
+{
+    PyObject *value = value_of(db, call->key);
+    if (call->more || PyErr_Occurred() || (value && !PyBytes_CheckExact(value)))
+        return NULL;
+    return Py_NewRef(value ? value : Py_None);
+}
+
+static PyObject *mget(const Keyspace *db, Call *call)
+{
+    PyObject *values = PyList_New((Py_ssize_t)call->more + 1);
+    for (size_t place = 0; values && place <= call->more; place++) {
+        Key further = {0};
+        bool made = place == 0 || make_key(next_word(&call->rest), &further);
+        PyObject *value = made ? value_of(db, place ? &further : call->key) : NULL;
+        value = value && PyBytes_CheckExact(value) ? value : Py_None;
+        PyList_SET_ITEM(values, (Py_ssize_t)place, Py_NewRef(value));
+        Py_XDECREF(further.bytes);
+        if (PyErr_Occurred())
+            Py_CLEAR(values);
+    }
+    return values;
+}
+
+static PyObject *exists(const Keyspace *db, Call *call)
+{
+    bool there = value_of(db, call->key) != NULL;
+    return call->more || PyErr_Occurred() ? NULL : PyLong_FromLong(there);
+}
+
+static PyObject *del(const Keyspace *db, Call *call)
+{
+    if (call->more || !is_simple(db, call->key))
+        return NULL;
+    PyObject *shard = shard_of(db, call->key);
+    int there = PyDict_Contains(shard, call->key->bytes);
+    if (there < 0 || (there && PyDict_DelItem(shard, call->key->bytes) < 0))
+        return NULL;
+    return PyLong_FromLong(there);
+}
+
+/* Writes `number` before `end`, where 20 bytes must be free, and returns these digits. */
+static Word digits_of(int64_t number, uint8_t *end)
+{
+    uint8_t *at = end;
+    uint64_t rest = number < 0 ? -(uint64_t)number : (uint64_t)number;
+    do
+        *--at = (uint8_t)('0' + rest % 10);
+    while (rest /= 10);
+    if (number < 0)
+        *--at = '-';
+    return (Word){at, (size_t)(end - at)};
+}
+
+static bool is_natural(Word word, uint64_t *number)
+{
+    Reader in = {word.at, word.at + word.size};
+    return take_digits(&in, number) && !left(&in);
+}
+
+/* Both numbers have at most 18 digits and no sign, so their sum cannot overflow. */
+static PyObject *add(const Keyspace *db, const Key *key, uint64_t change)
+{
+    if (!is_simple(db, key))
+        return NULL;
+    uint64_t old = 0;
+    PyObject *value = value_of(db, key);
+    if (PyErr_Occurred() || (value && !PyBytes_CheckExact(value)))
+        return NULL;
+    if (value) {
+        Word string = {(const uint8_t *)PyBytes_AS_STRING(value), (size_t)PyBytes_GET_SIZE(value)};
+        if (!is_natural(string, &old))
+            return NULL;
+    }
+    uint8_t room[20];
+    int64_t sum = (int64_t)(old + change);
+    return store(db, key, digits_of(sum, room + sizeof room)) ? PyLong_FromLongLong(sum) : NULL;
+}
+
+static PyObject *incr(const Keyspace *db, Call *call)
+{
+    return call->more ? NULL : add(db, call->key, 1);
+}
+
+static PyObject *incrby(const Keyspace *db, Call *call)
+{
+    uint64_t change;
+    if (call->more != 1 || !is_natural(next_word(&call->rest), &change))
+        return NULL;
+    return add(db, call->key, change);
+}
+
+/* The commands that may be packed.  Python executes those without a function, after their keys
+ * were prefetched.  None of them may replace an attribute of its `Keyspace`, as FLUSHALL does.
+ */
+static const struct {
+    const char *name;
+    PyObject *(*function)(const Keyspace *, Call *);
+} KINDS[] = {
+    {"SET", set},     {"GET", get},    {"INCR", incr},     {"INCRBY", incrby},
+    {"DEL", del},     {"MGET", mget},  {"EXISTS", exists}, {"EXPIRE", NULL},
+    {"SETEX", NULL},  {"HSET", NULL},  {"HGET", NULL},     {"LPUSH", NULL},
+    {"RPUSH", NULL},
+};

@@ -1,0 +1,61 @@
+"""The part in C.  A function that returns None leaves its input to the code in Python."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Self, overload
+
+SOURCES: str
+"""The checksum of the sources from which it was built."""
+PREFETCHES: bool
+"""Whether it knows the layout of dictionaries in this version of Python."""
+
+class Packed(Sequence[list[bytes]]):
+    """One or more commands in the form of the log.  Each access to a command makes a new list."""
+
+    @property
+    def writes(self) -> bool:
+        """Whether any of the commands may write."""
+
+    @property
+    def last(self) -> bytes:
+        """The name of the last command."""
+
+    def names(self) -> dict[bytes, int]:
+        """Return the number of commands, by name."""
+
+    def encoded(self) -> bytes:
+        """Return the array of the commands in MessagePack."""
+
+    def execute(
+        self,
+        start: int,
+        stop: int,
+        shards: list[Any],
+        deadlines: dict[int, Any],
+        frozen: dict[int, Any],
+        ears: list[Any],
+        time_ms: int,
+        otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Any]],
+        /,
+    ) -> list[Any]:
+        """Execute a range of the commands on the parts of a `Keyspace`; return their replies.
+
+        `otherwise` executes those that are not simple, each at its turn.
+        """
+
+    def __iadd__(self, more: Iterable[Sequence[bytes]], /) -> Self | list[Sequence[bytes]]:
+        """Add packed commands in place; with any others, return a list of all."""
+
+    def __len__(self) -> int: ...
+    @overload
+    def __getitem__(self, place: int, /) -> list[bytes]: ...
+    @overload
+    def __getitem__(self, place: slice, /) -> list[list[bytes]]: ...
+
+def parse(data: bytes, plain: Mapping[bytes, tuple[bool, int, int]], /) -> Packed | None:
+    """Return the commands in `data`, if all are whole, known here, and allowed by `plain`."""
+
+def unpack(value: bytes, /) -> tuple[int, int, int, int, int, Packed] | None:
+    """Return the fields of the batch in `value`, if all its commands are known here."""
+
+def join(replies: Sequence[Any], version: int, /) -> bytes | None:
+    """Return `replies` in RESP, if all are OK, strings, None, integers or lists of these."""

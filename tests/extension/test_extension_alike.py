@@ -1,0 +1,213 @@
+"""Members with and without the extension give the same replies, logs, digests and snapshots."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+from random import Random
+
+import pytest
+from fake_cluster import Cluster
+from plain_commands import KEYS, KNOWN, MISFITS, OTHERS, command
+
+from comitia import extension
+from comitia.machines.coordination import Coordination
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command import LEVEL
+from comitia.machines.reply import OK
+from comitia.machines.sessions import Batch, Sessions, decode_batch, encode_batch
+from comitia.machines.together import Together
+from comitia.net.intake import Intake
+from comitia.serve.redis import RedisFront
+from comitia.serve.redis.access import plain
+from comitia.service.expiry import Expiry
+from comitia.wire.resp import bulk_command, join
+
+pytestmark = pytest.mark.usefixtures("native")
+
+PLAIN = plain(LEVEL)
+SETTINGS = ["WATCH 1 k", "UNWATCH 1", "UNWATCH 1", "QUOTA 2", "QUOTA 0", "LIMIT 0 noeviction"]
+SETTINGS += ["LIMIT 9999999 allkeys-lru"]
+
+
+def together() -> Together:
+    return Together(Redis(), {b"LOCKS": Coordination})
+
+
+def packed(commands):
+    return extension.native.parse(b"".join(map(bulk_command, commands)), PLAIN)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_packed_commands_do_what_lists_do(seed: int) -> None:
+    random, now_ms = Random(seed), 1_000_000
+    machines = Redis(LEVEL if seed else 0), Redis(LEVEL if seed else 0)
+    snapshots, packs = [iter(()), iter(())], 0
+    for step in range(400):
+        now_ms += random.choice((0, 1, 10, 400))
+        lines = random.choice([KNOWN] * 8 + [KNOWN + MISFITS, OTHERS, SETTINGS])
+        commands = [command(random, lines) for _ in range(random.choice((1, 2, 17, 40)))]
+        if step % 150 == 0:  # more keys expire at once than a batch removes, so some only hide
+            commands = [[b"SET", b"%d" % key, b"v", b"PX", b"1"] for key in range(1200)]
+            commands += [[b"SET", key, b"1", b"PX", b"1"] for key in KEYS]
+        taken = decode_batch(encode_batch(Batch(1, 1, 1, 1, now_ms, commands))).commands
+        packs += type(taken) is extension.Packed
+        told = []
+        replies = machines[0].apply(taken, now_ms, 1, told.extend if step % 2 else None)
+        assert replies == machines[1].apply(commands, now_ms, 1), commands
+        assert told == (replies if step % 2 else [])
+        reads = [[b"MGET", *KEYS], *([name, key] for name in (b"GET", b"EXISTS") for key in KEYS)]
+        assert machines[0].read(packed(reads), now_ms) == machines[1].read(reads, now_ms)
+        if step % 40 == 39:  # a snapshot shows the moment when it began, many batches ago
+            assert list(snapshots[0]) == list(snapshots[1])
+            assert machines[0].digest() == machines[1].digest()
+        elif step % 40 == 20:
+            snapshots = [machine.snapshot() for machine in machines]
+    assert packs > 250
+
+
+def test_shards_of_every_size_are_prefetched_and_found() -> None:
+    """The slots of a dictionary have 1, 2 or 4 bytes, depending on its size."""
+    machine = Redis(LEVEL)
+    for shard, size in zip(machine._db._shards, (50_000, 1000, 50), strict=False):
+        shard |= {b"filler %d" % number: b"" for number in range(size)}
+    writes = [[b"SET", b"%d" % key, b"%d" % -key] for key in range(20_000)]
+    assert machine.apply(packed(writes)) == [OK] * len(writes)
+    reads = [[b"GET", key] for _, key, _ in writes]
+    assert machine.read(packed(reads)) == machine.read(reads) == [each[2] for each in writes]
+
+
+class Wire:
+    """The transport of a client that reads everything."""
+
+    def __init__(self) -> None:
+        self.received = b""
+
+    def write(self, data: bytes) -> None:
+        self.received += data
+
+    def get_extra_info(self, name: str) -> None:
+        return None
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+
+CHANGES = [
+    ("MULTI", "EXEC"),
+    ("SELECT 1", "SELECT 0"),
+    ("HELLO 3", "HELLO 2"),
+    ("CLIENT REPLY OFF", "CLIENT REPLY ON"),
+    ("CLIENT REPLY SKIP", "PING"),
+    ("WATCH k1", "UNWATCH"),
+    ("MONITOR", "RESET"),
+    ("AUTH reader secret", "RESET"),
+]
+"""Commands that change a connection, each with the command that changes it back."""
+
+
+def clients_of_three_members(seed: int):
+    """Let six clients send random commands in random pieces; return all that can be observed."""
+    random, cluster = Random(seed), Cluster(together)
+    doors = [RedisFront(host.service).door for host in cluster.hosts.values()]
+    clients = [door.connection() for door in doors * 2]
+    wires, unsent = [Wire() for _ in clients], [b"" for _ in clients]
+    for client, wire in zip(clients, wires, strict=True):
+        client.connection_made(wire)
+    for line in (b"SET k v\r\n", b"ACL SETUSER reader on >secret ~k1* +get +set\r\n"):
+        clients[0].data_received(line)
+        cluster.run()
+    undo = {}
+    for _ in range(700):
+        who = random.randrange(len(clients))
+        lines = random.choice([KNOWN] * 12 + [["GET k"], KNOWN + MISFITS, KNOWN + OTHERS])
+        commands = [command(random, lines) for _ in range(random.choice((1, 1, 3, 40)))]
+        if who in undo and random.random() < 0.4:
+            commands = [undo.pop(who).encode().split()]
+        elif who not in undo and random.random() < 0.15:
+            line, undo[who] = random.choice(CHANGES)
+            commands = [line.encode().split()]
+        data = unsent[who] + b"".join(map(bulk_command, commands))
+        cut = random.randrange(1, len(data)) if random.random() < 0.1 else len(data)
+        clients[who].data_received(data[:cut])
+        unsent[who] = data[cut:]
+        if random.random() < 0.4:
+            cluster.now_ms += random.choice((0, 1, 20, 300))
+            cluster.run(3)
+    cluster.run(20)
+    services = [host.service for host in cluster.hosts.values()]
+    measures = [service.measures for service in services]
+    return {
+        "replies": [wire.received for wire in wires],
+        "log": cluster.log,
+        "digests": [service.digest() for service in services],
+        "snapshots": [list(service.snapshot()) for service in services],
+        "figures": [(each.reads, each.misses, each.errors) for each in measures],
+        "calls": [[(name, f.calls, f.failed) for name, f in each.by_name()] for each in measures],
+    }
+
+
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(s, marks=pytest.mark.slow) for s in range(2, 8))]
+)
+def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
+    monkeypatch.setattr("comitia.service.outbox.Outbox.answers_soon", lambda self: False)
+    monkeypatch.setattr("time.time", lambda: 1000.0)  # MONITOR shows it
+    runs, run_packed = [], Redis._run_packed
+    monkeypatch.setattr(Redis, "_run_packed", lambda *args: runs.append(1) or run_packed(*args))
+
+    async def observed():
+        return clients_of_three_members(seed)
+
+    with_it, count = asyncio.run(observed()), len(runs)
+    for name, module in list(sys.modules.items()):
+        if name.startswith("comitia.") and vars(module).get("USED") is True:
+            monkeypatch.setattr(module, "USED", False)
+    without_it = asyncio.run(observed())
+    assert len(runs) == count > 100
+    for what in with_it:
+        assert with_it[what] == without_it[what], what
+
+
+def test_no_memory_and_no_reference_leaks() -> None:
+    random, sessions = Random(1), Sessions(together())
+    portions = [[command(random, KNOWN) for _ in range(20)] for _ in range(20)]
+    numbers = iter(range(1, 10**6))
+
+    def fails(commands):
+        raise KeyError
+
+    def work() -> None:
+        for portion in portions:
+            commands = packed(portion)
+            commands += packed(portion)
+            number = next(numbers)
+            _, _, replies = sessions.apply(encode_batch(Batch(1, 1, number, number, 1, commands)))
+            join(replies, 2), join([[b"v", None], OK, 10**12], 3), join([1 << 70], 2)
+            assert commands.names() and commands.last and commands == [*commands[:-1], commands[-1]]
+            assert packed([*portion, [b"PING"]]) is None
+            assert decode_batch(encode_batch(Batch(1, 1, 1, 1, 1, portion))[:-1]) is None
+            with pytest.raises(KeyError):
+                Redis()._db.execute(
+                    packed([[b"SET", b"k", b"v"], [b"HGET", b"k", b"f"]]), 0, 2, fails
+                )
+            commands += portion
+        sessions.machine.apply([[b"FLUSHALL"]])
+
+    def counts() -> list[int]:
+        work()
+        for _ in range(300):
+            sessions.machine.apply(())  # frees what FLUSHALL has left
+        gc.collect()
+        name = packed([[b"GET", b"k"]]).last
+        return [sys.getallocatedblocks(), *map(sys.getrefcount, (OK, None, name, PLAIN[b"SET"]))]
+
+    counts()
+    before = counts()
+    for _ in range(25):
+        work()
+    # A leak in any one call would amount to 500.
+    assert max(abs(new - old) for new, old in zip(counts(), before, strict=True)) < 250

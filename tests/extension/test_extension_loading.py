@@ -1,0 +1,45 @@
+"""A process says whether it uses the extension, and works in any case."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from comitia import extension
+
+
+@pytest.fixture
+def copy(tmp_path: Path) -> Path:
+    """The folder of the extension, in a package that has nothing else."""
+    return shutil.copytree(Path(extension.__file__).parent, tmp_path / "comitia" / "extension")
+
+
+def described(copy: Path, switch: str = "") -> str:
+    return subprocess.run(
+        [sys.executable, "-S", "-c", "from comitia import extension; print(extension.described())"],
+        env=os.environ | {extension.SWITCH: switch, "PYTHONPATH": str(copy.parents[1])},
+        capture_output=True, text=True, check=True,
+    ).stdout  # fmt: skip
+
+
+def test_the_variable_turns_it_off(native, copy: Path) -> None:
+    assert described(copy).startswith("used")
+    assert described(copy, "off") == "not used: COMITIA_EXTENSION turns it off\n"
+
+
+def test_an_extension_of_other_sources_is_not_used(native, copy: Path) -> None:
+    (copy / "keys.h").write_text("/* a later version */")
+    assert described(copy).startswith("not used: it was built from other sources")
+
+
+def test_a_damaged_or_missing_extension_is_named(native, copy: Path) -> None:
+    built = copy / Path(native.__file__).name
+    built.write_bytes(b"no library")
+    assert described(copy).startswith("not used: it cannot be loaded: ")
+    built.unlink()
+    assert described(copy).startswith("not used: it was not built")
