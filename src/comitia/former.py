@@ -5,9 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from types import ModuleType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from importlib.abc import Loader
+else:
+    Loader = object  # Python needs only the methods, and `importlib.abc` is slow to import
 
 MOVED = {
     "comitia.kernel.promise": "comitia.kernel.invariant",
@@ -49,7 +54,7 @@ for _name in _PROTOCOLS.split():
     MOVED[f"comitia.protocols.{_name}.promises"] = f"comitia.protocols.{_name}.invariants"
 
 
-class Former(MetaPathFinder, Loader):
+class Former(Loader):
     """Finds a module by its former name; asked only for what is found nowhere else."""
 
     def find_spec(

@@ -8,9 +8,8 @@ it.
 from __future__ import annotations
 
 import logging
+from functools import cached_property
 from typing import Any, ClassVar
-
-import structlog
 
 
 class Journal:
@@ -20,7 +19,13 @@ class Journal:
     """Whether this process is another program."""
 
     def __init__(self, name: str) -> None:
-        self._name, self._structured = name, structlog.get_logger(name)
+        self._name = name
+
+    @cached_property
+    def _structured(self) -> Any:
+        import structlog  # takes a tenth of a second, and most commands never log
+
+        return structlog.get_logger(self._name)
 
     def debug(self, event: str, **facts: Any) -> None:
         """Log details for finding a mistake."""

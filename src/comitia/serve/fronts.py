@@ -15,9 +15,6 @@ from comitia.machines.redis import Redis
 from comitia.machines.together import Together
 from comitia.net.config import TIMEOUT_MS
 from comitia.serve.redis import RedisFront
-from comitia.serve.redis.registers import AbdRegisters, CasPaxosRegisters, redis_cell
-from comitia.serve.verified import Answering, may_ask
-from comitia.serve.verified.words import LEVEL
 from comitia.service.beside import Beside
 from comitia.service.front import Door
 from comitia.service.measures import Several
@@ -78,9 +75,14 @@ def front_of(
 
     Raises LookupError if the protocol cannot serve clients.
     """
+    # Every node starts here, so the code for other protocols is imported only for them.
     if protocol.name == "abd":
+        from comitia.serve.redis.registers import AbdRegisters
+
         return protocol, lambda: RedisFront.of_registers(AbdRegisters(), timeout_ms)
     if protocol.name == "caspaxos":
+        from comitia.serve.redis.registers import CasPaxosRegisters, redis_cell
+
         made = replace(protocol, make=partial(protocol.make, transition=redis_cell))
         return made, lambda: RedisFront.of_registers(CasPaxosRegisters(), timeout_ms)
     if not keeps_log(protocol):
@@ -90,6 +92,9 @@ def front_of(
             f"those that do: {', '.join(served())}"
         )
     if protocol.keys is not None:
+        from comitia.serve.verified import Answering, may_ask
+        from comitia.serve.verified.words import LEVEL
+
         protocol = replace(protocol, make=partial(protocol.make, permits=may_ask))
         # A member that may lie must not decide that a session has ended.
         machine = partial(Redis, LEVEL, timed=False)

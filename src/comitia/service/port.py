@@ -10,11 +10,10 @@ import time
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-import structlog
-
 from comitia.net.application import Hosting
 from comitia.net.entrance import Entrance
 from comitia.net.intake import Intake
+from comitia.net.journal import Journal
 from comitia.service.connection import LINGER_S, Connection
 
 C = TypeVar("C", bound=Connection)
@@ -27,7 +26,7 @@ KEEP_ALIVE_S = 300
 ANSWER_S = 5.0
 """How long a clean stop waits for the answers to commands under way."""
 
-log = structlog.get_logger("comitia")
+log = Journal("comitia")
 
 
 class Port(Generic[C]):

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from itertools import combinations
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
-from comitia.net.host import Host
 from comitia.net.peers.certificates import ending, over
+
+if TYPE_CHECKING:
+    from comitia.net.host import Host
 
 SILENT_S: Final = 2.5
 """A member that answered no ping for this long cannot replace another, but stays connected."""

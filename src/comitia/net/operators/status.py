@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import resource
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from comitia import __version__, extension
 from comitia.kernel import Replica
-from comitia.net.host import Host
 from comitia.net.operators.health import health, outside
 from comitia.net.operators.passwords import difference
 from comitia.net.peers.certificates import ending
+
+if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
+    from comitia.net.host import Host
 
 REVENANT_S = 10.0
 """A node of the cluster from whose data this one was made has stopped if it is silent for this
