@@ -1,9 +1,15 @@
 # From the root of the repository: docker build -t comitia -f deploy/Dockerfile .
+# The first image has a compiler for the extension in C; the second needs none.
+FROM python:3.12 AS build
+
+COPY pyproject.toml hatch_build.py README.md LICENSE /src/
+COPY src /src/src
+RUN COMITIA_EXTENSION=required pip wheel --no-deps -w /wheels /src
+
 FROM python:3.12-slim
 
-COPY pyproject.toml README.md LICENSE /src/
-COPY src /src/src
-RUN pip install --no-cache-dir '/src[fast]' && rm -r /src \
+COPY --from=build /wheels /wheels
+RUN pip install --no-cache-dir /wheels/*.whl uvloop && rm -r /wheels \
     && useradd --uid 10001 comitia \
     && install -d -o comitia -g comitia -m 750 /data /certs
 

@@ -87,6 +87,7 @@ def test_replies_are_encoded_alike(native, version: int) -> None:
 def test_ten_million_inputs_trouble_no_sanitizer(tmp_path: Path) -> None:
     sources, program = Path(extension.__file__).parent, tmp_path / "fuzz"
     flags = "-O1 -g -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all"
+    flags += " -no-pie"  # older sanitizers fail at some of the addresses that newer kernels choose
     fuzz = Path(__file__).with_name("fuzz.c")
     subprocess.run(["cc", *flags.split(), f"-I{sources}", fuzz, "-o", program], check=True)
     # The readers allocate nothing, and some containers forbid what the check for leaks needs.

@@ -1,0 +1,47 @@
+"""Comitia installs with and without a compiler.  pip fetches the build tools from its index."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.campaign
+
+ROOT = Path(__file__).parents[2]
+
+
+def build(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", folder, ROOT]
+    environment = os.environ | {"COMITIA_EXTENSION": ""} | variables
+    return subprocess.run(command, env=environment, capture_output=True, text=True)
+
+
+@pytest.mark.peer("cc")
+@pytest.mark.parametrize(
+    ("variables", "said"),
+    [
+        ({}, "used"),
+        ({"CC": "no-such-compiler"}, "not used: it was not built"),
+        ({"COMITIA_EXTENSION": "off"}, "not used: it was not built"),
+    ],
+)
+def test_a_wheel_has_the_extension_if_it_can_be_built(variables, said: str, tmp_path: Path) -> None:
+    assert build(tmp_path, **variables).returncode == 0
+    (wheel,) = tmp_path.glob("*.whl")
+    assert wheel.name.endswith("-py3-none-any.whl") == bool(variables)
+    with zipfile.ZipFile(wheel) as files:
+        files.extractall(tmp_path)
+    program = "from comitia import extension; print(extension.described())"
+    command = [sys.executable, "-S", "-c", program]
+    assert subprocess.check_output(command, cwd=tmp_path, env={}, text=True).startswith(said)
+
+
+def test_a_required_extension_that_cannot_be_built_is_an_error(tmp_path: Path) -> None:
+    done = build(tmp_path, CC="no-such-compiler", COMITIA_EXTENSION="required")
+    assert done.returncode != 0
+    assert "cannot be built: no-such-compiler: No such file" in done.stdout + done.stderr
