@@ -98,4 +98,4 @@ def test_the_image_has_all_that_is_installed_and_nothing_else() -> None:
     settings = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())
     page = settings["tool"]["hatch"]["metadata"]["hooks"]["fancy-pypi-readme"]["fragments"]
     read = {*settings["project"]["license-files"], *(each["path"] for each in page)}
-    assert {"pyproject.toml", "src", *read} == {*names}
+    assert {"pyproject.toml", "hatch_build.py", "src", *read} == {*names}
