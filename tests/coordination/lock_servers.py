@@ -227,6 +227,21 @@ class ZooKeeper(Servers):
         brief = "-Dznode.container.checkIntervalMs=500"
         return ["java", "-Xmx128m", brief, "-cp", str(JAR), main, str(file)]
 
+    def wait_until_served(self) -> None:
+        """A server accepts connections before it serves, and may never answer those."""
+        deadline_s = time.monotonic() + 120
+        for port in self.ports[: self.count]:
+            while True:
+                with (
+                    contextlib.suppress(OSError),
+                    socket.create_connection(("127.0.0.1", port), timeout=2) as asking,
+                ):
+                    asking.sendall(b"srvr")
+                    if b"Mode: " in b"".join(iter(lambda: asking.recv(4096), b"")):
+                        break
+                assert time.monotonic() < deadline_s, (self.folder / "log0").read_text()[-2000:]
+                time.sleep(0.2)
+
     def leader(self) -> int:
         """Return which of them leads, once one does."""
         while True:

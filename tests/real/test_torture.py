@@ -13,11 +13,11 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.history import Register, check, operations
-from comitia.torture.asking import Refused, Unknown
+from comitia.torture.asking import Asking, Refused, Unknown
 from comitia.torture.clients import Bulk, Client, Counter, Findings, Locker, Locks, Registers
 
 
-class Scripted:
+class Scripted(Asking):
     """Answers as the test says; an exception is raised."""
 
     def __init__(self, *replies: object) -> None:
@@ -32,13 +32,11 @@ class Scripted:
         return reply(args) if callable(reply) else reply
 
 
-def after(kind: type[Client], *replies: object, locks: Locks | None = None) -> Findings:
+def after(kind: type[Client], *replies: object) -> Findings:
     """Return what a client has found when it was answered so."""
     findings = Findings()
     asking = Scripted(*replies)
-    client = kind(asking, findings, 1, Random(1))  # type: ignore[arg-type]
-    if isinstance(client, Locker):
-        client.locks = locks or Locks()
+    client = kind(asking, findings, 1, Random(1))
 
     async def scene() -> None:
         while len(asking.replies) > 1:
@@ -94,9 +92,8 @@ def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> No
             return 0
 
     findings, locks = Findings(), Locks()
-    first = Locker(Scripted("OK"), findings, 1, One(1))  # type: ignore[arg-type]
-    second = Locker(Scripted(None, "OK"), findings, 2, One(2))  # type: ignore[arg-type]
-    first.locks = second.locks = locks
+    first = Locker(Scripted("OK"), findings, 1, One(1), locks)
+    second = Locker(Scripted(None, "OK"), findings, 2, One(2), locks)
 
     async def scene() -> None:
         await first.step()
@@ -119,8 +116,7 @@ def test_a_lock_may_end_as_early_as_cluster_time_may_gain(
     async def scene() -> None:
         nonlocal now_s
         for number in (1, 2):
-            client = Locker(Scripted("OK"), findings, number, Random(1))  # type: ignore[arg-type]
-            client.locks = locks
+            client = Locker(Scripted("OK"), findings, number, Random(1), locks)
             await client.step()
             now_s += (3000 - early_ms) / 1000
 

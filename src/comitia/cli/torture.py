@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from random import SystemRandom
 
@@ -19,6 +20,13 @@ from comitia.cli._nodes import output_option
     default="raft",
     show_default=True,
     help="One protocol, several with commas between them, or all.",
+)
+@click.option(
+    "--door",
+    default="redis",
+    show_default=True,
+    type=click.Choice(["redis", "zookeeper", "etcd"]),
+    help="The front door that the clients use.",
 )
 @click.option(
     "--minutes",
@@ -57,6 +65,7 @@ from comitia.cli._nodes import output_option
 @output_option
 def command(
     protocol: str,
+    door: str,
     minutes: float,
     nodes: int,
     options: str,
@@ -71,7 +80,8 @@ def command(
 
     The command kills, pauses, stops and disconnects nodes, fills and loses their disks, brings
     older copies back, moves their ports and sets their clocks wrong. Meanwhile clients read, write,
-    count and take locks.
+    count and take locks.  With ZooKeeper's or etcd's front door they also elect leaders and watch,
+    and the cluster is restored from backups.
 
     Exit code 1 when an acknowledged write was lost, a lock had two holders, an answer was wrong, or
     the cluster did not recover.  Everything runs on this machine, on free ports of 127.0.0.1.
@@ -84,13 +94,14 @@ def command(
     from comitia.torture.campaign import Plan, Report, torture
 
     names = () if faults == "all" else tuple(faults.split(","))
-    check_faults(names)
+    check_faults(names, door)
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[Report] = []
-    for name in chosen(protocol, options):
+    for name in with_door(chosen(protocol, options), door, protocol == "all"):
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
         plan = Plan(
             protocol=name,
+            door=door,
             nodes=nodes,
             options=options,
             seconds=60 * minutes,
@@ -114,7 +125,7 @@ def command(
     sys.exit(1 if any(report.wrong for report in reports) else 0)
 
 
-def check_faults(names: tuple[str, ...]) -> None:
+def check_faults(names: tuple[str, ...], door: str) -> None:
     """Raise UsageError for an unknown fault."""
     from comitia.torture.faults import FAULTS, faketime
 
@@ -123,6 +134,19 @@ def check_faults(names: tuple[str, ...]) -> None:
             raise click.UsageError(f"{name!r} is no fault; those that are: {', '.join(FAULTS)}")
     if "wrong-clock" in names and faketime() is None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
+    if "restore" in names and door == "redis":
+        raise click.UsageError("restore needs --door zookeeper or --door etcd")
+
+
+def with_door(names: Sequence[str], door: str, lenient: bool) -> list[str]:
+    """Return the protocols that have `door`; unless `lenient`, raise UsageError for any other."""
+    from comitia import protocols
+    from comitia.serve.fronts import further_doors
+
+    able = [name for name in names if door in ("redis", *further_doors(protocols.load(name)))]
+    if not lenient and (unable := [name for name in names if name not in able]):
+        raise click.UsageError(f"{unable[0]} has no front door for {door}; raft has one")
+    return able
 
 
 def _made(data: Path | None) -> Path | None:
@@ -138,10 +162,12 @@ def show(report: object) -> None:
     assert isinstance(report, Report)
     broken = ", ".join(f"{count} {name}" for name, count in sorted(report.faults.items()))
     mark = "✘" if report.wrong else "✔"
-    click.echo(f"{mark} {report.protocol}, {report.seconds:.0f} s, seed {report.seed}: {broken}")
+    name = report.protocol + ("" if report.door == "redis" else f" for {report.door}")
+    held = f"; {report.holders} holders of locks and leaders" if report.holders else ""
+    click.echo(f"{mark} {name}, {report.seconds:.0f} s, seed {report.seed}: {broken}")
     click.echo(
         f"  {report.answered} commands answered, {report.refused} refused, "
-        f"{report.unknown} with an unknown outcome"
+        f"{report.unknown} with an unknown outcome{held}"
     )
     for line in report.wrong:
         click.echo(f"  ✘ {line}")

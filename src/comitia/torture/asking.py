@@ -22,8 +22,12 @@ class Unknown(Exception):
     """The command may have been executed, or may yet be executed, at most once."""
 
 
+class Unexpected(Unknown):
+    """No correct cluster gives this answer."""
+
+
 class Asking:
-    """A connection to one of several nodes, renewed when necessary."""
+    """A connection to the Redis port of one of several nodes, renewed when necessary."""
 
     def __init__(self, targets: Callable[[], Sequence[Address]], random: Random) -> None:
         self._targets, self._random = targets, random
@@ -48,6 +52,20 @@ class Asking:
             refused = said(str(reply)) is Said.NOT_EXECUTED
             raise (Refused if refused else Unknown)(str(reply))
         return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
+
+    async def read(self, key: bytes) -> object:
+        return await self.ask(b"GET", key)
+
+    async def write(self, key: bytes, value: bytes) -> None:
+        await self.ask(b"SET", key, value)
+
+    async def increment(self, key: bytes) -> int:
+        value = await self.ask(b"INCR", key)
+        assert isinstance(value, int)
+        return value
+
+    async def count(self, key: bytes) -> int:
+        return int(str(await self.read(key) or 0))
 
     def hang_up(self) -> None:
         """Ask another node next time."""

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import msgspec
 
@@ -14,14 +17,22 @@ from comitia.history import Register, check, operations, to_json_lines
 from comitia.net.local import LocalCluster
 from comitia.net.operators.remote import call
 from comitia.net.peers.book import Address
+from comitia.net.ports import free_block
 from comitia.serve.local import fresh
-from comitia.torture.asking import Asking, Refused, Unknown
-from comitia.torture.clients import Bulk, Client, Counter, Findings, Locker, Locks, Registers
+from comitia.torture import tenures
+from comitia.torture.asking import Asking, Refused, Unexpected, Unknown
+from comitia.torture.clients import Bulk, Cast, Client, Counter, Findings, Locker, Locks, Registers
+from comitia.torture.curtain import Curtain
+from comitia.torture.etcd import clients as etcd
+from comitia.torture.etcd import ledger
 from comitia.torture.faults import FAULTS, WITHIN_S, Faults, Stuck
 from comitia.torture.relay import Relay
+from comitia.torture.zookeeper import clients as zookeeper
 
 JUDGING_S = 120.0
 EQUAL_S = 60.0
+SHOWN = 10
+"""A judge names at most this many wrong answers: one fault often causes hundreds."""
 
 
 class Plan(msgspec.Struct, kw_only=True, frozen=True):
@@ -34,6 +45,8 @@ class Plan(msgspec.Struct, kw_only=True, frozen=True):
     faults: tuple[str, ...]
     """The names of the faults; all possible ones, if none is given."""
     data: Path
+    door: str = "redis"
+    """The front door that the clients use."""
     pause_ms: int = 50
     """Clients wait up to this long between two commands."""
     options: str = ""
@@ -46,31 +59,70 @@ class Report(msgspec.Struct, kw_only=True):
     """The outcome of a run."""
 
     protocol: str
+    door: str
     seed: int
     seconds: float
     faults: dict[str, int]
     answered: int
     refused: int
     unknown: int
+    holders: int
+    """The number of times that a lock or an election of ZooKeeper or etcd was won."""
     wrong: list[str]
     data: str
 
 
-def clients_of(plan: Plan, asking: Callable[[Random], Asking], findings: Findings) -> list[Client]:
-    """Return the clients that this protocol can serve."""
-    kinds: list[type[Client]] = [Registers] * 6
-    if plan.protocol != "abd":  # a protocol that only reads and writes
-        kinds += [Counter] * 3 + [Locker] * 4
-    kinds += [Bulk] * 2
-    clients, locks = [], Locks()
-    for number, kind in enumerate(kinds, 1):
-        random = Random(f"{plan.seed} client {number}")
-        client = kind(asking(random), findings, number, random)
-        client.pause_s = plan.pause_ms / 1000
-        if isinstance(client, Locker):
-            client.locks = locks
-        clients.append(client)
-    return clients
+class Audience:
+    """The clients of one front door, and the judges of what they have heard."""
+
+    def __init__(self, plan: Plan, targets: Callable[[], Sequence[Address]]) -> None:
+        """The front door listens at `targets`."""
+        self._plan = plan
+        self.findings, self.curtain, self._ledger = Findings(), Curtain(), ledger.Ledger()
+        cast = Cast(plan.seed, plan.pause_ms / 1000, self.findings)
+        if plan.door == "zookeeper":
+            zookeeper.add_clients(cast, targets, self.curtain)
+        elif plan.door == "etcd":
+            etcd.add_clients(cast, targets, self.curtain, self._ledger)
+        else:
+            asking = partial(Asking, targets)
+            cast.add(6, Registers, asking)
+            if plan.protocol != "abd":  # a protocol that only reads and writes
+                cast.add(3, Counter, asking)
+                cast.add(4, Locker, asking, Locks())
+            cast.add(2, Bulk, asking)
+        self.clients = cast.clients
+
+    async def attend(self, show: Awaitable[None]) -> None:
+        """Let the clients ask until `show` is over, and then look at what is left."""
+        ending = asyncio.Event()
+        asked = [asyncio.create_task(client.run(ending.is_set)) for client in self.clients]
+        try:
+            try:
+                await show
+            finally:
+                ending.set()
+                await asyncio.gather(*asked)
+            await _settle(self.clients, self.findings, self._plan.slack * WITHIN_S)
+        finally:
+            for client in self.clients:
+                client.asking.hang_up()
+
+    def judge(self) -> None:
+        """Check whether every client was served correctly, and write the histories down."""
+        data, findings = self._plan.data, self.findings
+        events = findings.recorder.events
+        (data / "history.jsonl").write_text("".join(f"{e}\n" for e in to_json_lines(events)))
+        end_s = time.monotonic() + JUDGING_S
+        verdict = check(operations(events), Register(), expired=lambda: time.monotonic() > end_s)
+        if not verdict:
+            findings.wrong.append(str(verdict))
+        if findings.tenures:
+            (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
+            findings.wrong += islice(tenures.judge(findings.tenures), SHOWN)
+        if self._ledger.transactions:
+            (data / "ledger.json").write_bytes(msgspec.json.encode(self._ledger))
+            findings.wrong += islice(ledger.judge(self._ledger), SHOWN)
 
 
 async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
@@ -80,53 +132,55 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
     await relay.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and a relay cannot tell who dials
         cluster.relayed = dict(relay.ports)
-    faults = Faults(cluster, relay, Random(f"{plan.seed} faults"), plan.slack)
-    findings = Findings()
+    if plan.door != "redis":
+        cluster.doors[plan.door] = free_block(range(len(cluster.ids)))
     began_s = time.monotonic()
 
     def targets() -> Sequence[Address]:
-        return cluster.addresses(cluster.ids)
+        if plan.door == "redis":
+            return cluster.addresses(cluster.ids)
+        return [Address("127.0.0.1", cluster.door(plan.door, id)) for id in cluster.ids]
 
-    clients = clients_of(plan, lambda random: Asking(targets, random), findings)
+    async def show() -> None:
+        until_s = time.monotonic() + plan.seconds
+        names = [name for name in faults.possible if name in (plan.faults or FAULTS)]
+        await faults.run(names, lambda: time.monotonic() > until_s)
+        tell(f"{plan.protocol}: all faults are over; looking at what is left")
+
+    audience = Audience(plan, targets)
+    findings, curtain = audience.findings, None if plan.door == "redis" else audience.curtain
+    faults = Faults(cluster, relay, Random(f"{plan.seed} faults"), plan.slack, curtain)
     try:
         cluster.start_all()
         if cluster.gateway is not None:
             await asyncio.to_thread(cluster.gateway.start)
         await faults.whole("its start")
-        tell(f"{plan.protocol}: {len(cluster.ids)} nodes serve {len(clients)} clients")
-        ending = asyncio.Event()
-        asked = [asyncio.create_task(client.run(ending.is_set)) for client in clients]
-        until_s = time.monotonic() + plan.seconds
-        names = [name for name in faults.possible if name in (plan.faults or FAULTS)]
-        try:
-            await faults.run(names, lambda: time.monotonic() > until_s)
-        finally:
-            ending.set()
-            await asyncio.gather(*asked)
-        tell(f"{plan.protocol}: all faults are over; looking at what is left")
-        await _settle(clients, findings, plan.slack * WITHIN_S)
+        tell(f"{plan.protocol}: {len(cluster.ids)} nodes serve {len(audience.clients)} clients")
+        await audience.attend(show())
         await _equal(cluster, findings, plan.slack * EQUAL_S)
     except Stuck as error:
         findings.wrong.append(str(error))
     finally:
         await asyncio.to_thread(cluster.stop)
         await relay.close()
-    await asyncio.to_thread(_judge, plan, findings)
+    await asyncio.to_thread(audience.judge)
     (plan.data / "faults").write_text("\n".join(faults.notes) + "\n")
     return Report(
         protocol=plan.protocol,
+        door=plan.door,
         seed=plan.seed,
         seconds=round(time.monotonic() - began_s, 1),
         faults=faults.counts,
         answered=findings.answered,
         refused=findings.refused,
         unknown=findings.unknown,
+        holders=len({(each.name, each.token) for each in findings.tenures}),
         wrong=[*faults.wrong, *findings.wrong],
         data=str(plan.data),
     )
 
 
-async def _settle(clients: Sequence[Client], findings: Findings, within_s: float) -> None:
+async def _settle(clients: Sequence[Client[Any]], findings: Findings, within_s: float) -> None:
     for client in clients:
         deadline_s = time.monotonic() + within_s
         while True:
@@ -134,7 +188,7 @@ async def _settle(clients: Sequence[Client], findings: Findings, within_s: float
                 await client.settle()
                 break
             except (Refused, Unknown) as error:
-                if time.monotonic() > deadline_s:
+                if isinstance(error, Unexpected) or time.monotonic() > deadline_s:
                     findings.wrong.append(f"after all faults: {error}")
                     break
                 await asyncio.sleep(0.2)
@@ -156,13 +210,3 @@ async def _equal(cluster: LocalCluster, findings: Findings, within_s: float) -> 
             return
         await asyncio.sleep(0.5)
     findings.wrong.append(f"members do not come to have applied the same: {found}")
-
-
-def _judge(plan: Plan, findings: Findings) -> None:
-    """Check whether every client was served correctly."""
-    events = findings.recorder.events
-    (plan.data / "history.jsonl").write_text("".join(f"{e}\n" for e in to_json_lines(events)))
-    deadline_s = time.monotonic() + JUDGING_S
-    verdict = check(operations(events), Register(), expired=lambda: time.monotonic() > deadline_s)
-    if not verdict:
-        findings.wrong.append(str(verdict))

@@ -7,10 +7,12 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
+from typing import Any, Generic, Protocol, TypeVar
 
 from comitia.history import Recorder
 from comitia.kernel.clock import FASTER_MS, LOOK_MS
-from comitia.torture.asking import Asking, Refused, Unknown
+from comitia.torture.asking import Asking, Refused, Unexpected, Unknown
+from comitia.torture.tenures import Tenure
 
 KEYS = 4
 GENERATION_S = 20.0
@@ -27,6 +29,7 @@ class Findings:
     """The findings that the clients share."""
 
     recorder: Recorder = field(default_factory=lambda: Recorder(time.monotonic_ns))
+    tenures: list[Tenure] = field(default_factory=list)
     wrong: list[str] = field(default_factory=list)
     answered: int = 0
     refused: int = 0
@@ -39,17 +42,49 @@ class Findings:
         return self.processes
 
 
-class Client:
+class Connection(Protocol):
+    """A client's way to the cluster.  Every request raises Refused or Unknown."""
+
+    def hang_up(self) -> None:
+        """Close the connection; the next request opens another."""
+
+
+class Keys(Connection, Protocol):
+    """Keys with values, at any front door."""
+
+    async def read(self, key: bytes) -> object:
+        """Return the value as text, or None."""
+
+    async def write(self, key: bytes, value: bytes) -> None:
+        """Set the value."""
+
+
+class Counters(Connection, Protocol):
+    """Numbers that begin at 0."""
+
+    async def increment(self, key: bytes) -> int:
+        """Add one; return the sum."""
+
+    async def count(self, key: bytes) -> int:
+        """Return the number."""
+
+
+C = TypeVar("C", bound=Connection)
+
+
+class Client(Generic[C]):
     """Sends commands until the run is over."""
 
     pause_s = 0.05
     """The client waits up to this long between two commands."""
 
-    def __init__(self, asking: Asking, findings: Findings, number: int, random: Random) -> None:
+    def __init__(self, asking: C, findings: Findings, number: int, random: Random) -> None:
         self.asking, self.findings, self.number, self.random = asking, findings, number, random
+        self.over: Callable[[], bool] = lambda: False
 
     async def run(self, over: Callable[[], bool]) -> None:
         """Continue until `over`."""
+        self.over = over
         while not over():
             try:
                 await self.step()
@@ -57,6 +92,8 @@ class Client:
             except Refused:
                 self.findings.refused += 1
                 await asyncio.sleep(0.05)
+            except Unexpected as error:
+                self.findings.wrong.append(str(error))
             except Unknown:
                 self.findings.unknown += 1
             await asyncio.sleep(self.random.random() * self.pause_s)
@@ -69,7 +106,30 @@ class Client:
         """Check the remaining data after all faults are over."""
 
 
-class Registers(Client):
+class Cast:
+    """The clients of one run, each with its own random numbers."""
+
+    def __init__(self, seed: int, pause_s: float, findings: Findings) -> None:
+        self._seed, self._pause_s, self._findings = seed, pause_s, findings
+        self.clients: list[Client[Any]] = []
+
+    def add(
+        self,
+        count: int,
+        kind: Callable[..., Client[C]],
+        connect: Callable[[Random], C],
+        *more: object,
+    ) -> None:
+        """Add `count` clients of one kind, which gets `more` after the usual arguments."""
+        for _ in range(count):
+            number = len(self.clients) + 1
+            random = Random(f"{self._seed} client {number}")
+            client = kind(connect(random), self._findings, number, random, *more)
+            client.pause_s = self._pause_s
+            self.clients.append(client)
+
+
+class Registers(Client[Keys]):
     """Reads and writes of a few keys, recorded for a later verdict."""
 
     process = 0
@@ -84,10 +144,11 @@ class Registers(Client):
         self.process = self.process or self.findings.process()
         value = f"{self.process}-{self.random.getrandbits(40)}" if write else None
         f, note = "write" if write else "read", self.findings.recorder.note
-        args = [b"SET", key.encode(), value.encode()] if value else [b"GET", key.encode()]
         note("invoke", self.process, f, value, key)
         try:
-            reply = await self.asking.ask(*args)
+            if value:
+                await self.asking.write(key.encode(), value.encode())
+            shown = value or await self.asking.read(key.encode())
         except Refused:
             note("fail", self.process, f, value, key)
             raise
@@ -95,21 +156,20 @@ class Registers(Client):
             note("info", self.process, f, value, key)
             self.process = 0
             raise
-        note("ok", self.process, f, value if write else reply, key)
+        note("ok", self.process, f, shown, key)
 
 
-class Counter(Client):
-    """INCR of one key per client: each acknowledged one counts, and none counts twice."""
+class Counter(Client[Counters]):
+    """Increments of one key per client: each acknowledged one counts, and none counts twice."""
 
     last = acknowledged = unknown = 0
 
     async def step(self) -> None:
         try:
-            value = await self.asking.ask(b"INCR", self.key)
+            value = await self.asking.increment(self.key)
         except Unknown:
             self.unknown += 1
             raise
-        assert isinstance(value, int)
         self.acknowledged += 1
         self.judge(value, self.last + 1)
         self.last = value
@@ -129,8 +189,7 @@ class Counter(Client):
             )
 
     async def settle(self) -> None:
-        value = await self.asking.ask(b"GET", self.key)
-        self.judge(int(str(value or 0)), self.last)
+        self.judge(await self.asking.count(self.key), self.last)
 
 
 class Locks:
@@ -141,10 +200,14 @@ class Locks:
         """By lock: the span of time in which no other client can have it, and its holder."""
 
 
-class Locker(Client):
+class Locker(Client[Asking]):
     """SET NX PX: while one client certainly holds a lock, no other client gets it."""
 
-    locks: Locks
+    def __init__(
+        self, asking: Asking, findings: Findings, number: int, random: Random, locks: Locks
+    ) -> None:
+        super().__init__(asking, findings, number, random)
+        self.locks = locks
 
     async def step(self) -> None:
         lock, me = self.random.randrange(3), f"{self.number}-{self.random.getrandbits(40)}"
@@ -170,10 +233,10 @@ class Locker(Client):
                 self.findings.wrong.append(f"lock:{lock} is still held by {holder}")
 
 
-class Bulk(Client):
+class Bulk(Client[Keys]):
     """Large values, so that nodes compact their logs and send snapshots."""
 
-    def __init__(self, asking: Asking, findings: Findings, number: int, random: Random) -> None:
+    def __init__(self, asking: Keys, findings: Findings, number: int, random: Random) -> None:
         super().__init__(asking, findings, number, random)
         self.may_be: dict[int, set[int]] = {}
 
@@ -182,7 +245,7 @@ class Bulk(Client):
         may_be = self.may_be.setdefault(key, {0})
         may_be.add(value)
         try:
-            await self.asking.ask(b"SET", self.name(key), self.value(value))
+            await self.asking.write(self.name(key), self.value(value))
         except Refused:
             may_be.discard(value)
             raise
@@ -198,7 +261,7 @@ class Bulk(Client):
 
     async def settle(self) -> None:
         for key, may_be in self.may_be.items():
-            found = await self.asking.ask(b"GET", self.name(key))
+            found = await self.asking.read(self.name(key))
             number = 0 if found is None else int(str(found)[:20])
             whole = found is None or str(found).encode() == self.value(number)
             if number not in may_be or not whole:

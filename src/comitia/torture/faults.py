@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import glob
+import json
 import os
 import resource
 import shutil
@@ -11,11 +12,12 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from random import Random
 
 from comitia.net.local import LocalCluster, Ports
+from comitia.torture.curtain import Curtain
 from comitia.torture.relay import Relay
 
 WITHIN_S = 90.0
@@ -26,7 +28,7 @@ OUTDATED_S = 15.0
 HOUR = "3600"
 FAULTS = (
     "kill", "kill-all", "pause", "stop", "cut", "full-disk", "new-ports", "lost-disk", "old-copy",
-    "wrong-clock",
+    "wrong-clock", "restore",
 )  # fmt: skip
 
 
@@ -44,10 +46,18 @@ class Faults:
     """Injects one fault after the other, never more than the protocol tolerates at a time."""
 
     def __init__(
-        self, cluster: LocalCluster, relay: Relay, random: Random, slack: float = 1.0
+        self,
+        cluster: LocalCluster,
+        relay: Relay,
+        random: Random,
+        slack: float = 1.0,
+        curtain: Curtain | None = None,
     ) -> None:
-        """Every step may take `slack` times as long as on a quiet machine."""
-        self.slack = slack
+        """Every step may take `slack` times as long as on a quiet machine.
+
+        Backups are restored only if the clients stand behind a `curtain`.
+        """
+        self.slack, self.curtain = slack, curtain
         self.cluster, self.relay, self.random = cluster, relay, random
         self.counts: dict[str, int] = {}
         self.wrong: list[str] = []
@@ -63,6 +73,8 @@ class Faults:
             left_out |= {"cut", "new-ports"}
         if faketime() is None:
             left_out.add("wrong-clock")
+        if self.curtain is None:
+            left_out.add("restore")
         return [name for name in FAULTS if name not in left_out]
 
     async def run(self, names: list[str], over: Callable[[], bool]) -> None:
@@ -251,6 +263,46 @@ class Faults:
         await self.start(id)
         await self.replace(id)
 
+    async def restore(self) -> None:
+        """Take a backup, lose all disks, and make a new cluster of the backup at the same ports."""
+        assert self.curtain is not None
+        cluster = self.cluster
+        backup, made = cluster.data / "backup", cluster.data / "restored"
+        with self.curtain.closed():
+            await self._operate("backup", str(backup), *self._naming(cluster.ids))
+            for id in cluster.ids:
+                await self.end(id)
+                self._lose(id)
+            words = ("restore", str(backup), f"--data={made}", "--lost", "--yes", "--output=json")
+            cluster.settings["cluster"] = json.loads(await self._operate(*words))["made"]["cluster"]
+            self.relay.numbers.clear()
+            for id in cluster.ids:
+                for path in (made / f"n{id}").iterdir():
+                    path.rename(cluster.data / f"n{id}" / path.name)
+                await self.start(id)
+        shutil.rmtree(made)
+        backup.unlink()
+
+    def _naming(self, ids: Iterable[int]) -> list[str]:
+        """Return the options with which a command finds these nodes."""
+        return [f"--node={self.cluster.http(id)}" for id in ids]
+
+    async def _operate(self, *words: str) -> str:
+        """Repeat a command of `comitia` until it succeeds; return its output.  Raises Stuck."""
+        deadline_s = time.monotonic() + self.slack * WITHIN_S
+        while True:
+            done = await asyncio.to_thread(
+                subprocess.run,
+                [sys.executable, "-m", "comitia", *words],
+                capture_output=True,
+                text=True,
+            )
+            if done.returncode == 0:
+                return done.stdout
+            if time.monotonic() > deadline_s:
+                raise Stuck(f"comitia {' '.join(words)} keeps failing: {done.stdout}{done.stderr}")
+            await asyncio.sleep(1)
+
     def _lose(self, id: int) -> None:
         """Lose the disk of node `id`; only its log messages are kept, for people."""
         folder = self.cluster.data / f"n{id}"
@@ -269,22 +321,10 @@ class Faults:
             status = await asyncio.to_thread(self.cluster.status, id)
         if status is None:
             raise Stuck(f"n{id} does not come up with an empty disk")
-        others = [f"--node={self.cluster.http(other)}" for other in self.cluster.ids if other != id]
-        words = ["members", "replace", f"n{status.node}", "--yes", *others]
-        while True:
-            done = await asyncio.to_thread(
-                subprocess.run,
-                [sys.executable, "-m", "comitia", *words],
-                capture_output=True,
-                text=True,
-            )
-            if done.returncode == 0:
-                if (now := await asyncio.to_thread(self.cluster.status, id)) is not None:
-                    self.relay.numbers[now.node] = id
-                return
-            if time.monotonic() > deadline_s:
-                raise Stuck(f"n{status.node} cannot be replaced: {done.stdout}{done.stderr}")
-            await asyncio.sleep(1)
+        others = self._naming(other for other in self.cluster.ids if other != id)
+        await self._operate("members", "replace", f"n{status.node}", "--yes", *others)
+        if (now := await asyncio.to_thread(self.cluster.status, id)) is not None:
+            self.relay.numbers[now.node] = id
 
 
 def _copy(folder: Path, copy: Path) -> None:

@@ -1,0 +1,1 @@
+"""Clients of the etcd front door: `gateway` speaks JSON, `clients` ask, `ledger` judges."""

@@ -1,0 +1,284 @@
+"""What the clients of the etcd front door do; the ledger keeps their answers for its judge."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from base64 import b64decode
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from random import Random
+from typing import Any
+
+from comitia.net.peers.book import Address
+from comitia.torture.asking import Refused, Unexpected, Unknown
+from comitia.torture.clients import Bulk, Cast, Client, Findings, Registers
+from comitia.torture.contenders import ELECTION, LOCK, TTL_S, Contender, Ended, Observer, ended
+from comitia.torture.curtain import Curtain
+from comitia.torture.etcd.gateway import Declined, Gateway
+from comitia.torture.etcd.ledger import Compaction, Entry, Ledger, Read, Transaction, Watch
+
+KEYS = [f"ledger/{number}" for number in range(8)]
+ALL = {"key": b"ledger/", "range_end": b"ledger0"}
+COMPACTED = "required revision has been compacted"
+BACK = 300
+"""Reads, watches and compactions go back by up to this many revisions."""
+QUEUE_S = 30.0
+"""A contender waits this long for its turn."""
+
+
+def text(message: Any, field: str) -> str:
+    """Return a field of bytes.  JSON leaves out every field that is empty or zero."""
+    return b64decode(message.get(field, "")).decode(errors="replace")
+
+
+def entry(found: Any) -> Entry:
+    """Return the entry in a KeyValue."""
+    numbers = (int(found.get(name, 0)) for name in ("create_revision", "mod_revision", "version"))
+    return Entry(text(found, "value"), *numbers)
+
+
+def revision(answer: Any) -> int:
+    """Return the revision in the header of an answer."""
+    return int(answer["header"]["revision"])
+
+
+class Keys:
+    """Single keys."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway, self.hang_up = gateway, gateway.hang_up
+
+    async def read(self, key: bytes) -> object:
+        found = (await self._gateway.call("kv/range", key=key)).get("kvs")
+        return text(found[0], "value") if found else None
+
+    async def write(self, key: bytes, value: bytes) -> None:
+        await self._gateway.call("kv/put", key=key, value=value)
+
+
+class Leasing:
+    """A lease with its place in the queue of etcd's Lock or Election service."""
+
+    def __init__(self, renewing: Gateway, queueing: Gateway) -> None:
+        self._renewing, self._queueing = renewing, queueing
+        self._lease, self.sure_s = "", 0.0
+
+    def vanish(self) -> None:
+        self._lease = ""
+
+    async def win(self, name: str, owner: str) -> int:
+        with contextlib.suppress(Ended):
+            if self._lease:
+                await self.renew()
+        if not self._lease:
+            asked_s = time.monotonic()
+            self._lease = (await self._renewing.call("lease/grant", TTL=TTL_S))["ID"]
+            self.sure_s = asked_s + TTL_S
+        waiting = asyncio.create_task(self._wait(name, owner))
+        try:
+            while not (await asyncio.wait([waiting], timeout=TTL_S / 4))[0]:
+                await self._renew_or_not()
+            return waiting.result()
+        finally:
+            waiting.cancel()
+            await asyncio.gather(waiting, return_exceptions=True)
+
+    async def _renew_or_not(self) -> None:
+        try:
+            await self.renew()
+        except (Ended, Unexpected):
+            raise
+        except (Refused, Unknown):
+            return  # the next renewal may still be in time
+
+    async def _wait(self, name: str, owner: str) -> int:
+        """Return the token: the revision that created this contender's key."""
+        call, place = self._queueing.call, {"name": name.encode(), "lease": self._lease}
+        try:
+            if name == ELECTION:
+                won = await call("election/campaign", QUEUE_S, **place, value=owner.encode())
+                self._leaving = "election/resign", {"leader": won["leader"]}
+                return int(won["leader"]["rev"])
+            key = (await call("lock/lock", QUEUE_S, **place))["key"]
+            self._leaving = "lock/unlock", {"key": key}
+            # A lock's key has no value; observers learn the owner from the one it gets here.
+            before = await call(
+                "kv/put", key=key, value=owner.encode(), ignore_lease=True, prev_kv=True
+            )
+            return entry(before["prev_kv"]).created
+        except Declined as error:
+            if "not found" in str(error) or "expired" in str(error):
+                raise ended(f"lease {place['lease']!s}", self.sure_s) from error
+            raise
+
+    async def renew(self) -> None:
+        asked_s = time.monotonic()
+        answer = await self._renewing.call("lease/keepalive", TTL_S / 2, ID=self._lease)
+        if int(answer.get("TTL", 0)) <= 0:
+            error = ended(f"lease {self._lease}", self.sure_s)
+            self.vanish()
+            raise error
+        self.sure_s = asked_s + TTL_S
+
+    async def resign(self) -> None:
+        path, request = self._leaving
+        await self._queueing.call(path, **request)
+
+    async def first(self, name: str) -> tuple[str, int] | None:
+        oldest = {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
+        queue = {"key": f"{name}/".encode(), "range_end": f"{name}0".encode()}
+        found = (await self._queueing.call("kv/range", **queue, **oldest)).get("kvs")
+        return (text(found[0], "value"), entry(found[0]).created) if found else None
+
+    def hang_up(self) -> None:
+        self._renewing.hang_up()
+        self._queueing.hang_up()
+
+
+class Clerk(Client[Gateway]):
+    """A client that works on the keys of the ledger."""
+
+    def __init__(
+        self, asking: Gateway, findings: Findings, number: int, random: Random, ledger: Ledger
+    ) -> None:
+        super().__init__(asking, findings, number, random)
+        self.ledger = ledger
+
+    def earlier(self) -> int:
+        """Return a recent revision."""
+        return max(1, self.ledger.seen - self.random.randrange(BACK))
+
+    async def read(self, at: int = 0) -> Read:
+        """Read all keys, and note the answer."""
+        read = Read(at=at, asked_s=time.monotonic())
+        try:
+            answer = await self.asking.call("kv/range", **ALL, revision=at)
+            read.revision = revision(answer)
+            read.found = {text(found, "key"): entry(found) for found in answer.get("kvs", ())}
+        except Declined as error:
+            if COMPACTED not in str(error):
+                raise
+        read.answered_s = time.monotonic()
+        self.ledger.reads.append(read)
+        return read
+
+
+class Writer(Clerk):
+    """Reads, then changes several keys if one of them is unchanged, as Kubernetes does."""
+
+    async def step(self) -> None:
+        guard = self.random.choice(KEYS)
+        old = ((await self.read()).found or {}).get(guard)
+        await asyncio.sleep(self.random.random() * self.pause_s)
+        keys = self.random.sample(KEYS, self.random.randint(1, 4))
+        puts = self.random.randint(1, len(keys))
+        await self.transact(guard, old.modified if old else 0, keys[:puts], keys[puts:])
+
+    async def transact(
+        self, guard: str, expected: int, puts: list[str], deletes: list[str]
+    ) -> None:
+        """Send a transaction, and note its outcome."""
+        value = f"{self.number}-{self.random.getrandbits(60)}"
+        each = Transaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
+        self.ledger.transactions.append(each)
+        compare = {"key": guard.encode(), "target": "MOD", "mod_revision": expected}
+        steps = [
+            *({"request_put": {"key": key.encode(), "value": value.encode()}} for key in puts),
+            *({"request_delete_range": {"key": key.encode()}} for key in deletes),
+        ]
+        try:
+            answer = await self.asking.call("kv/txn", compare=[compare], success=steps)
+        except Refused:
+            each.succeeded = False
+            raise
+        each.succeeded, each.revision = answer.get("succeeded", False), revision(answer)
+        each.answered_s = time.monotonic()
+
+
+class Historian(Clerk):
+    """Reads old revisions, and compacts the history now and then."""
+
+    async def step(self) -> None:
+        if not self.ledger.seen or self.random.random() < 0.98:
+            await self.read(self.earlier())
+            return
+        each = Compaction(at=self.earlier(), asked_s=time.monotonic())
+        self.ledger.compactions.append(each)
+        try:
+            await self.asking.call("kv/compaction", revision=each.at)
+            each.answered_s = time.monotonic()
+        except Declined as error:
+            if COMPACTED not in str(error):
+                raise
+
+
+class Watcher(Clerk):
+    """Watches the keys for a few seconds, at any server; at times it begins in the past."""
+
+    async def step(self) -> None:
+        start = self.earlier() if self.random.random() < 0.3 else self.ledger.seen + 1
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.random.uniform(0.5, 5)):
+                await self.watch(start)
+
+    async def watch(self, start: int, until: int | None = None) -> None:
+        """Note the events from the revision `start` on."""
+        watch = Watch(start)
+        self.ledger.watches.append(watch)
+        request = {**ALL, "start_revision": start, "progress_notify": True}
+        answers = self.asking.answers("watch", QUEUE_S, create_request=request)
+        async with contextlib.aclosing(answers):
+            async for answer in answers:
+                if answer.get("compact_revision"):
+                    watch.compacted_s = time.monotonic()
+                    return
+                if answer.get("canceled"):
+                    raise Unknown(f"a watch was cancelled: {answer.get('cancel_reason')}")
+                events = answer.get("events", ())
+                for at, together in groupby(events, lambda event: entry(event["kv"]).modified):
+                    watch.told.append((at, dict(map(_change, together))))
+                if not events and not answer.get("created"):
+                    watch.told.append((revision(answer), {}))
+                self.ledger.seen = max(self.ledger.seen, watch.reached)
+                if until is not None and watch.reached >= until:
+                    return
+
+
+class Closer(Writer, Watcher):
+    """After all faults, writes a last revision and watches until it comes."""
+
+    async def run(self, over: Callable[[], bool]) -> None:
+        return
+
+    async def settle(self) -> None:
+        await self.transact("ledger/never", 0, KEYS[:1], [])
+        last = self.ledger.transactions[-1].revision
+        await self.watch(self.ledger.seen + 1, last)
+        if self.ledger.seen < last:
+            raise Unknown(f"no watch is told revision {last}")
+
+
+def _change(event: Any) -> tuple[str, Entry | None]:
+    return text(event["kv"], "key"), None if event.get("type") == "DELETE" else entry(event["kv"])
+
+
+def add_clients(
+    cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain, ledger: Ledger
+) -> None:
+    """Add the clients of this front door to `cast`."""
+
+    def gateway(random: Random) -> Gateway:
+        return Gateway(targets, random, curtain)
+
+    def leasing(random: Random) -> Leasing:
+        return Leasing(gateway(random), gateway(random))
+
+    cast.add(3, Registers, lambda random: Keys(gateway(random)))
+    cast.add(1, Bulk, lambda random: Keys(gateway(random)))
+    for count, clerk in ((3, Writer), (1, Historian), (3, Watcher), (1, Closer)):
+        cast.add(count, clerk, gateway, ledger)
+    for name in (LOCK, ELECTION):
+        cast.add(3, Contender, leasing, name)
+    cast.add(1, Observer, leasing)

@@ -1,0 +1,202 @@
+"""The history of transactions, reads, watches and compactions on a few keys, and its judge.
+
+Revisions put all changes into one order, so the judge needs no search.  It takes the order from
+what the watches were told, replays it, and compares every other answer with the replayed state.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import accumulate
+from math import inf
+from typing import NamedTuple
+
+import msgspec
+
+
+class Entry(NamedTuple):
+    """The state of one key."""
+
+    value: str
+    created: int
+    modified: int
+    version: int
+
+
+State = dict[str, Entry]
+Events = dict[str, Entry | None]
+"""The changes of one revision; None is a deletion."""
+
+
+class Call(msgspec.Struct, kw_only=True):
+    """A request, with the times around it."""
+
+    asked_s: float
+    answered_s: float = inf
+    """Infinite while the outcome is unknown."""
+    revision: int = 0
+    """The revision in the header of the answer."""
+
+
+class Transaction(Call):
+    """If the key `guard` was last modified at `expected`, put `value` and delete keys."""
+
+    guard: str
+    expected: int
+    value: str
+    """No other transaction has this value, so it identifies the transaction's revision."""
+    puts: list[str]
+    deletes: list[str]
+    succeeded: bool | None = None
+    """False also if the cluster has refused it; then it has no revision."""
+
+
+class Read(Call):
+    """A read of all keys at the revision `at`; 0 means now."""
+
+    at: int
+    found: State | None = None
+    """None if the cluster says that the revision is compacted."""
+
+
+class Compaction(Call):
+    """A request to forget the history before the revision `at`."""
+
+    at: int
+
+
+class Watch(msgspec.Struct):
+    """One stream of events from the revision `start` on."""
+
+    start: int
+    told: list[tuple[int, Events]] = []
+    """Revisions with their events; one without events is a report of progress."""
+    compacted_s: float = inf
+    """The time at which the cluster said that the next revision is compacted."""
+
+    @property
+    def reached(self) -> int:
+        """The watch must have been told everything up to this revision."""
+        return max([self.start - 1, *(revision for revision, _ in self.told)])
+
+
+class Ledger(msgspec.Struct):
+    """Everything that the clients have asked and heard."""
+
+    transactions: list[Transaction] = []
+    reads: list[Read] = []
+    compactions: list[Compaction] = []
+    watches: list[Watch] = []
+    seen: int = 0
+    """Watches have been told everything up to this revision, so it may be compacted."""
+
+
+def judge(ledger: Ledger) -> Iterator[str]:
+    """Yield a sentence for each wrong answer."""
+    return _Judge(ledger).findings()
+
+
+class _Judge:
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        told = {revision: events for w in ledger.watches for revision, events in w.told if events}
+        self._log = dict(sorted(told.items()))
+        self._revisions = list(self._log)
+        self._states: list[State] = [{}]
+        for events in self._log.values():
+            after = self._states[-1] | events
+            self._states.append({key: entry for key, entry in after.items() if entry})
+
+    def _state(self, revision: int) -> State:
+        return self._states[bisect_right(self._revisions, revision)]
+
+    def findings(self) -> Iterator[str]:
+        for watch in self._ledger.watches:
+            yield from self._watch(watch)
+        yield from self._transactions()
+        for read in self._ledger.reads:
+            yield from self._read(read)
+        yield from self._real_time()
+
+    def _watch(self, watch: Watch) -> Iterator[str]:
+        """A watch is told each revision once, whole, in order, and before any progress past it."""
+        name, reached = f"a watch from revision {watch.start}", watch.start - 1
+        for revision, events in watch.told:
+            following = bisect_right(self._revisions, reached)
+            skipped = self._revisions[
+                following : bisect_left(self._revisions, revision + (not events))
+            ]
+            if skipped:
+                yield f"{name} was told revision {revision}, but not {skipped[0]} before it"
+            if events and revision <= reached:
+                yield f"{name} was told revision {revision} after {reached}"
+            if events and events != self._log[revision]:
+                yield f"watches disagree about revision {revision}: {events}, {self._log[revision]}"
+            reached = max(reached, revision)
+        if watch.compacted_s < inf and not self._may_be_compacted(reached + 1, watch.compacted_s):
+            yield f"{name} was told that {reached + 1} is compacted, which nobody asked for"
+
+    def _transactions(self) -> Iterator[str]:
+        """Each revision is exactly one transaction, whose guard held; none is lost."""
+        waiting = {each.value: each for each in self._ledger.transactions}
+        for revision, events in self._log.items():
+            value = next((entry.value for entry in events.values() if entry), "")
+            each = waiting.pop(value, None)
+            if each is None:
+                yield f"revision {revision} is no transaction, or repeats one: {events}"
+            elif each.succeeded is False:
+                yield f"transaction {value} is revision {revision}, although it was said to fail"
+            elif each.succeeded and each.revision != revision:
+                yield f"transaction {value} is revision {revision}, but was told {each.revision}"
+            elif not self._holds(each, revision - 1):
+                yield f"transaction {value} is revision {revision}, although its guard was false"
+            elif events != (due := self._events(each, revision)):
+                yield f"revision {revision} is {events} instead of {due}"
+        for each in waiting.values():
+            if each.succeeded:
+                yield f"transaction {each.value} got revision {each.revision}, which no watch saw"
+            elif each.revision and self._holds(each, each.revision):
+                yield f"transaction {each.value} failed at {each.revision}, where its guard held"
+
+    def _holds(self, transaction: Transaction, revision: int) -> bool:
+        entry = self._state(revision).get(transaction.guard)
+        return transaction.expected == (entry.modified if entry else 0)
+
+    def _events(self, transaction: Transaction, revision: int) -> Events:
+        """Return the events that `transaction` must cause at `revision`."""
+        before = self._state(revision - 1)
+        events: Events = {key: None for key in transaction.deletes if key in before}
+        for key in transaction.puts:
+            old = before.get(key, Entry("", revision, 0, 0))
+            events[key] = Entry(transaction.value, old.created, revision, old.version + 1)
+        return events
+
+    def _read(self, read: Read) -> Iterator[str]:
+        """A read shows the state at its revision, unless that revision is compacted."""
+        at = read.at or read.revision
+        if read.found is None:
+            if not (read.at and self._may_be_compacted(at, read.answered_s)):
+                yield f"a read was told that revision {at} is compacted, which nobody asked for"
+        elif read.found != self._state(at):
+            yield f"a read at revision {at} found {read.found} instead of {self._state(at)}"
+        elif any(c.at > at and c.answered_s < read.asked_s for c in self._ledger.compactions):
+            yield f"a read at revision {at} was answered after that revision was compacted"
+
+    def _may_be_compacted(self, revision: int, now_s: float) -> bool:
+        return any(c.at > revision and c.asked_s < now_s for c in self._ledger.compactions)
+
+    def _real_time(self) -> Iterator[str]:
+        """No call gets a lower revision than one that was answered before it began."""
+        calls = [
+            call for call in (*self._ledger.transactions, *self._ledger.reads) if call.revision
+        ]
+        calls.sort(key=lambda call: call.answered_s)
+        times = [call.answered_s for call in calls]
+        newest = [0, *accumulate((call.revision for call in calls), max)]
+        for call in calls:
+            known = newest[bisect_left(times, call.asked_s)]
+            changes = isinstance(call, Transaction) and bool(call.succeeded)
+            if call.revision < known + changes:
+                kind = type(call).__name__.lower()
+                yield f"a {kind} got revision {call.revision} after {known} had been answered"

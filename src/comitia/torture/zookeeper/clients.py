@@ -1,0 +1,169 @@
+"""What the clients of the ZooKeeper front door do, and what they know must be true."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import TypeVar
+
+from comitia.net.peers.book import Address
+from comitia.torture.asking import Refused, Unexpected, Unknown
+from comitia.torture.clients import Bulk, Cast, Counter, Registers
+from comitia.torture.contenders import ELECTION, LOCK, TTL_S, Contender, Ended, Observer
+from comitia.torture.curtain import Curtain
+from comitia.torture.zookeeper.session import CHILDREN, EPHEMERAL, SEQUENTIAL, Session
+
+T = TypeVar("T")
+
+LONG_S = 30
+"""The timeout of sessions that own no nodes."""
+ATTEMPTS = 200
+"""A client repeats a request this often before it gives its session up."""
+DIGITS = 10
+"""The name of a sequential node ends with this many digits."""
+
+
+async def repeated(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a request after lost connections, while the session lasts, as client libraries do."""
+    for _ in range(ATTEMPTS):
+        try:
+            return await request()
+        except (Ended, Unexpected):
+            raise
+        except (Refused, Unknown):
+            await asyncio.sleep(0.05)
+    raise Unknown(f"no answer in {ATTEMPTS} attempts")
+
+
+class Nodes:
+    """Keys as nodes below the root, and counters as the numbers of sequential children."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._parents: set[bytes] = set()
+        self._increments = 0
+
+    async def read(self, key: bytes) -> object:
+        """Read without `sync`: the front door promises that this is linearizable."""
+        data = await self._session.get_data(b"/" + key)
+        return None if data is None else data.decode(errors="replace")
+
+    async def write(self, key: bytes, value: bytes) -> None:
+        path, session = b"/" + key, self._session
+        while not (await session.set_data(path, value) or await session.create(path, value)):
+            continue  # another client has created the node in between
+
+    async def increment(self, key: bytes) -> int:
+        """Create one sequential child: the front door promises that repetitions make no second."""
+        path, session = b"/" + key, self._session
+        if path not in self._parents:
+            try:
+                await session.create(path)
+            except Unexpected:
+                raise
+            except Unknown as error:
+                raise Refused("the counter has no node yet") from error
+            self._parents.add(path)
+        self._increments += 1
+        data = b"%d" % self._increments
+        child = await repeated(lambda: session.create(path + b"/", data, SEQUENTIAL))
+        if child is None:
+            raise Unexpected(f"the next sequential child of {path.decode()} exists already")
+        return int(child[-DIGITS:]) + 1
+
+    async def count(self, key: bytes) -> int:
+        stat = await self._session.stat(b"/" + key)
+        return 0 if stat is None else stat[CHILDREN]
+
+    def hang_up(self) -> None:
+        self._session.hang_up()
+
+
+class Queueing:
+    """ZooKeeper's recipe for locks and elections: the lowest ephemeral sequential node holds."""
+
+    def __init__(self, session: Session) -> None:
+        self._session, self._node = session, b""
+        self.sure_s = 0.0
+
+    async def win(self, name: str, owner: str) -> int:
+        session, parent = self._session, b"/" + name.encode()
+        await repeated(lambda: session.create(parent))
+        own = await repeated(lambda: self._join(parent, owner.encode() + b"-"))
+        self._node = parent + b"/" + own
+        while True:
+            queue = await repeated(lambda: self._queue(parent))
+            if own not in queue:
+                await repeated(session.ping)  # raises Ended, if that is the reason
+                raise Unexpected(f"{self._node.decode()} is gone although its session lives")
+            if queue[0] == own:
+                self.sure_s = session.sure_s
+                return int(own[-DIGITS:])
+            await self._outlive(parent + b"/" + queue[queue.index(own) - 1])
+
+    async def _join(self, parent: bytes, prefix: bytes) -> bytes:
+        """Return the name of this contender's node, which an earlier attempt may have created."""
+        for name in await self._queue(parent):
+            if name.startswith(prefix):
+                return name
+        path = await self._session.create(parent + b"/" + prefix, b"", EPHEMERAL | SEQUENTIAL)
+        if path is None:
+            raise Unexpected(f"the next sequential child of {parent.decode()} exists already")
+        return path.rpartition(b"/")[2]
+
+    async def _queue(self, parent: bytes) -> list[bytes]:
+        return sorted(await self._session.children(parent), key=lambda name: name[-DIGITS:])
+
+    async def _outlive(self, path: bytes) -> None:
+        """Wait until a node is gone.  Its watch must fire before any reply shows that."""
+        session = self._session
+        if await repeated(lambda: session.get_data(path, watch=True)) is None:
+            return
+        while await repeated(lambda: session.stat(path)) is not None:
+            if path not in session.watched:
+                await repeated(lambda: self._must_be_gone(path))
+            await asyncio.sleep(0.1)
+        if path in session.watched:
+            raise Unexpected(f"{path.decode()} is gone, and the watch on it has not fired")
+
+    async def _must_be_gone(self, path: bytes) -> None:
+        if await self._session.stat(path) is not None:
+            raise Unexpected(f"the watch on {path.decode()} has fired, and nothing has changed")
+
+    async def renew(self) -> None:
+        if self._session.outdated:
+            self.sure_s = min(self.sure_s, time.monotonic())
+        await self._session.ping()
+        self.sure_s = self._session.sure_s
+
+    async def resign(self) -> None:
+        await repeated(lambda: self._session.delete(self._node))
+
+    def vanish(self) -> None:
+        self._session.vanish()
+
+    async def first(self, name: str) -> tuple[str, int] | None:
+        queue = await self._queue(b"/" + name.encode())
+        return (queue[0][: -DIGITS - 1].decode(), int(queue[0][-DIGITS:])) if queue else None
+
+    def hang_up(self) -> None:
+        self._session.hang_up()
+
+
+def add_clients(cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain) -> None:
+    """Add the clients of this front door to `cast`."""
+
+    def nodes(random: Random) -> Nodes:
+        return Nodes(Session(targets, random, curtain, LONG_S))
+
+    def queueing(random: Random) -> Queueing:
+        return Queueing(Session(targets, random, curtain, TTL_S))
+
+    cast.add(4, Registers, nodes)
+    cast.add(3, Counter, nodes)
+    cast.add(1, Bulk, nodes)
+    for name in (LOCK, ELECTION):
+        cast.add(3, Contender, queueing, name)
+    cast.add(2, Observer, queueing)

@@ -1,0 +1,100 @@
+"""The front doors of ZooKeeper and etcd under faults, and members whose mistakes must be found."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from comitia.cli import main
+from comitia.net.local import LocalCluster, Ports
+from comitia.net.peers.book import Address
+from comitia.net.ports import free_ports
+from comitia.torture.campaign import Audience, Plan
+from comitia.torture.faults import FAULTS, faketime
+
+DOORS = ("zookeeper", "etcd")
+
+
+def come_through(door: str, fault: str, data: Path) -> None:
+    words = f"torture --door {door} --faults {fault} --minutes 0.1 --seed 7 --slack 3 -o json"
+    result = CliRunner().invoke(main, [*words.split(), "--data", str(data)])
+    assert result.exit_code == 0, result.output
+    (report,) = json.loads(result.stdout.splitlines()[-1])
+    assert report["faults"] and report["answered"] and report["holders"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("door", DOORS)
+def test_a_door_comes_through_a_few_faults(door: str, tmp_path: Path) -> None:
+    come_through(door, "kill,pause,cut", tmp_path)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("door", DOORS)
+def test_a_door_comes_through_each_fault(door: str, fault: str, tmp_path: Path) -> None:
+    if fault == "wrong-clock" and faketime() is None:
+        pytest.skip("needs libfaketime, which is not installed")
+    come_through(door, fault, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("--door etcd --protocol abd", "abd has no front door for etcd"),
+        ("--faults restore", "restore needs --door"),
+    ],
+)
+def test_an_impossible_run_is_refused(words: str, said: str) -> None:
+    result = CliRunner().invoke(main, ["torture", *words.split()])
+    assert result.exit_code == 2
+    assert said in result.output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("door", "mistake", "finding"),
+    [
+        ("zookeeper", "sessions-end-early", "before the time of"),
+        ("zookeeper", "repetitions-count", "unknown increments"),
+        ("zookeeper", "watches-are-silent", "the watch on it has not fired"),
+        ("etcd", "sessions-end-early", "before the time of"),
+        ("etcd", "guards-always-hold", "although its guard was false"),
+        ("etcd", "watches-miss-a-key", "watches disagree"),
+    ],
+)
+def test_the_judges_find_a_mistake(
+    door: str, mistake: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.torture.campaign.SHOWN", None)
+    cluster = LocalCluster(tmp_path, Ports.free(1))
+    cluster.doors = {door: free_ports(1)[0]}
+    cluster.programs[1] = (str(Path(__file__).with_name("mistaken.py")), mistake)
+    plan = Plan(protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path)
+    audience = Audience(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
+
+    async def until_found() -> None:
+        asking = [asyncio.create_task(client.run(lambda: False)) for client in audience.clients]
+        async with asyncio.timeout(200):
+            while not any(finding in line for line in audience.findings.wrong):
+                for _ in range(20):
+                    await asyncio.sleep(0.05)
+                    if mistake == "repetitions-count":
+                        with audience.curtain.closed():  # replies that are under way get lost
+                            pass
+                audience.judge()
+        assert not any(task.done() for task in asking)
+        for task, client in zip(asking, audience.clients, strict=True):
+            task.cancel()
+            client.asking.hang_up()
+
+    try:
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        asyncio.run(until_found())
+    finally:
+        cluster.stop()

@@ -1,0 +1,162 @@
+"""The judges of `comitia torture --door`: they accept right histories and refuse wrong ones."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from lock_servers import Etcd, ZooKeeper
+
+from comitia.net.peers.book import Address
+from comitia.torture import tenures
+from comitia.torture.asking import Unknown
+from comitia.torture.campaign import Audience, Plan
+from comitia.torture.curtain import Curtain
+from comitia.torture.etcd.ledger import Compaction, Entry, Ledger, Read, Transaction, Watch, judge
+from comitia.torture.tenures import Tenure
+
+
+@pytest.mark.parametrize(
+    ("later", "wrong"),
+    [
+        (Tenure("lock", "b", 8, 2.0, 3.0), ""),
+        (Tenure("other", "b", 8, 1.0, 3.0), ""),
+        (Tenure("lock", "a", 7, 1.6, 1.5), ""),  # an observer saw the holder
+        (Tenure("lock", "", 7, 1.6, 1.5), ""),
+        (Tenure("lock", "b", 8, 2.1, 1.9), ""),  # the holder may have changed during the request
+        (Tenure("lock", "b", 8, 1.9, 3.0), "b had token 8 0.100 s before the time of a"),
+        (Tenure("lock", "b", 6, 5.0, 6.0), "a had token 7 5.000 s before the time of b"),
+        (Tenure("lock", "b", 7, 5.0, 6.0), "a and b both had token 7"),
+    ],
+)
+def test_a_higher_token_begins_after_every_lower_one(later: Tenure, wrong: str) -> None:
+    found = list(tenures.judge([later, Tenure("lock", "a", 7, 1.0, 2.0)]))
+    assert len(found) == bool(wrong)
+    assert wrong in "".join(found)
+
+
+def test_a_long_holder_is_not_forgotten_behind_a_short_one() -> None:
+    history = [Tenure("x", "a", 1, 0, 9), Tenure("x", "b", 2, 10, 0), Tenure("x", "c", 3, 5, 6)]
+    assert ["c had token 3" in line for line in tenures.judge(history)] == [True]
+
+
+def right_ledger() -> Ledger:
+    """Return revision 2, which puts x and y; 5, which puts x and deletes y; 7, which puts y."""
+    one, two, three = Entry("one", 2, 2, 1), Entry("two", 2, 5, 2), Entry("three", 7, 7, 1)
+    told = [(2, {"x": one, "y": one}), (5, {"x": two, "y": None}), (6, {}), (7, {"y": three})]
+    return Ledger(
+        transactions=[
+            Transaction("x", 0, "one", ["x", "y"], [], True, asked_s=1, answered_s=2, revision=2),
+            Transaction(
+                "x", 2, "two", ["x"], ["y", "z"], True, asked_s=3, answered_s=4, revision=5
+            ),
+            Transaction("y", 0, "three", ["y"], [], asked_s=5),
+            Transaction("x", 2, "late", ["x"], [], False, asked_s=5, answered_s=6, revision=6),
+            Transaction("x", 5, "never arrived", ["x"], [], asked_s=5),
+        ],
+        reads=[
+            Read(0, {"x": two}, asked_s=5, answered_s=6, revision=5),
+            Read(4, {"x": one, "y": one}, asked_s=7, answered_s=8, revision=7),
+            Read(4, None, asked_s=11, answered_s=12),
+        ],
+        compactions=[Compaction(5, asked_s=9, answered_s=10)],
+        watches=[Watch(1, [*told]), Watch(3, told[1:]), Watch(4, [], 13)],
+    )
+
+
+def change(part: str, place: int, **fields: object) -> Callable[[Ledger], None]:
+    def apply(ledger: Ledger) -> None:
+        for name, value in fields.items():
+            setattr(getattr(ledger, part)[place], name, value)
+
+    return apply
+
+
+def tell(*revisions: int) -> Callable[[Ledger], None]:
+    """Let a further watch from revision 1 be told these revisions."""
+
+    def apply(ledger: Ledger) -> None:
+        told = dict(ledger.watches[0].told)
+        ledger.watches.append(Watch(1, [(revision, told[revision]) for revision in revisions]))
+
+    return apply
+
+
+def test_the_judge_accepts_a_right_ledger() -> None:
+    assert list(judge(right_ledger())) == []
+
+
+@pytest.mark.parametrize(
+    ("spoil", "wrong"),
+    [
+        (tell(2, 7), "was told revision 7, but not 5"),
+        (tell(2, 6), "was told revision 6, but not 5"),  # progress that overtakes an event
+        (tell(2, 5, 5), "was told revision 5 after 5"),
+        (change("watches", 1, start=6), "was told revision 5 after 5"),
+        (change("watches", 1, told=[(5, {"y": None})]), "watches disagree about revision 5"),
+        (change("watches", 2, start=5), "5 is compacted, which nobody asked for"),
+        (change("watches", 2, compacted_s=8), "4 is compacted, which nobody asked for"),
+        (change("transactions", 4, succeeded=True, revision=8), "which no watch saw"),
+        (change("transactions", 2, succeeded=False), "although it was said to fail"),
+        (change("transactions", 2, value="other"), "revision 7 is no transaction"),
+        (change("transactions", 1, revision=6), "is revision 5, but was told 6"),
+        (change("transactions", 1, expected=0), "although its guard was false"),
+        (change("transactions", 1, puts=["x", "w"]), "instead of"),  # half of it was executed
+        (change("transactions", 3, expected=5), "where its guard held"),
+        (change("transactions", 1, asked_s=6.5, answered_s=6.6), "got revision 5 after 6"),
+        (change("reads", 0, found={"x": Entry("two", 2, 5, 1)}), "instead of"),
+        (change("reads", 1, at=0, revision=4), "a read got revision 4 after 6"),
+        (change("reads", 1, asked_s=11, answered_s=12), "after that revision was compacted"),
+        (change("reads", 2, at=5), "5 is compacted, which nobody asked for"),
+    ],
+)
+def test_the_judge_refuses_a_wrong_ledger(spoil: Callable[[Ledger], None], wrong: str) -> None:
+    ledger = right_ledger()
+    spoil(ledger)
+    assert wrong in "\n".join(judge(ledger))
+
+
+def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
+    async def scene() -> None:
+        curtain = Curtain()
+        before = await curtain.wait()
+        with curtain.closed():
+            waiting = asyncio.create_task(curtain.wait())
+            await asyncio.sleep(0)
+            assert not waiting.done()
+        curtain.check(await waiting)
+        with pytest.raises(Unknown):
+            curtain.check(before)
+
+    asyncio.run(scene())
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param(Etcd, marks=pytest.mark.peer("etcd")),
+        pytest.param(ZooKeeper, marks=pytest.mark.peer("java")),
+    ],
+)
+def test_the_judges_accept_the_original_server(kind: type[Etcd], tmp_path: Path) -> None:
+    server = kind(tmp_path, 1)
+    plan = Plan(protocol="", door=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path)
+    audience = Audience(plan, lambda: [Address("127.0.0.1", server.ports[0])])
+
+    async def show() -> None:
+        while len({(each.name, each.token) for each in audience.findings.tenures}) < 40:
+            assert not audience.findings.wrong
+            await asyncio.sleep(0.1)
+
+    try:
+        server.start_all()
+        if isinstance(server, ZooKeeper):
+            server.wait_until_served()
+        asyncio.run(audience.attend(show()))
+    finally:
+        server.stop()
+    audience.judge()
+    assert audience.findings.wrong == []
