@@ -33,6 +33,7 @@ TASKS = {
         "backup",
         "restore",
         "import",
+        "export",
         "rescue",
         "doctor",
         "log",

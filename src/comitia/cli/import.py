@@ -1,16 +1,19 @@
-"""`comitia import`: the data of a Redis or Valkey server, from its files."""
+"""`comitia import`: the data of a Redis or Valkey server, of ZooKeeper, or of etcd."""
 
 from __future__ import annotations
 
 import json
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from comitia.cli._bolt import is_bolt
 from comitia.cli._loop import run
+from comitia.cli._migrating import SCHEME, copy_tree, import_snapshot, ports_of, tree_options
 from comitia.cli._nodes import address, entry_options, output_option
 from comitia.cli._signals import stopping_like_ctrl_c
 
@@ -19,36 +22,92 @@ if TYPE_CHECKING:
     from comitia.cli._redis_files import Source
 
 SHOWN_S = 0.2
+ZOOKEEPER_FILES = (b"ZKSN", b"ZKLG")
+"""The first bytes of ZooKeeper's snapshots and logs."""
 
 
 @click.command(epilog="Example: comitia import /var/lib/redis/dump.rdb")
-@click.argument("file", type=click.Path(path_type=Path, exists=True))
+@click.argument("source")
 @click.option(
     "--target",
     "targets",
     multiple=True,
-    default=["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"],
-    show_default=True,
     type=address,
     metavar="HOST:PORT",
-    help="A Redis port of the cluster.  May be given often: if one does not answer, the next does.",
+    help="A Redis, ZooKeeper or etcd port of the cluster, whichever SOURCE needs.  May be given "
+    "often: if one does not answer, the next does.  [default: those of `comitia up`]",
 )
 @click.option(
     "--replace",
     is_flag=True,
-    help="Overwrite keys that the cluster has already.  Otherwise they stay as they are.",
+    help="Overwrite Redis keys and ZooKeeper nodes that the cluster has already.",
 )
+@tree_options
 @entry_options
 @output_option
-def command(file: Path, targets: tuple[str, ...], replace: bool, output: str) -> None:
-    """Copy the data of a Redis or Valkey server into a cluster.
+def command(
+    source: str,
+    targets: tuple[str, ...],
+    replace: bool,
+    digest_file: Path | None,
+    catch_up: int,
+    output: str,
+) -> None:
+    """Copy the data of Redis, ZooKeeper or etcd into a cluster.
 
-    FILE is a dump.rdb, an append-only file, or the folder appendonlydir of Redis 7 and later.  Each
-    key appears in the cluster at once and whole.  After an interruption run the same command again:
-    it adds only the missing keys.
+    \b
+    SOURCE is one of:
+      a dump.rdb, an append-only file or the folder appendonlydir of Redis or Valkey
+      zookeeper://HOST:PORT[/PATH], a running ZooKeeper
+      a file that `etcdctl snapshot save` has written
 
-    The exit code is 1 if the cluster does not have all data of FILE.
+    After an interruption run the same command again: it adds only what is missing.
+
+    The exit code is 1 if the cluster does not have all data of SOURCE.
     """
+    if source.startswith(SCHEME):
+        copy_tree(
+            source, targets, inward=True, digest_file=digest_file, replace=replace,
+            catch_up=catch_up, output=output,
+        )  # fmt: skip
+        return
+    if "://" in source:
+        raise click.UsageError(
+            f"{source}: only ZooKeeper is read while it runs ({SCHEME}HOST:PORT); import the file "
+            "that `redis-cli --rdb FILE` or `etcdctl snapshot save FILE` writes"
+        )
+    file = click.Path(path_type=Path, exists=True).convert(source, None, None)
+    assert isinstance(file, Path)
+    try:
+        if _is_of_etcd(file):
+            import_snapshot(file, targets, output)
+        else:
+            _import_redis(file, ports_of("redis", targets), replace, output)
+    except OSError as error:
+        raise click.ClickException(f"{error.filename or file}: {error.strerror}") from error
+
+
+def _is_of_etcd(file: Path) -> bool:
+    """Return whether `file` is a database of etcd.  Raises ClickException for related files."""
+    head = b""
+    if file.is_file():
+        with file.open("rb") as opened:
+            head = opened.read(64)
+    if head.startswith(ZOOKEEPER_FILES) or any(file.glob("version-2")) or file.name == "version-2":
+        raise click.ClickException(
+            f"{file} holds data of ZooKeeper, which only a running server can give: start one on "
+            f"them, and import {SCHEME}HOST:PORT"
+        )
+    if (file / "member" / "snap").is_dir():
+        raise click.ClickException(
+            f"{file} is a data folder of etcd, whose database may lack the last writes: import the "
+            "file that `etcdctl snapshot save FILE` writes"
+        )
+    return is_bolt(head)
+
+
+def _import_redis(file: Path, targets: Sequence[str], replace: bool, output: str) -> None:
+    """Copy the keys in a file of Redis; each appears at once and whole.  Raises OSError."""
     from comitia.cli._moving import Moving, Stopped
     from comitia.cli._redis_files import Source, Unreadable
     from comitia.net.peers.book import Address
@@ -70,8 +129,6 @@ def command(file: Path, targets: tuple[str, ...], replace: bool, output: str) ->
             err=True,
         )
         sys.exit(130)
-    except OSError as error:
-        raise click.ClickException(f"{error.filename or file}: {error.strerror}") from error
     _tell(source, moving, output)
     if source.damage or source.failed or moving.lost:
         sys.exit(1)

@@ -1,0 +1,181 @@
+"""Reads and writes files of bbolt, the B+ tree in which etcd keeps its data.
+
+A file is a row of pages.  The first two are meta pages; the newer one names the root of a tree
+whose leaves hold the buckets.  Each bucket is a tree of keys and values in the order of the keys.
+All numbers are little-endian.
+"""
+
+from __future__ import annotations
+
+import mmap
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from typing import BinaryIO, Final
+
+MAGIC: Final = 0xED0CDAED
+VERSION: Final = 2
+PAGE_BYTES: Final = 4096
+BRANCH, LEAF, META, FREELIST = 0x01, 0x02, 0x04, 0x10
+HEAD: Final = struct.Struct("<QHHI")
+"""A page begins with its number, its kind, its count of elements and its count of further pages."""
+META_BODY: Final = struct.Struct("<IIIIQQQQQ")
+"""Magic, version, page size, flags, root, sequence, free list, count of pages, transaction."""
+BRANCH_ELEMENT: Final = struct.Struct("<IIQ")
+"""The distance to the key, the key's size, the child page."""
+LEAF_ELEMENT: Final = struct.Struct("<IIII")
+"""Whether the value is a bucket, the distance to the key, the key's size, the value's size."""
+BUCKET: Final = struct.Struct("<QQ")
+"""A bucket's root page and sequence.  Root 0 means that its only page follows at once."""
+ELEMENT_BYTES: Final = 16
+
+Content = bytes | mmap.mmap
+
+
+class Damaged(Exception):
+    """The content is no intact bbolt file; the text names the defect."""
+
+
+def is_bolt(head: bytes) -> bool:
+    """Return whether a file that begins with `head` is one of bbolt."""
+    return head[HEAD.size : HEAD.size + 4] == MAGIC.to_bytes(4, "little")
+
+
+def _checksum(body: bytes) -> bytes:
+    """Return FNV-1a in 64 bits."""
+    state = 0xCBF29CE484222325
+    for byte in body:
+        state = (state ^ byte) * 0x100000001B3 % (1 << 64)
+    return state.to_bytes(8, "little")
+
+
+class Reader:
+    """The buckets of one file.  Every method raises Damaged."""
+
+    def __init__(self, content: Content) -> None:
+        self._content = content
+        first = self._meta(0)
+        metas = [meta for meta in (first, self._meta(first[2] if first else PAGE_BYTES)) if meta]
+        if not metas:
+            raise Damaged("both of its meta pages are damaged")
+        _, _, self._page_bytes, _, root, _, _, pages, _ = max(metas, key=lambda meta: meta[-1])
+        self.size: int = pages * self._page_bytes
+        """The bytes in use."""
+        if len(content) < self.size:
+            raise Damaged(f"it is cut off after {len(content):,} of {self.size:,} bytes")
+        self._buckets = dict(self._tree(root))
+
+    def _meta(self, at: int) -> tuple[int, ...] | None:
+        """Return the fields of a meta page, if it is intact."""
+        end = at + HEAD.size + META_BODY.size
+        body = self._content[at + HEAD.size : end]
+        if self._content[end : end + 8] != _checksum(body):
+            return None
+        fields = META_BODY.unpack(body)
+        return fields if fields[:2] == (MAGIC, VERSION) else None
+
+    def __contains__(self, bucket: bytes) -> bool:
+        return bucket in self._buckets
+
+    def items(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys of a bucket in order, with their values; a missing bucket has none."""
+        if (value := self._buckets.get(bucket)) is None:
+            return
+        root, _ = _unpack(BUCKET, value, 0)
+        yield from self._tree(root) if root else _leaf(value, BUCKET.size)
+
+    def _tree(self, root: int) -> Iterator[tuple[bytes, bytes]]:
+        content, waiting, seen = self._content, [root], set()
+        while waiting:
+            page = waiting.pop()
+            at = page * self._page_bytes
+            number, kind, count, _ = _unpack(HEAD, content, at)
+            if number != page or page in seen or kind not in (BRANCH, LEAF):
+                raise Damaged(f"page {page} is not the page that its tree expects")
+            seen.add(page)
+            if kind == LEAF:
+                yield from _leaf(content, at)
+            else:
+                places = reversed(_elements(at, count))
+                waiting += [_unpack(BRANCH_ELEMENT, content, place)[2] for place in places]
+
+
+def _elements(page_at: int, count: int) -> range:
+    return range(page_at + HEAD.size, page_at + HEAD.size + count * ELEMENT_BYTES, ELEMENT_BYTES)
+
+
+def _leaf(content: Content, at: int) -> Iterator[tuple[bytes, bytes]]:
+    for place in _elements(at, _unpack(HEAD, content, at)[2]):
+        _, distance, key_size, value_size = _unpack(LEAF_ELEMENT, content, place)
+        middle = place + distance + key_size
+        if middle + value_size > len(content):
+            raise Damaged("a value reaches beyond its end")
+        yield content[middle - key_size : middle], content[middle : middle + value_size]
+
+
+def _unpack(layout: struct.Struct, content: Content, at: int) -> tuple[int, ...]:
+    if at + layout.size > len(content):
+        raise Damaged("a page lies beyond its end")
+    return layout.unpack_from(content, at)
+
+
+def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[tuple[bytes, bytes]]]) -> None:
+    """Fill the empty `file` with `buckets`, each of which yields its keys in ascending order."""
+    file.write(bytes(2 * PAGE_BYTES))
+    freelist = _write_page(file, FREELIST, 0, b"")
+    roots = [(name, BUCKET.pack(_write_tree(file, buckets[name]), 0)) for name in sorted(buckets)]
+    root = _write_tree(file, roots, of_buckets=True)
+    pages = file.tell() // PAGE_BYTES
+    file.seek(0)
+    for transaction in (0, 1):
+        body = META_BODY.pack(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, freelist, pages, transaction)
+        _write_page(file, META, 0, body + _checksum(body))
+    file.seek(pages * PAGE_BYTES)
+
+
+def _write_tree(
+    file: BinaryIO, items: Iterable[tuple[bytes, bytes]], of_buckets: bool = False
+) -> int:
+    """Write the leaves, then each level of branches above them; return the root page."""
+    level = []
+    for leaf in _pagefuls(items):
+        elements, distance = [], len(leaf) * ELEMENT_BYTES
+        for key, value in leaf:
+            elements.append(LEAF_ELEMENT.pack(of_buckets, distance, len(key), len(value)))
+            distance += len(key) + len(value) - ELEMENT_BYTES
+        body = b"".join([*elements, *(key + value for key, value in leaf)])
+        level.append((leaf[0][0] if leaf else b"", _write_page(file, LEAF, len(leaf), body)))
+    while len(level) > 1:
+        pages, level = dict(level), []
+        for branch in _pagefuls((key, b"") for key in pages):
+            elements, distance = [], len(branch) * ELEMENT_BYTES
+            for key, _ in branch:
+                elements.append(BRANCH_ELEMENT.pack(distance, len(key), pages[key]))
+                distance += len(key) - ELEMENT_BYTES
+            body = b"".join([*elements, *(key for key, _ in branch)])
+            level.append((branch[0][0], _write_page(file, BRANCH, len(branch), body)))
+    return level[0][1]
+
+
+def _pagefuls(items: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Cut `items` into at least one page.  bbolt expects two elements in every branch."""
+    full: list[tuple[bytes, bytes]] = []
+    page: list[tuple[bytes, bytes]] = []
+    size = HEAD.size
+    for key, value in items:
+        more = ELEMENT_BYTES + len(key) + len(value)
+        if size + more > PAGE_BYTES and len(page) >= 2:
+            if full:
+                yield full
+            full, page, size = page, [], HEAD.size
+        page.append((key, value))
+        size += more
+    yield from (full, page) if full and len(page) >= 2 else (full + page,)
+
+
+def _write_page(file: BinaryIO, kind: int, count: int, body: bytes) -> int:
+    """Write a page, which overflows into further ones if it must; return its number."""
+    number = file.tell() // PAGE_BYTES
+    further = (HEAD.size + len(body) - 1) // PAGE_BYTES
+    page = HEAD.pack(number, kind, count, further) + body
+    file.write(page.ljust((1 + further) * PAGE_BYTES, b"\0"))
+    return number

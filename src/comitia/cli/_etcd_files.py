@@ -1,0 +1,121 @@
+"""Snapshot files of etcd, as `etcdctl snapshot save` writes and `snapshot restore` reads them.
+
+Such a file is a database of bbolt, followed by its SHA-256.  The bucket `key` holds every change
+since the last compaction under its revision, and the bucket `lease` the leases.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import mmap
+import os
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import groupby
+from pathlib import Path
+from typing import Final
+
+from comitia.cli import _bolt
+from comitia.cli._tally import Stopped
+from comitia.net.disk.syncing import sync_directory
+from comitia.wire.etcd import MESSAGES
+from comitia.wire.protobuf import Malformed, declare
+
+KEY_VALUE: Final = MESSAGES["KeyValue"]
+LEASE: Final = declare({"Lease": "1 int64 ID, 2 int64 TTL"}, {})["Lease"]
+REVISION: Final = struct.Struct(">qcq")
+"""A revision, `_`, and the place of a change within the revision.  `t` follows for a deletion."""
+COMPACTED: Final = (b"finishedCompactRev", b"scheduledCompactRev")
+EMPTY: Final = b"alarm auth authRoles authUsers cluster members members_removed".split()
+"""The further buckets that etcd expects."""
+HASH_BYTES: Final = 32
+
+
+@dataclass
+class Snapshot:
+    """The state of a store at one revision."""
+
+    revision: int = 1
+    records: dict[bytes, bytes] = field(default_factory=dict)
+    """The encoded KeyValue of each key."""
+    leases: dict[int, int] = field(default_factory=dict)
+    """The time to live of each lease, in seconds."""
+    accounts: list[str] = field(default_factory=list)
+    """The users and roles, which do not move: each as "user NAME" or "role NAME"."""
+
+
+def read(path: Path) -> tuple[Snapshot, bytes]:
+    """Return the content of a file, and its hash.  Raises Stopped, OSError."""
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        try:
+            database = _bolt.Reader(content)
+            return _snapshot(database, path), _verified(content)
+        except (_bolt.Damaged, Malformed, struct.error) as error:
+            raise Stopped(f"{path} is damaged: {error}; save the snapshot again") from error
+
+
+def _verified(content: mmap.mmap) -> bytes:
+    """Return the hash of the database.  A copy of a member's own file has none to compare with."""
+    size = len(content) - (HASH_BYTES if len(content) % 512 else 0)
+    with memoryview(content) as view:
+        digest = hashlib.sha256(view[:size]).digest()
+    if content[size:] not in (digest, b""):
+        raise _bolt.Damaged("its content does not match its SHA-256")
+    return digest
+
+
+def _snapshot(database: _bolt.Reader, path: Path) -> Snapshot:
+    if b"key" not in database or b"meta" not in database:
+        raise Stopped(f"{path} is a database of bbolt, but not that of etcd 3")
+    snapshot = Snapshot()
+    for revision, record in database.items(b"key"):
+        snapshot.revision = REVISION.unpack_from(revision)[0]
+        key = KEY_VALUE.decode(record).get("key", b"")
+        if len(revision) > REVISION.size:
+            snapshot.records.pop(key, None)
+        else:
+            snapshot.records[key] = record
+    for name, value in database.items(b"meta"):
+        if name in COMPACTED:  # a compaction removes the last revision too, if that was a deletion
+            snapshot.revision = max(snapshot.revision, REVISION.unpack_from(value)[0])
+    for _, value in database.items(b"lease"):
+        lease = LEASE.decode(value)
+        snapshot.leases[lease.get("ID", 0)] = lease.get("TTL", 0)
+    for kind, bucket in (("user", b"authUsers"), ("role", b"authRoles")):
+        names = (name.decode(errors="replace") for name, _ in database.items(bucket))
+        snapshot.accounts += [f"{kind} {name}" for name in names]
+    return snapshot
+
+
+def write(path: Path, snapshot: Snapshot) -> None:
+    """Write a file that is compacted at its revision; it appears whole or not at all."""
+    buckets = {name: [] for name in EMPTY} | {
+        b"key": _changes(snapshot),
+        b"lease": sorted(
+            (struct.pack(">q", id), LEASE.encode({"ID": id, "TTL": ttl_s}))
+            for id, ttl_s in snapshot.leases.items()
+        ),
+        b"meta": [(name, REVISION.pack(snapshot.revision, b"_", 0)) for name in COMPACTED],
+    }
+    part = path.with_name(f".{path.name}.{os.getpid()}.part")
+    try:
+        with part.open("w+b") as file:
+            _bolt.write(file, buckets)
+            file.seek(0)
+            file.write(hashlib.file_digest(file, "sha256").digest())
+            file.flush()
+            os.fsync(file.fileno())
+        part.rename(path)
+        sync_directory(path.absolute().parent)
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def _changes(snapshot: Snapshot) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each record under the revision that wrote it."""
+    records = snapshot.records.values()
+    ordered = sorted((KEY_VALUE.decode(record)["mod_revision"], record) for record in records)
+    for revision, together in groupby(ordered, lambda each: each[0]):
+        for place, (_, record) in enumerate(together):
+            yield REVISION.pack(revision, b"_", place), record

@@ -1,0 +1,48 @@
+"""A cluster of one node with all front doors, and the `comitia` command beside it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from comitia.cli import main
+from comitia.net.local import LocalCluster, Ports
+from comitia.net.operators.remote import entry
+from comitia.net.ports import free_ports
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LocalCluster]]:
+    """Starts a node with one further front door, and with settings."""
+    started: list[LocalCluster] = []
+    for name in ("tls", "user", "password"):  # commands set them for the whole process
+        monkeypatch.setattr(entry, name, getattr(entry, name))
+
+    def start(door: str, **settings: str) -> LocalCluster:
+        cluster = LocalCluster(tmp_path / f"cluster{len(started)}", Ports.free(1), settings)
+        cluster.doors = {door: free_ports(1)[0]}
+        started.append(cluster)
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        return cluster
+
+    yield start
+    for cluster in started:
+        cluster.stop()
+
+
+@pytest.fixture
+def move() -> Callable[..., Any]:
+    """Runs a command that must end with `code`; returns its JSON, or else its error."""
+
+    def run(*words: object, code: int = 0) -> Any:
+        result = CliRunner().invoke(main, [*map(str, words), "-o", "json"], catch_exceptions=False)
+        assert result.exit_code == code, result.output
+        return json.loads(result.stdout) if result.stdout.startswith("{") else result.output
+
+    return run

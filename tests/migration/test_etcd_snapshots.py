@@ -1,0 +1,145 @@
+"""A snapshot of the real etcd moves into a cluster, and the cluster's keys move back."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+from lock_servers import Etcd
+
+from comitia.cli import _etcd_files, _etcd_stores
+from comitia.cli._etcd_stores import Store
+from comitia.cli._tally import Stopped
+from comitia.net.ports import free_ports
+
+pytestmark = [pytest.mark.slow, pytest.mark.peer("etcd", "etcdctl")]
+
+
+def etcdctl(*words: object) -> None:
+    environment = os.environ | {"ETCDCTL_API": "3"}
+    done = subprocess.run(["etcdctl", *map(str, words)], env=environment, capture_output=True)
+    assert done.returncode == 0, done.stderr
+
+
+def store_at(port: int) -> Store:
+    return Store([f"127.0.0.1:{port}"])
+
+
+def content(store: Store) -> tuple[int, list[object], dict[int, tuple[int, list[bytes]]]]:
+    """Return everything that a move must keep: the revision, the keys and the leases."""
+    found, leases = store.call("Range", key=b"\0", range_end=b"\0"), {}
+    for lease in store.call("LeaseLeases").get("leases", ()):
+        told = store.call("LeaseTimeToLive", ID=lease["ID"], keys=True)
+        leases[lease["ID"]] = told["grantedTTL"], sorted(told.get("keys", ()))
+    return found["header"]["revision"], found.get("kvs", []), leases
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, object]:
+    """A snapshot of the real etcd, and its content."""
+    folder = tmp_path_factory.mktemp("etcd")
+    server = Etcd(folder, 1)
+    try:
+        server.start_all()
+        server.leader()
+        store = store_at(server.ports[0])
+        for id in (7, 1 << 62):
+            store.call("LeaseGrant", ID=id, TTL=3600)
+        for batch in range(12):
+            keys = (b"/registry/%04d" % (batch * 70 + number) for number in range(100))
+            puts = [{"request_put": {"key": key, "value": key * 30}} for key in keys]
+            store.call("Txn", success=puts)
+        store.call("Put", key=b"\0\xff binary", value=bytes(range(256)) * 4000)
+        store.call("Put", key=b"empty", lease=7)
+        store.call("DeleteRange", key=b"/registry/01", range_end=b"/registry/02")
+        store.call("Put", key=b"/registry/0150", value=b"again")
+        last = store.call("DeleteRange", key=b"/registry/0000")["header"]["revision"]
+        store.call("Compact", revision=last - 3, physical=True)
+        etcdctl(f"--endpoints=127.0.0.1:{server.ports[0]}", "snapshot", "save", folder / "etcd.db")
+        expected = content(store)
+    finally:
+        server.stop()
+    return folder / "etcd.db", expected
+
+
+def test_keys_move_in_and_back_with_their_revisions_and_leases(saved, node, move, tmp_path) -> None:
+    (file, expected), port = saved, node("etcd").door("etcd", 1)
+    told = move("import", file, "--target", free_ports(1)[0], "--target", port)
+    ours = store_at(port)
+    assert content(ours) == expected
+    assert (told["copied"], told["leases"], told["revision"]) == (len(expected[1]), 2, expected[0])
+    with pytest.raises(Stopped, match="compacted"):
+        ours.call("Range", key=b"empty", revision=expected[0] - 1)
+    assert ours.call("Put", key=b"new", lease=7)["header"]["revision"] == expected[0] + 1
+    ours.call("DeleteRange", key=b"/registry/0001")  # no key has the last revision
+    assert move("import", file, "--target", port)["there_already"] == len(expected[1])
+
+    move("export", tmp_path / "back.db", "--source", port)
+    server = Etcd(tmp_path, 1)
+    peer = f"http://127.0.0.1:{server.ports[1]}"
+    etcdctl(
+        "snapshot", "restore", tmp_path / "back.db", "--data-dir", tmp_path / "etcd0",
+        "--name=e0", f"--initial-cluster=e0={peer}", f"--initial-advertise-peer-urls={peer}",
+    )  # fmt: skip
+    try:
+        server.start_all()
+        server.leader()
+        theirs = store_at(server.ports[0])
+        assert content(theirs) == content(ours)
+        for store in (ours, theirs):
+            store.call("Put", key=b"/registry/0500", value=b"later")
+            store.call("LeaseRevoke", ID=7)
+            store.call("Compact", revision=expected[0] + 4, physical=True)
+        assert content(theirs) == content(ours)
+    finally:
+        server.stop()
+
+
+def test_an_interrupted_import_shows_nothing_and_can_be_repeated(
+    saved, node, move, monkeypatch
+) -> None:
+    (file, expected), cluster = saved, node("etcd")
+    port, parts = cluster.door("etcd", 1), _etcd_stores._parts
+
+    def interrupted(*arguments):
+        yield from list(parts(*arguments))[:-1]
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(_etcd_stores, "_parts", interrupted)
+        assert "run the same command again" in move("import", file, "--target", port, code=130)
+    assert content(store_at(port)) == (1, [], {})
+    for _ in range(2):
+        cluster.kill(1)
+        cluster.start(1)
+        list(cluster.wait_until_served())
+        move("import", file, "--target", port)
+        assert content(store_at(port)) == expected
+
+
+def test_an_import_needs_the_etcd_port_of_an_unused_cluster(saved, node, move) -> None:
+    cluster = node("etcd")
+    port = cluster.door("etcd", 1)
+    for wrong in (cluster.ports[1].redis, free_ports(1)[0]):
+        assert "no node answers as etcd does" in move("import", saved[0], "--target", wrong, code=1)
+    assert "not the etcd port" in move("import", saved[0], "--target", cluster.http(1), code=1)
+    store_at(port).call("Put", key=b"own")
+    assert "import it into a new cluster" in move("import", saved[0], "--target", port, code=1)
+    assert content(store_at(port))[0] == 2
+
+
+def test_users_are_named_as_left_out(node, move, tmp_path) -> None:
+    server = Etcd(tmp_path, 1)
+    try:
+        server.start_all()
+        server.leader()
+        at = f"--endpoints=127.0.0.1:{server.ports[0]}"
+        etcdctl(at, "user", "add", "alice:secret")
+        etcdctl(at, "snapshot", "save", tmp_path / "etcd.db")
+    finally:
+        server.stop()
+    assert _etcd_files.read(tmp_path / "etcd.db")[0].revision == 1
+    told = move("import", tmp_path / "etcd.db", "--target", node("etcd").door("etcd", 1), code=1)
+    assert list(told["reasons"]) == ["user alice"]

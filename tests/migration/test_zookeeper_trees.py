@@ -1,0 +1,173 @@
+"""A tree moves from the real ZooKeeper into a cluster, and back."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from kazoo.client import KazooClient
+from kazoo.security import READ_ACL_UNSAFE, make_digest_acl
+from lock_servers import ZooKeeper
+
+from comitia.cli import _zookeeper_trees, main
+from comitia.cli._zookeeper_trees import counter
+from comitia.net.operators.remote import entry
+from comitia.net.peers.certificates import trusting
+
+pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
+OWNER = [make_digest_acl("app", "secret", all=True)]
+
+
+@contextlib.contextmanager
+def connected(port: int) -> Iterator[KazooClient]:
+    client = KazooClient(f"127.0.0.1:{port}", timeout=60, auth_data=[("digest", "app:secret")])
+    client.start(60)
+    try:
+        yield client
+    finally:
+        client.stop()
+        client.close()
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    server = ZooKeeper(tmp_path_factory.mktemp("zookeeper"))
+    try:
+        server.start_all()
+        server.wait_until_served()
+        yield server.ports[0]
+    finally:
+        server.stop()
+
+
+@pytest.fixture
+def old(original: int) -> Iterator[KazooClient]:
+    """A client of the real ZooKeeper, which has a tree with every kind of node."""
+    with connected(original) as client:
+        client.create("/app/config", b"first", makepath=True)
+        for number in range(7):
+            client.set("/app/config", b"%d" % number)
+        client.create("/app/nothing", None)
+        client.set("/app/nothing", None)
+        client.create("/app/large é", b"x" * 900_000)
+        client.set("/app/large é", b"y" * 900_000)
+        client.create("/app/queue")
+        queueing = client.transaction()
+        for _ in range(620):
+            queueing.create("/app/queue/item-", b"job", sequence=True)
+        taking = client.transaction()
+        for path in queueing.commit()[5:-3]:
+            taking.delete(path)
+        taking.commit()
+        client.create("/app/queue/lock-", ephemeral=True, sequence=True)
+        client.create("/private", b"key", acl=OWNER)
+        client.create("/private/child", b"open")
+        client.set("/private", b"new key")
+        client.create("/frozen/child", makepath=True)
+        client.set_acls("/frozen", [*READ_ACL_UNSAFE, make_digest_acl("app", "secret", admin=True)])
+        yield client
+        empty(client)
+
+
+def empty(client: KazooClient) -> None:
+    client.set_acls("/frozen", OWNER)
+    for name in set(client.get_children("/")) - {"zookeeper"}:
+        client.delete(f"/{name}", recursive=True)
+
+
+@pytest.fixture
+def digests(tmp_path: Path) -> str:
+    (tmp_path / "digests").write_text("app:secret\n")
+    return f"--digest-file={tmp_path / 'digests'}"
+
+
+def tree(client: KazooClient, path: str = "") -> dict[str, object]:
+    """Return everything that a move must keep."""
+    found: dict[str, object] = {}
+    for name in client.get_children(path or "/"):
+        data, stat = client.get(child := f"{path}/{name}")
+        if child != "/zookeeper" and not stat.ephemeralOwner:
+            found[child] = data, client.get_acls(child)[0], stat.version, counter(stat)
+            found |= tree(client, child)
+    return found
+
+
+def test_a_tree_moves_in_and_back_with_data_acls_versions_and_counters(
+    old, original, node, move, digests
+) -> None:
+    port, url = node("zookeeper").door("zookeeper", 1), f"zookeeper://127.0.0.1:{original}"
+    before = tree(old)
+    told = move("import", url, "--target", port, digests)
+    assert (told["ephemeral"], told["left_out"]) == (1, 0)
+    with connected(port) as new:
+        assert tree(new) == before
+        assert move("import", url, "--target", port, digests)["copied"] == 0
+        assert tree(new) == before
+        assert new.create("/app/queue/item-", sequence=True) == "/app/queue/item-0000000621"
+        new.set("/app/config", b"newer", version=7)
+        empty(old)
+        move("export", url, "--source", port, digests)
+        assert tree(old) == tree(new)
+    assert old.create("/app/queue/item-", sequence=True) == "/app/queue/item-0000000622"
+
+
+def test_an_import_goes_on_wherever_it_was_interrupted(
+    old, original, node, move, digests, monkeypatch
+) -> None:
+    port, answer = node("zookeeper").door("zookeeper", 1), _zookeeper_trees._answer
+    words = "import", f"zookeeper://127.0.0.1:{original}", "--target", port, digests
+    left = 0
+
+    def interrupted(result):
+        nonlocal left
+        left -= 1
+        if not left:
+            raise KeyboardInterrupt
+        return answer(result)
+
+    monkeypatch.setattr(_zookeeper_trees, "_answer", interrupted)
+    for answers in (10, 30, 60, 100, 125):
+        left = answers
+        assert "run the same command again" in move(*words, code=130)
+    left = 0
+    move(*words)
+    with connected(port) as new:
+        assert tree(new) == tree(old)
+
+
+def test_an_import_names_what_it_leaves_out_and_gets_it_when_told_how(
+    old, original, node, move, digests
+) -> None:
+    port = node("zookeeper").door("zookeeper", 1)
+    words = "import", f"zookeeper://127.0.0.1:{original}", "--target", port
+    with connected(port) as new:
+        new.create("/app/config", b"other", makepath=True)
+        reasons = move(*words, "--catch-up", 100, code=1)["reasons"]
+        assert {name: why.rpartition("--")[2].split()[0] for name, why in reasons.items()} == {
+            "/private and all below it": "digest-file)",
+            "/frozen and all below it": "digest-file)",
+            "/app/config": "replace",
+            "the sequence counter of /app/queue": "catch-up",
+        }
+        assert new.get("/app/config")[0] == b"other"
+        move(*words, digests, "--replace")
+        assert tree(new) == tree(old)
+
+
+def test_a_subtree_moves_alone_into_a_protected_cluster(
+    old, original, node, move, tmp_path
+) -> None:
+    (tmp_path / "password").write_text("a long password of the cluster")
+    CliRunner().invoke(main, ["tls", "init", str(tmp_path / "tls")], catch_exceptions=False)
+    entry.tls, entry.password = trusting(tmp_path / "tls/n1"), "a long password of the cluster"
+    cluster = node("zookeeper", tls=str(tmp_path / "tls"), password_file=str(tmp_path / "password"))
+    words = (
+        "import", f"zookeeper://127.0.0.1:{original}/app/queue", "--target",
+        cluster.door("zookeeper", 1), "--tls", tmp_path / "tls/n1",
+        "--password-file", tmp_path / "password",
+    )  # fmt: skip
+    assert move(*words)["copied"] == 9
+    assert move(*words)["there_already"] == 9
