@@ -51,7 +51,11 @@ class Gateway:
         writer.write(head.encode() + body)
         lines, complete = _lines(reader), False
         try:
-            while (line := await asyncio.wait_for(anext(lines, None), patience_s)) is not None:
+            while True:
+                async with asyncio.timeout(patience_s):
+                    line = await anext(lines, None)
+                if line is None:
+                    break
                 self._curtain.check(act)
                 yield _result(path, line)
             complete = True
