@@ -13,7 +13,7 @@ import msgspec
 
 
 class Tenure(msgspec.Struct):
-    """What one client knows about a holder, which may be the client itself."""
+    """One client's knowledge of a holder, which may be the client itself."""
 
     name: str
     owner: str

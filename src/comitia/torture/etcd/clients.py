@@ -1,4 +1,4 @@
-"""What the clients of the etcd front door do; the ledger keeps their answers for its judge."""
+"""The clients of the etcd front door; the ledger keeps their answers for its judge."""
 
 from __future__ import annotations
 

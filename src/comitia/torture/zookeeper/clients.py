@@ -1,4 +1,4 @@
-"""What the clients of the ZooKeeper front door do, and what they know must be true."""
+"""The clients of the ZooKeeper front door, which each know what must be true."""
 
 from __future__ import annotations
 
