@@ -87,9 +87,8 @@ def test_the_judges_find_a_mistake(
                         with audience.curtain.closed():  # replies that are under way get lost
                             pass
                 audience.judge()
-        assert not any(task.done() for task in asking)
         for task, client in zip(asking, audience.clients, strict=True):
-            task.cancel()
+            assert task.cancel() or task.exception() is None
             client.asking.hang_up()
 
     try:

@@ -142,6 +142,11 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
         return [Address("127.0.0.1", cluster.door(plan.door, id)) for id in cluster.ids]
 
     async def show() -> None:
+        deadline_s = time.monotonic() + plan.slack * WITHIN_S
+        while plan.door != "redis" and not findings.tenures:  # the first fault meets a holder
+            if time.monotonic() > deadline_s:
+                raise Stuck("no client gets a lock, although there was no fault")
+            await asyncio.sleep(0.1)
         until_s = time.monotonic() + plan.seconds
         names = [name for name in faults.possible if name in (plan.faults or FAULTS)]
         await faults.run(names, lambda: time.monotonic() > until_s)
