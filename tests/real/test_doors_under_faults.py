@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 from pathlib import Path
+from random import Random
 
 import pytest
 from click.testing import CliRunner
+from processes import wait
 
 from comitia.cli import main
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.peers.book import Address
-from comitia.net.ports import free_ports
+from comitia.net.ports import free_block, free_ports
 from comitia.torture.campaign import Audience, Plan
-from comitia.torture.faults import FAULTS, faketime
+from comitia.torture.faults import FAULTS, Faults, faketime
+from comitia.torture.relay import Relay
 
 DOORS = ("zookeeper", "etcd")
 
@@ -31,6 +35,24 @@ def come_through(door: str, fault: str, data: Path) -> None:
 @pytest.mark.parametrize("door", DOORS)
 def test_a_door_comes_through_a_few_faults(door: str, tmp_path: Path) -> None:
     come_through(door, "kill,pause,cut", tmp_path)
+
+
+@pytest.mark.slow
+def test_a_member_with_further_doors_can_be_replaced(tmp_path: Path) -> None:
+    """The new member starts again within its process, and needs the ports of all doors again."""
+    cluster = LocalCluster(tmp_path, Ports.free(3))
+    cluster.doors = {door: free_block(range(3)) for door in DOORS}
+    try:
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        wait(lambda: all(cluster.status(id).applied for id in cluster.ids), "a founded cluster")
+        cluster.kill(3)
+        shutil.rmtree(tmp_path / "n3")
+        cluster.start(3)
+        asyncio.run(Faults(cluster, Relay({}), Random(1), slack=2).replace(3))
+        assert wait(lambda: cluster.serving(3), "the new member").node == 4
+    finally:
+        cluster.stop()
 
 
 @pytest.mark.campaign

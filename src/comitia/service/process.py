@@ -79,6 +79,8 @@ class Member:
             task.cancel()
         self._events.close()
         await self.front.close()
+        for listen in self.sockets.values():  # a door that never opened has not closed its port
+            listen.close()
         if self._http is not None:
             await self._http.close()
         await self.host.close()
