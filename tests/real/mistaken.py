@@ -23,7 +23,7 @@ MISTAKES = {
     "watches-miss-a-key": (
         Index,
         "find",
-        lambda self, key: [] if key == b"ledger/3" else find(self, key),
+        lambda self, key: [] if key == b"ledger/0/3" else find(self, key),
     ),
 }
 

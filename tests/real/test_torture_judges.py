@@ -118,6 +118,18 @@ def test_the_judge_refuses_a_wrong_ledger(spoil: Callable[[Ledger], None], wrong
     assert wrong in "\n".join(judge(ledger))
 
 
+def test_a_restore_excuses_only_what_no_watch_could_see_any_more() -> None:
+    ledger = right_ledger()
+    ledger.seen, ledger.restored_s = 7, 20
+    ledger.transactions.append(
+        Transaction("x", 5, "last", ["x"], [], True, asked_s=14, answered_s=15, revision=8)
+    )
+    ledger.watches.append(Watch(8, [], 21))
+    assert list(judge(ledger)) == []
+    ledger.seen, ledger.restored_s = 8, 22
+    assert len(list(judge(ledger))) == 2
+
+
 def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
     async def scene() -> None:
         curtain = Curtain()

@@ -7,6 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import islice
+from math import inf
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -78,12 +79,13 @@ class Audience:
     def __init__(self, plan: Plan, targets: Callable[[], Sequence[Address]]) -> None:
         """The front door listens at `targets`."""
         self._plan = plan
-        self.findings, self.curtain, self._ledger = Findings(), Curtain(), ledger.Ledger()
+        self.findings, self.curtain = Findings(), Curtain()
+        self._ledgers: etcd.Ledgers = {}
         cast = Cast(plan.seed, plan.pause_ms / 1000, self.findings)
         if plan.door == "zookeeper":
             zookeeper.add_clients(cast, targets, self.curtain)
         elif plan.door == "etcd":
-            etcd.add_clients(cast, targets, self.curtain, self._ledger)
+            etcd.add_clients(cast, targets, self.curtain, self._ledgers)
         else:
             asking = partial(Asking, targets)
             cast.add(6, Registers, asking)
@@ -120,9 +122,10 @@ class Audience:
         if findings.tenures:
             (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
             findings.wrong += islice(tenures.judge(findings.tenures), SHOWN)
-        if self._ledger.transactions:
-            (data / "ledger.json").write_bytes(msgspec.json.encode(self._ledger))
-            findings.wrong += islice(ledger.judge(self._ledger), SHOWN)
+        for act, each in self._ledgers.items():
+            each.restored_s = [*self.curtain.closed_s, inf][act]
+            (data / f"ledger-{act}.json").write_bytes(msgspec.json.encode(each))
+            findings.wrong += islice(ledger.judge(each), SHOWN)
 
 
 async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:

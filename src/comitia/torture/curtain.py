@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Iterator
 
 from comitia.torture.asking import Unknown
@@ -16,10 +17,15 @@ class Curtain:
     """
 
     def __init__(self) -> None:
-        self.act = 0
-        """How often the curtain has closed."""
+        self.closed_s: list[float] = []
+        """The times at which the curtain has closed."""
         self._open = asyncio.Event()
         self._open.set()
+
+    @property
+    def act(self) -> int:
+        """The number of the present act, from 0."""
+        return len(self.closed_s)
 
     async def wait(self) -> int:
         """Wait until a client may send a request; return the number of the present act."""
@@ -34,7 +40,7 @@ class Curtain:
     @contextlib.contextmanager
     def closed(self) -> Iterator[None]:
         """Hold new requests back, and drop the answers to earlier ones."""
-        self.act += 1
+        self.closed_s.append(time.monotonic())
         self._open.clear()
         try:
             yield

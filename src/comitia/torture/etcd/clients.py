@@ -19,8 +19,7 @@ from comitia.torture.curtain import Curtain
 from comitia.torture.etcd.gateway import Declined, Gateway
 from comitia.torture.etcd.ledger import Compaction, Entry, Ledger, Read, Transaction, Watch
 
-KEYS = [f"ledger/{number}" for number in range(8)]
-ALL = {"key": b"ledger/", "range_end": b"ledger0"}
+KEYS = 8
 COMPACTED = "required revision has been compacted"
 BACK = 300
 """Reads, watches and compactions go back by up to this many revisions."""
@@ -63,7 +62,7 @@ class Leasing:
 
     def __init__(self, renewing: Gateway, queueing: Gateway) -> None:
         self._renewing, self._queueing = renewing, queueing
-        self._lease, self.sure_s = "", 0.0
+        self._lease, self.sure_s, self._act = "", 0.0, 0
 
     def vanish(self) -> None:
         self._lease = ""
@@ -73,7 +72,7 @@ class Leasing:
             if self._lease:
                 await self.renew()
         if not self._lease:
-            asked_s = time.monotonic()
+            asked_s, self._act = time.monotonic(), self._renewing.curtain.act
             self._lease = (await self._renewing.call("lease/grant", TTL=TTL_S))["ID"]
             self.sure_s = asked_s + TTL_S
         waiting = asyncio.create_task(self._wait(name, owner))
@@ -110,17 +109,22 @@ class Leasing:
             return entry(before["prev_kv"]).created
         except Declined as error:
             if "not found" in str(error) or "expired" in str(error):
-                raise ended(f"lease {place['lease']!s}", self.sure_s) from error
+                raise self._ended() from error
             raise
 
     async def renew(self) -> None:
         asked_s = time.monotonic()
         answer = await self._renewing.call("lease/keepalive", TTL_S / 2, ID=self._lease)
         if int(answer.get("TTL", 0)) <= 0:
-            error = ended(f"lease {self._lease}", self.sure_s)
+            error = self._ended()
             self.vanish()
             raise error
         self.sure_s = asked_s + TTL_S
+
+    def _ended(self) -> Unknown:
+        """Return the error for a lease that is over.  A restored cluster renews no old lease."""
+        restored = self._act != self._renewing.curtain.act
+        return ended(f"lease {self._lease}", 0 if restored else self.sure_s)
 
     async def resign(self) -> None:
         path, request = self._leaving
@@ -137,24 +141,39 @@ class Leasing:
         self._queueing.hang_up()
 
 
+Ledgers = dict[int, Ledger]
+"""One ledger for each act of the curtain, because a restored cluster has no history."""
+
+
 class Clerk(Client[Gateway]):
     """A client that works on the keys of the ledger."""
 
     def __init__(
-        self, asking: Gateway, findings: Findings, number: int, random: Random, ledger: Ledger
+        self, asking: Gateway, findings: Findings, number: int, random: Random, ledgers: Ledgers
     ) -> None:
         super().__init__(asking, findings, number, random)
-        self.ledger = ledger
+        self._ledgers = ledgers
+
+    async def open_ledger(self) -> None:
+        """Turn to the ledger of the present act, with which each step begins."""
+        act = self.asking.curtain.act
+        if act not in self._ledgers:
+            now = revision(await self.asking.call("kv/range", key=b"ledger"))
+            self._ledgers.setdefault(act, Ledger(f"ledger/{act}/", now, seen=now))
+        self.ledger = self._ledgers[act]
+        prefix = self.ledger.prefix.encode()
+        self.keys = [f"{self.ledger.prefix}{number}" for number in range(KEYS)]
+        self.all = {"key": prefix, "range_end": prefix + b"~"}
 
     def earlier(self) -> int:
         """Return a recent revision."""
-        return max(1, self.ledger.seen - self.random.randrange(BACK))
+        return max(self.ledger.first, self.ledger.seen - self.random.randrange(BACK))
 
     async def read(self, at: int = 0) -> Read:
         """Read all keys, and note the answer."""
         read = Read(at=at, asked_s=time.monotonic())
         try:
-            answer = await self.asking.call("kv/range", **ALL, revision=at)
+            answer = await self.asking.call("kv/range", **self.all, revision=at)
             read.revision = revision(answer)
             read.found = {text(found, "key"): entry(found) for found in answer.get("kvs", ())}
         except Declined as error:
@@ -169,10 +188,11 @@ class Writer(Clerk):
     """Reads, then changes several keys if one of them is unchanged, as Kubernetes does."""
 
     async def step(self) -> None:
-        guard = self.random.choice(KEYS)
+        await self.open_ledger()
+        guard = self.random.choice(self.keys)
         old = ((await self.read()).found or {}).get(guard)
         await asyncio.sleep(self.random.random() * self.pause_s)
-        keys = self.random.sample(KEYS, self.random.randint(1, 4))
+        keys = self.random.sample(self.keys, self.random.randint(1, 4))
         puts = self.random.randint(1, len(keys))
         await self.transact(guard, old.modified if old else 0, keys[:puts], keys[puts:])
 
@@ -201,7 +221,8 @@ class Historian(Clerk):
     """Reads old revisions, and compacts the history now and then."""
 
     async def step(self) -> None:
-        if not self.ledger.seen or self.random.random() < 0.98:
+        await self.open_ledger()
+        if self.random.random() < 0.98:
             await self.read(self.earlier())
             return
         each = Compaction(at=self.earlier(), asked_s=time.monotonic())
@@ -218,6 +239,7 @@ class Watcher(Clerk):
     """Watches the keys for a few seconds, at any server; at times it begins in the past."""
 
     async def step(self) -> None:
+        await self.open_ledger()
         start = self.earlier() if self.random.random() < 0.3 else self.ledger.seen + 1
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.random.uniform(0.5, 5)):
@@ -227,7 +249,7 @@ class Watcher(Clerk):
         """Note the events from the revision `start` on."""
         watch = Watch(start)
         self.ledger.watches.append(watch)
-        request = {**ALL, "start_revision": start, "progress_notify": True}
+        request = {**self.all, "start_revision": start, "progress_notify": True}
         answers = self.asking.answers("watch", QUEUE_S, create_request=request)
         async with contextlib.aclosing(answers):
             async for answer in answers:
@@ -253,7 +275,8 @@ class Closer(Writer, Watcher):
         return
 
     async def settle(self) -> None:
-        await self.transact("ledger/never", 0, KEYS[:1], [])
+        await self.open_ledger()
+        await self.transact("never written", 0, self.keys[:1], [])
         last = self.ledger.transactions[-1].revision
         await self.watch(self.ledger.seen + 1, last)
         if self.ledger.seen < last:
@@ -265,7 +288,7 @@ def _change(event: Any) -> tuple[str, Entry | None]:
 
 
 def add_clients(
-    cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain, ledger: Ledger
+    cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain, ledgers: Ledgers
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
@@ -278,7 +301,7 @@ def add_clients(
     cast.add(3, Registers, lambda random: Keys(gateway(random)))
     cast.add(1, Bulk, lambda random: Keys(gateway(random)))
     for count, clerk in ((3, Writer), (1, Historian), (3, Watcher), (1, Closer)):
-        cast.add(count, clerk, gateway, ledger)
+        cast.add(count, clerk, gateway, ledgers)
     for name in (LOCK, ELECTION):
         cast.add(3, Contender, leasing, name)
     cast.add(1, Observer, leasing)

@@ -30,7 +30,7 @@ class Gateway:
     def __init__(
         self, targets: Callable[[], Sequence[Address]], random: Random, curtain: Curtain
     ) -> None:
-        self._targets, self._random, self._curtain = targets, random, curtain
+        self._targets, self._random, self.curtain = targets, random, curtain
         self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     async def call(self, path: str, patience_s: float = PATIENCE_S, /, **request: object) -> Any:
@@ -44,7 +44,7 @@ class Gateway:
         self, path: str, patience_s: float, /, **request: object
     ) -> AsyncGenerator[Any, None]:
         """Yield the answers to a request as they come.  Raises Refused, Unknown, Declined."""
-        act = await self._curtain.wait()
+        act = await self.curtain.wait()
         reader, writer = await self._connection()
         body = json.dumps(request, default=lambda value: b64encode(value).decode()).encode()
         head = f"POST /v3/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -56,7 +56,7 @@ class Gateway:
                     line = await anext(lines, None)
                 if line is None:
                     break
-                self._curtain.check(act)
+                self.curtain.check(act)
                 yield _result(path, line)
             complete = True
         except (OSError, EOFError) as error:

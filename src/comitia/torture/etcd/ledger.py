@@ -82,8 +82,13 @@ class Watch(msgspec.Struct):
 
 
 class Ledger(msgspec.Struct):
-    """Everything that the clients have asked and heard."""
+    """Everything that the clients have asked and heard about the keys that begin with `prefix`."""
 
+    prefix: str = ""
+    first: int = 1
+    """A revision at which there were no such keys yet."""
+    restored_s: float = inf
+    """From this time on a backup was restored, which compacts the history that nobody has seen."""
     transactions: list[Transaction] = []
     reads: list[Read] = []
     compactions: list[Compaction] = []
@@ -100,6 +105,8 @@ def judge(ledger: Ledger) -> Iterator[str]:
 class _Judge:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
+        self._horizon = ledger.seen if ledger.restored_s < inf else inf
+        """The log is complete up to this revision."""
         told = {revision: events for w in ledger.watches for revision, events in w.told if events}
         self._log = dict(sorted(told.items()))
         self._revisions = list(self._log)
@@ -154,6 +161,8 @@ class _Judge:
             elif events != (due := self._events(each, revision)):
                 yield f"revision {revision} is {events} instead of {due}"
         for each in waiting.values():
+            if each.revision > self._horizon:
+                continue
             if each.succeeded:
                 yield f"transaction {each.value} got revision {each.revision}, which no watch saw"
             elif each.revision and self._holds(each, each.revision):
@@ -178,13 +187,14 @@ class _Judge:
         if read.found is None:
             if not (read.at and self._may_be_compacted(at, read.answered_s)):
                 yield f"a read was told that revision {at} is compacted, which nobody asked for"
-        elif read.found != self._state(at):
+        elif at <= self._horizon and read.found != self._state(at):
             yield f"a read at revision {at} found {read.found} instead of {self._state(at)}"
         elif any(c.at > at and c.answered_s < read.asked_s for c in self._ledger.compactions):
             yield f"a read at revision {at} was answered after that revision was compacted"
 
     def _may_be_compacted(self, revision: int, now_s: float) -> bool:
-        return any(c.at > revision and c.asked_s < now_s for c in self._ledger.compactions)
+        asked = any(c.at > revision and c.asked_s < now_s for c in self._ledger.compactions)
+        return asked or now_s > self._ledger.restored_s
 
     def _real_time(self) -> Iterator[str]:
         """No call gets a lower revision than one that was answered before it began."""
