@@ -4,13 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+import pickle
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from functools import partial
 from pathlib import Path
+from random import Random
 from typing import Any
+
+from comitia.campaigns.child import Answer, attend
+from comitia.cli.check import _space
+from comitia.errors import Error
+from comitia.sim.campaign import Tally
+from comitia.sim.run import Settings
+from comitia.sim.twice import certain
+
+CALM = Settings(faults=("delay",))
 
 TOKENS = """
 import os, signal, threading
@@ -92,23 +105,36 @@ HOPS = 5
 
 
 def wait_at_the_gate():
-    open(f"{os.environ['GATE']}.reached", "w").close()
-    while not os.path.exists(os.environ["GATE"]):
+    open(f"{GATE}.reached-by-{os.getppid()}", "w").close()
+    while not os.path.exists(GATE):
         time.sleep(0.02)
 """
 
 
 def write_tokens(folder: Path) -> None:
     (folder / "tokens.py").write_text(TOKENS)
-    (folder / "tokens_rules.py").write_text(RULES)
+    (folder / "tokens_rules.py").write_text(f"{RULES}\nGATE = {str(folder / 'gate')!r}\n")
 
 
-def start(folder: Path, line: str, **environment: str) -> subprocess.Popen[str]:
+def at_the_gate(folder: Path) -> list[int]:
+    """Return the workers whose children have come to the gate."""
+    return [int(path.name.rpartition("-")[2]) for path in folder.glob("gate.reached-by-*")]
+
+
+def alone(load, seeds) -> Tally:
+    """Return the tally of a loop in this process."""
+    tally = Tally()
+    for seed in seeds:
+        tally.add(certain(load(), seed, CALM))
+    return tally
+
+
+def start(folder: Path, line: str) -> subprocess.Popen[str]:
     inherited = {name: value for name, value in os.environ.items() if name != "PYTHONHASHSEED"}
     return subprocess.Popen(
         [sys.executable, "-m", "comitia", *line.split()],
         cwd=folder,
-        env=inherited | environment,
+        env=inherited,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -116,8 +142,8 @@ def start(folder: Path, line: str, **environment: str) -> subprocess.Popen[str]:
     )
 
 
-def run(folder: Path, line: str, **environment: str) -> tuple[int, str]:
-    with start(folder, line, **environment) as process:
+def run(folder: Path, line: str) -> tuple[int, str]:
+    with start(folder, line) as process:
         said = process.communicate()[0]
     return process.returncode, said
 
@@ -136,3 +162,75 @@ def seeds_in(folder: Path) -> list[int]:
     file = folder / "results.jsonl"
     lines = file.read_text().split("\n")[:-1] if file.exists() else []
     return sorted(s for line in lines for pair in json.loads(line)["ranges"] for s in range(*pair))
+
+
+class Inline(Executor):
+    """Runs tasks in this process, which is quick; each campaign still has a space of its own.
+
+    `loses(number, arguments)` returns the reason for which a task is lost, if any.
+    """
+
+    def __init__(self, loses=lambda number, arguments: ""):
+        self.loses, self.tasks = loses, 0
+
+    def submit(self, function, /, *arguments):
+        future = Future()
+        if function is attend:
+            task, given = pickle.loads(arguments[1])  # noqa: S301
+            self.tasks += 1
+            answer = Answer(lost=self.loses(self.tasks, given))
+            try:
+                items = () if answer.lost else task(*given)
+                answer.pickled = [pickle.dumps(item) for item in items if item is not None]
+            except Error as error:
+                answer.raised = pickle.dumps(error)
+            future.set_result(answer)
+        else:
+            future.set_result(None)
+        return future
+
+
+def model(line):
+    """Return the loader of the space that `comitia check LINE` explores."""
+    protocol, *words = line.split()
+    return partial(_space, protocol, words, None)
+
+
+def facts(report):
+    """Return all that a report says about its model."""
+    told = vars(report) | {"story": str(report.story)}
+    return {name: it for name, it in told.items() if name not in ("seconds", "bytes_per_state")}
+
+
+def event(kind, process, f, value=None, key=None, **more):
+    return {"type": kind, "process": process, "f": f, "value": value, "key": key, **more}
+
+
+def registers(seed, calls, keys=50, wrong=None):
+    """Return the events of five clients of correct registers; key `wrong` has a stale read."""
+    dice, keys = Random(seed), range(keys) if isinstance(keys, int) else keys
+    values, busy, events = {}, {}, []
+    while calls or len(busy) > 1:  # the last call stays open
+        process = dice.randrange(5)
+        if dice.random() < 0.05:
+            events.append(event("info", "nemesis", "partition"))
+        if process in busy:
+            f, value, key = busy.pop(process)
+            end = dice.choice(["ok"] * 8 + ["fail", "info"])
+            if f == "write" and end != "fail":
+                values[key] = value
+            events.append(event(end, process, f, values.get(key) if f == "read" else value, key))
+        elif calls:
+            calls -= 1
+            busy[process] = *dice.choice([("read", None), ("write", calls)]), dice.choice(keys)
+            events.append(event("invoke", process, *busy[process]))
+    if wrong is not None:
+        for f, value, answer in (("write", -1, -1), ("write", -2, -2), ("read", None, -1)):
+            events += [event("invoke", 9, f, value, wrong), event("ok", 9, f, answer, wrong)]
+    return events
+
+
+def write_history(path: Path, events) -> Path:
+    lines = (it if isinstance(it, str) else json.dumps(it) for it in events)
+    path.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    return path

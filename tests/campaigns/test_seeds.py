@@ -21,20 +21,11 @@ from comitia.campaigns.folder import claimed
 from comitia.campaigns.ranges import Ranges
 from comitia.cli.sim import command
 from comitia.sim.campaign import Tally
-from comitia.sim.run import Settings
 from comitia.sim.twice import certain
 
-from .own import run, seeds_in, start, until
+from .own import CALM, alone, at_the_gate, run, seeds_in, start, until
 
-CALM = Settings(faults=("delay",))
 slow = pytest.mark.slow
-
-
-def alone(load, span):
-    tally = Tally()
-    for seed in span:
-        tally.add(certain(load(), seed, CALM))
-    return tally
 
 
 def with_three(tokens, span):
@@ -226,8 +217,8 @@ def test_a_missing_extra_is_named(monkeypatch):
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
     gate, line = tmp_path / "gate", "sim tokens:WAITS --seeds 60 --faults delay --jobs 1 --out out"
-    with start(tmp_path, line, GATE=str(gate)) as driver:
-        until(gate.with_suffix(".reached").exists, driver)
+    with start(tmp_path, line) as driver:
+        until(lambda: at_the_gate(tmp_path), driver)
         until(lambda: seeds_in(tmp_path / "out"), driver)
         driver.send_signal(number)
         said = driver.communicate()[0]  # ends when the child, which hangs, has ended as well
@@ -236,7 +227,7 @@ def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
         assert f"interrupted after {len(seeds_in(tmp_path / 'out'))} of 60 seeds" in said
         line = said.split("go on:   PYTHONHASHSEED=1 comitia ")[1].splitlines()[0]
     gate.touch()
-    code, said = run(tmp_path, line, GATE=str(gate))
+    code, said = run(tmp_path, line)
     assert (code, "✔ 60 of 60 seeds clean" in said) == (0, True), said
     assert seeds_in(tmp_path / "out") == list(range(60))
 

@@ -21,16 +21,33 @@ if TYPE_CHECKING:
     from comitia.campaigns.bundle import Bundle
     from comitia.campaigns.engines import SparkJobs
     from comitia.campaigns.errors import CampaignError
+    from comitia.campaigns.judging import SplitVerdict, histories
     from comitia.campaigns.results import Results
+    from comitia.campaigns.searching import search
     from comitia.campaigns.simulating import seeds
+    from comitia.campaigns.splitting import Unsplittable
 
-__all__ = ["Bundle", "CampaignError", "Results", "SparkJobs", "seeds"]
+__all__ = [
+    "Bundle",
+    "CampaignError",
+    "Results",
+    "SparkJobs",
+    "SplitVerdict",
+    "Unsplittable",
+    "histories",
+    "search",
+    "seeds",
+]
 
 _MODULES = {
     "Bundle": "bundle",
     "CampaignError": "errors",
     "Results": "results",
     "SparkJobs": "engines",
+    "SplitVerdict": "judging",
+    "Unsplittable": "splitting",
+    "histories": "judging",
+    "search": "searching",
     "seeds": "simulating",
 }
 
@@ -39,4 +56,6 @@ def __getattr__(name: str) -> Any:
     """Import on demand, so that a child loads only the code of its own kind of campaign."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if name == "search":
+        import_module(f"{__name__}.engines").needed("numpy", "search")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

@@ -7,7 +7,7 @@ import sys
 import time
 import uuid
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future, wait
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -106,7 +106,7 @@ class Crew:
         task: Callable[[range], tuple[Any, ...]],
         patience_s: float = PATIENCE_S,
         hopeless: Callable[[range, str], Any] | None = None,
-    ) -> Iterator[tuple[range, Any]]:
+    ) -> Generator[tuple[range, Any], None, None]:
         """Run `task(piece)`, a generator function with its arguments, for every piece; yield each
         piece with the last item of its task, as the answers arrive.
 

@@ -18,6 +18,8 @@ class BreadthFirst(Search):
     """`parents` maps every state seen to the state from which it was first reached."""
 
     parents: dict[State, State | None]
+    level: list[State]
+    """The states that are to be expanded next."""
     here: State
     """The state being expanded."""
     _doubt = DOUBT
@@ -27,30 +29,46 @@ class BreadthFirst(Search):
         return len(self.parents)
 
     def one_pass(self) -> Report:
-        self.parents = {}
-        try:
-            level = self.enter(self.space.initial(), None)
-        except Violation as violation:
-            return self.broken([], violation)
-        while level and not self.cut:
-            self.depth += 1
-            if self.limits.depth is not None and self.depth >= self.limits.depth:
-                self.cut = f"depth {self.limits.depth}"
-                break
-            following: list[State] = []
-            try:
-                for fresh in self.expand_level(level):
-                    following += fresh
-            except Violation as violation:
-                return self.broken(self.path(self.here), violation)
-            level = following
+        broken = self.begin()
+        while broken is None:
             if self.count() >= self._doubt:
                 self._doubt = 2 * self.count()
                 if self.space.doubtful():
                     return self.end()  # the verdict of this pass is void
                 if (deadlock := self.deadlock(self.count())) is not None:
                     return deadlock
-        return self.verdict()
+            if self.cut or not self.waiting():
+                return self.verdict()
+            self.depth += 1
+            if self.limits.depth is not None and self.depth >= self.limits.depth:
+                self.cut = f"depth {self.limits.depth}"
+                return self.verdict()
+            broken = self.advance()
+        return broken
+
+    def begin(self) -> Report | None:
+        """Make the first level; return a report if one of its states breaks a property."""
+        self.parents = {}
+        try:
+            self.level = self.enter(self.space.initial(), None)
+        except Violation as violation:
+            return self.broken([], violation)
+        return None
+
+    def advance(self) -> Report | None:
+        """Make the next level; return a report if a step to it breaks a property."""
+        following: list[State] = []
+        try:
+            for fresh in self.expand_level(self.level):
+                following += fresh
+        except Violation as violation:
+            return self.broken(self.path(self.here), violation)
+        self.level = following
+        return None
+
+    def waiting(self) -> int:
+        """Return the number of states in the last level."""
+        return len(self.level)
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:
         """Yield the new states that the states of `level` lead to, until a limit is reached."""

@@ -24,6 +24,8 @@ class Learning:
     """Whether new numbers may be given and new steps made: not in a child of a parallel search."""
 
     allowed: ClassVar[bool] = True
+    numbered: ClassVar[list[Any] | None] = None
+    """If set, it receives each value that gets a number, so that processes can be compared."""
 
 
 class Numbers(Generic[T]):
@@ -53,6 +55,8 @@ class Numbers(Generic[T]):
         if number > MASK:
             raise OverflowError(f"more than {MASK + 1} distinct values of one part of a state")
         self.values.append(value)
+        if Learning.numbered is not None:
+            Learning.numbered.append(value)
         return number
 
 

@@ -90,7 +90,8 @@ class Space(Protocol):
     def richer(self, state: State) -> Sequence[State]:
         """Return states that, if reachable, can do everything `state` can, and more.
 
-        A search that has met one of them has nothing to learn from `state`.
+        A search that has met one of them has nothing to learn from `state`.  They differ from
+        `state` only in its last two bytes, and only those decide which they are.
         """
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:

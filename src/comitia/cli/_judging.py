@@ -148,7 +148,7 @@ def _stages(file: str, how: How, began: float) -> Iterator[Judged]:
     end = began + how.timeout_s
     try:
         if ":" in how.model:
-            found = replace(found, notes=(*found.notes, *_no_states(verdict, _model(how))))
+            found = replace(found, notes=(*found.notes, *no_states(verdict, model_of(how))))
         found = replace(found, text=str(verdict))
         yield found
         if how.picture:
@@ -166,7 +166,7 @@ def _alike(keys: set[Any]) -> Iterator[str]:
             yield f"key {key} was noted as a number and as text: judged as two objects"
 
 
-def _no_states(verdict: Verdict, model: Model) -> Iterator[str]:
+def no_states(verdict: Verdict, model: Model) -> Iterator[str]:
     """Yield a note if `step` of a user's model returned a value not meant as a state."""
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
@@ -184,8 +184,8 @@ def _no_states(verdict: Verdict, model: Model) -> Iterator[str]:
 
 def _verdict(noted: Recorded, how: How, expired: Expired) -> Verdict:
     from comitia.history import HistoryError, check, isolation, operations, sequential, sessions
-    from comitia.history.answers import as_jepsen_means, unclear
-    from comitia.history.formats.readers import independent, looks_independent
+    from comitia.history.answers import as_jepsen_means, meant
+    from comitia.history.formats.readers import independent, keyed
 
     events = list(independent(noted.events)) if how.independent else noted.events
     kinds = Counter(event.type for event in events)
@@ -193,24 +193,14 @@ def _verdict(noted: Recorded, how: How, expired: Expired) -> Verdict:
         raise HistoryError("every operation failed: there is nothing to judge")
     if how.claim in LEVELS:
         return isolation(events, how.claim, initial=_initial(how), expired=expired)
-    if not how.independent and looks_independent(events):
-        raise HistoryError(
-            "values look like [key value], as Jepsen's independent writes them: say --independent"
-        )
-    history = operations(events)
-    echoes = noted.echoes if how.echo is None else how.echo
-    if echoes:
-        history = as_jepsen_means(history)
+    history = operations(events if how.independent else keyed(events, False))
     if how.claim == "sessions":
+        echoes = noted.echoes if how.echo is None else how.echo
+        history = as_jepsen_means(history) if echoes else history
         return sessions(history, initial=_initial(how), expired=expired)
-    model = _model(how)
-    if how.echo is None and not echoes and (f := unclear(history, model)) is not None:
-        raise HistoryError(
-            f"every {f} answers its own argument: say --echo if that only repeats the call, as "
-            "Jepsen writes it, or --no-echo if the server answered so"
-        )
+    model = model_of(how)
     judge = sequential if how.claim == "sequential" else check
-    return judge(history, model, expired=expired)
+    return judge(meant(history, model, noted.echoes, how.echo), model, expired=expired)
 
 
 def _initial(how: How) -> Any:
@@ -223,7 +213,8 @@ def _initial(how: How) -> Any:
         raise HistoryError(f"--initial is not JSON: {error}") from error
 
 
-def _model(how: How) -> Model:
+def model_of(how: How) -> Model:
+    """Return the model that the options name."""
     from comitia.history import MODELS, Bank, HistoryError, Register, Store
 
     if how.initial is None:

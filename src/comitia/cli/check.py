@@ -19,11 +19,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from comitia.cli._allowed import free_memory, processors
+from comitia.cli._engines import PROCESSES, bundle_of, on_option, slots
 from comitia.cli._named import named, protocol_named, refined
+from comitia.cli._signals import stopping_like_ctrl_c
 from comitia.cli._specifications import loaded, recording, specification_options
 
 if TYPE_CHECKING:
-    from comitia.check import Limits, Progress, Report, System
+    from comitia.check import Limits, Progress, Report, Space, System
     from comitia.kernel import Codec, Invariant, Model, Protocol, View
     from comitia.tla import Spec
     from comitia.tla.walk import Recording
@@ -63,6 +65,13 @@ class Target:
 @click.option("--seed", type=int, default=1, show_default=True, help="The seed of --search walk.")
 @click.option(
     "--jobs", type=click.IntRange(1), help="Processes of --search breadth.  [default: one a core]"
+)
+@on_option
+@click.option(
+    "--folder",
+    type=click.Path(file_okay=False),
+    help="Keep the states in this folder, which all workers see, and not in memory; the same "
+    "command then continues the search.",
 )
 @click.option("--depth", type=click.IntRange(1), help="Follow a run for at most so many steps.")
 @click.option("--states", type=click.IntRange(1), help="Stop after this many distinct states.")
@@ -105,6 +114,8 @@ def command(
     search: str,
     seed: int,
     jobs: int | None,
+    on: str,
+    folder: str | None,
     depth: int | None,
     states: int | None,
     seconds: float | None,
@@ -133,6 +144,10 @@ def command(
 
     if search == "walk" and states is None and seconds is None:
         raise click.UsageError("walks never end: give --seconds or --states")
+    if on != PROCESSES and folder is None:
+        raise click.UsageError(f"the workers of {on} need a --folder that they all see")
+    if folder is not None and (search != "breadth" or protocol.endswith(".tla")):
+        raise click.UsageError("--folder serves the breadth-first search of a model in Python")
     limits = Limits(
         states=states, depth=depth, seconds=seconds, memory_mib=memory or _most_memory()
     )
@@ -156,9 +171,12 @@ def command(
     bounds += [("--invariant", value) for value in invariants]
     bounds += [("--property", value) for value in properties]
     words = [*arguments, *(word for bound in bounds for word in bound)]
-    target = _target(protocol, words, refines)
+    target = _target(protocol, list(words), refines)
     try:
-        report = _search(target, search, limits, seed, jobs)
+        if folder is None:
+            report = _search(target, search, limits, seed, jobs)
+        else:
+            report = _search_on_disk(target, (protocol, words, refines), limits, folder, on, jobs)
     except WrongModel as error:
         raise click.UsageError(f"{target.name}: {error}") from error
     if trace is not None and report.story is not None:
@@ -234,11 +252,47 @@ def _search(target: Target, search: str, limits: Limits, seed: int, jobs: int | 
     with _Display(target.name) as display:
         match search:
             case "breadth":
-                return on_all_cores(space, limits, display.show, jobs or processors())
+                report = on_all_cores(space, limits, display.show, jobs or processors())
+                if report.cut.endswith("memory"):
+                    report.cautions.append("with --folder, the search keeps its states on disk")
+                return report
             case "depth":
                 return depth_first(space, limits, display.show)
             case _:
                 return random_walks(space, limits, seed, display.show)
+
+
+def _search_on_disk(
+    target: Target,
+    named_by: tuple[str, list[str], str | None],
+    limits: Limits,
+    folder: str,
+    on: str,
+    jobs: int | None,
+) -> Report:
+    from comitia import campaigns
+
+    load, bundle = partial(_space, *named_by), bundle_of(named_by[0], named_by[2:])
+    try:
+        with _Display(target.name) as display, stopping_like_ctrl_c():
+            report = campaigns.search(
+                load, folder, limits, display.show, on=on, jobs=slots(on, jobs), bundle=bundle
+            )
+    except campaigns.CampaignError as error:
+        raise click.UsageError(str(error)) from error
+    if report.cut:
+        report.cautions.append(f"with --folder {folder}, a search goes on after its last level")
+    return report
+
+
+def _space(protocol: str, words: list[str], refines: str | None) -> Space:
+    """Return the space that a command line names, in the driver or in a worker."""
+    from comitia.campaigns.bundle import shipped
+    from comitia.check import space_of
+
+    target = _target(protocol, list(words), refines and shipped(refines))
+    assert target.what is not None
+    return space_of(target.what, target.promises, target.codec)
 
 
 def _usual_place(target: Target, ending: str = ".jsonl") -> str:

@@ -12,7 +12,9 @@ from pathlib import Path
 import click
 
 from comitia.cli._allowed import processors
+from comitia.cli._engines import PROCESSES, on_option
 from comitia.cli._judging import LEVELS, How, Judged, judge, own_model
+from comitia.cli._splitting import judge_in_parts, judge_large, too_large, why_whole
 from comitia.cli._stored import histories, make_room
 
 MODELS = (
@@ -74,9 +76,17 @@ def command() -> None:
     default=60.0,
     show_default=True,
     type=click.FloatRange(0, min_open=True),
-    help="Seconds a file may take, explanation and picture included.",
+    help="Seconds a file may take, explanation and picture included; if the file is split, "
+    "each of its keys.",
 )
 @click.option("--jobs", type=click.IntRange(1), help="Files at once; default: one a processor.")
+@on_option
+@click.option(
+    "--folder",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Split the history by key in this folder, which all workers see; the same command then "
+    "continues.  Default: a temporary folder, for a file that is too large for the memory.",
+)
 @click.option("--initial", help="What registers hold at first, as JSON.  Default: null.")
 @click.option("--independent", is_flag=True, help="Values are [key, value] (Jepsen's independent).")
 @click.option(
@@ -92,6 +102,8 @@ def verify(
     html: str | None,
     timeout: float,
     jobs: int | None,
+    on: str,
+    folder: Path | None,
     initial: str | None,
     independent: bool,
     echo: bool | None,
@@ -111,8 +123,13 @@ def verify(
     chosen = [file for path in files for file in _files(path)]
     if html is not None and Path(html).resolve() in {Path(file).resolve() for file in chosen}:
         raise click.BadParameter(f"{html} is a history: the picture would replace it")
+    if folder is not None and (why := why_whole(claim)):
+        raise click.UsageError(f"this history cannot be split: {why}.  Leave out --folder")
+    if folder is None and on != PROCESSES:
+        raise click.UsageError(f"the workers of {on} need a --folder that they all see")
+    each = _all(chosen, how, jobs) if folder is None else _split(chosen, how, folder, on, jobs)
     found: list[Judged] = []
-    for judged in _progress(_all(chosen, how, jobs), len(chosen)):
+    for judged in _progress(each, len(chosen)):
         found.append(judged)
         if output == "table":
             click.echo(_line(judged), err=bool(judged.error))
@@ -199,10 +216,21 @@ def _files(path: str) -> list[str]:
         raise click.BadParameter(f"{path}: {error}") from error
 
 
+def _split(
+    files: Sequence[str], how: How, folder: Path, on: str, jobs: int | None
+) -> Iterator[Judged]:
+    """Judge one file after the other, each in parts and with a folder of its own."""
+    for number, file in enumerate(files, 1):
+        yield judge_in_parts(file, how, folder / f"history-{number}", on, jobs)
+
+
 def _all(files: Sequence[str], how: How, jobs: int | None) -> Iterator[Judged]:
     """Judge the files, several at once; yield each result when it is ready."""
+    large = list(filter(too_large, files))
+    yield from (judge_large(file, how, jobs) for file in large)
+    files = [file for file in files if file not in large]
     workers = min(len(files), jobs or processors())
-    if workers == 1:
+    if workers <= 1:
         yield from (judge(file, how) for file in files)
         return
     from concurrent.futures import ProcessPoolExecutor, as_completed  # slow to import

@@ -216,6 +216,36 @@ def unclear(operations: Sequence[Operation], model: Model) -> str | None:
     return None
 
 
+def meant(
+    operations: list[Operation], model: Model, echoes: bool, told: bool | None
+) -> list[Operation]:
+    """Return the operations without echoes; raise HistoryError if echoes look like answers.
+
+    `echoes`: the file has Jepsen's format.  `told`: the user's word on it, which decides.
+    """
+    if echoes if told is None else told:
+        return as_jepsen_means(operations)
+    if told is None and (f := unclear(operations, model)) is not None:
+        raise HistoryError(
+            f"every {f} answers its own argument: say --echo if that only repeats the call, as "
+            "Jepsen writes it, or --no-echo if the server answered so"
+        )
+    return operations
+
+
+def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
+    """Return all that this module concludes from one operation about the others.
+
+    With two operations of each kind, a part of a history is understood like the whole.
+    """
+    f, value, output = operation.f, operation.value, operation.output
+    if not _says(operation):
+        return f, value is None
+    heard = _HEARD.get(type(model), {}).get(f)
+    impossible = heard is not None and _is_none(heard, output)
+    return f, value is None, output == value, _same(output, value), impossible
+
+
 def _says(operation: Operation) -> bool:
     return operation.output is not None and operation.output is not UNKNOWN
 

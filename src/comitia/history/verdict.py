@@ -103,6 +103,16 @@ class Verdict:
         return False if False in answers else None if None in answers else True
 
     @property
+    def operations(self) -> int:
+        """The number of operations that were judged."""
+        return len(self.history)
+
+    @property
+    def objects(self) -> int:
+        """The number of independent objects."""
+        return len({part.key for part in self.parts})
+
+    @property
     def broken(self) -> Part | None:
         """The first part that is not ok."""
         return next((part for part in self.parts if part.ok is False), None)
@@ -127,10 +137,9 @@ class Verdict:
     @property
     def summary(self) -> str:
         """The answer without its explanation, which can take longer."""
-        count = len(self.history)
+        count = self.operations
         if self.ok:
-            keys = len({part.key for part in self.parts})
-            objects = "one object" if keys == 1 else f"{keys} objects"
+            objects = "one object" if self.objects == 1 else f"{self.objects} objects"
             notes = "".join(f"; {part.note}" for part in self.parts[:FEW] if part.note)
             return f"{self.claim}: {count} operations, {objects}{notes}"
         if self.ok is None:
@@ -148,7 +157,7 @@ class Verdict:
         found = None if self.broken is None else self.broken.contradiction
         if found is None:
             return self.summary
-        count, where = len(self.history), self._where
+        count, where = self.operations, self._where
         return (
             f"not {self.claim}: {where}{len(found.operations)} of {count} operations"
             f"{_when(found)}\n{'; '.join(found.reasons)}"

@@ -10,7 +10,7 @@ from comitia.sim.run import Failure, Outcome
 
 @dataclass
 class Tally:
-    """The results of a campaign so far; of the failures, the first of each promise is kept."""
+    """The results of a campaign so far; of the failures, it keeps the first per invariant."""
 
     seeds: int = 0
     steps: int = 0
@@ -19,9 +19,9 @@ class Tally:
     virtual_ms: int = 0
     failed: int = 0
     broken: dict[str, int] = field(default_factory=Counter)
-    """How many seeds broke each promise."""
+    """How many seeds broke each invariant."""
     first: dict[str, Failure] = field(default_factory=dict)
-    """By promise: the failure with the smallest seed."""
+    """By invariant: the failure with the smallest seed."""
 
     def add(self, outcome: Outcome) -> None:
         """Count one seed."""

@@ -50,6 +50,8 @@ class Recorded:
     """Does every `ok` repeat the argument of its call, as Jepsen writes it?"""
     notes: list[str] = field(default_factory=list)
     """Notes on the text for readers of the verdict."""
+    strange: dict[str, None] = field(default_factory=dict)
+    """Descriptions of the entries that are no events."""
 
     @contextmanager
     def placed(self) -> Iterator[None]:
@@ -57,18 +59,30 @@ class Recorded:
         try:
             yield
         except EventError as error:
-            line = line_of(self.text, self.places[error.position])
-            raise HistoryError(f"line {line}: {error.why}") from error
+            raise HistoryError(f"line {self.line(error.position)}: {error.why}") from error
+
+    def line(self, event: int) -> int:
+        """Return the line of the event with this index."""
+        return line_of(self.text, self.places[event])
 
 
 def gathered(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> Recorded:
     """Return the events among `entries`, which have positions.  Raises HistoryError for others."""
+    found = collected(text, entries, echoes=echoes)
+    if all(event.type == "info" for event in found.events):
+        seen = f", but entries {'; '.join(list(found.strange)[:5])}" if found.strange else ""
+        raise HistoryError(f"no events: no client's invoke, ok or fail{seen}")
+    settle(found)
+    return found
+
+
+def collected(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> Recorded:
+    """Return the events among `entries` in their order; they may be only a part of a history."""
     found = Recorded(text, echoes=echoes)
-    strange: dict[str, None] = {}
     reached = 0
     try:
         for place, entry in entries:
-            event = _event(entry, text, place, strange)
+            event = _event(entry, text, place, found.strange)
             reached = place
             if event is not None:
                 found.events.append(event)
@@ -78,21 +92,22 @@ def gathered(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> 
         if not found.events or len(_NAMES_TYPE.findall(text, reached)) > 1:
             raise HistoryError(f"after line {line_of(text, reached)}: {error}") from error
         found.notes.append("the end is cut off: judged without the last line")
-    if all(event.type == "info" for event in found.events):
-        seen = f", but entries {'; '.join(list(strange)[:5])}" if strange else ""
-        raise HistoryError(f"no events: no client's invoke, ok or fail{seen}")
+    return found
+
+
+def settle(found: Recorded) -> None:
+    """Decide the questions that concern a whole history: who its clients are, and its order."""
     _named(found)
     _put_in_order(found)
-    return found
 
 
 def _named(found: Recorded) -> None:
     """If no event names a process, assign all events to one client."""
-    nameless = [n for n, event in enumerate(found.events) if event.process is _ONLY]
+    nameless = [n for n, event in enumerate(found.events) if event.process == _ONLY]
     if len(nameless) == len(found.events):
         found.notes.append("no event names its process: taken for one client")
     elif nameless:
-        line = line_of(found.text, found.places[nameless[0]])
+        line = found.line(nameless[0])
         raise HistoryError(f"line {line}: no process")
 
 
@@ -103,13 +118,13 @@ def _put_in_order(found: Recorded) -> None:
         found.places = [found.places[n] for n in order]
         found.notes.append("clients' histories one behind the other: put in the order of time")
     elif (back := namesake(found.events)) is not None:
-        line = line_of(found.text, found.places[back])
+        line = found.line(back)
         raise HistoryError(
             f"line {line}: process {found.events[back].process} goes far back in time: clients of "
             "one name, in files that were joined?  Give each its own, or leave out the times"
         )
     elif (back := goes_back(found.events)) is not None:
-        line = line_of(found.text, found.places[back])
+        line = found.line(back)
         found.notes.append(f"line {line}: the time goes back; judged in the order of the file")
 
 

@@ -57,6 +57,17 @@ def recorded(text: str) -> Recorded:
     )
 
 
+def keyed(events: list[Event], are_independent: bool) -> list[Event]:
+    """Return the events with their keys; raise HistoryError if keys seem to hide in the values."""
+    if are_independent:
+        return list(independent(events))
+    if looks_independent(events):
+        raise HistoryError(
+            "values look like [key value], as Jepsen's independent writes them: say --independent"
+        )
+    return events
+
+
 def independent(events: Iterable[Event]) -> Iterator[Event]:
     """Split values that are (key, value) pairs, as Jepsen's `independent` writes them."""
     for event in events:

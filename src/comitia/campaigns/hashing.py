@@ -1,0 +1,48 @@
+"""A hash that is the same in every process, unlike Python's for text, None and classes."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any
+from zlib import crc32
+
+import msgspec
+
+from comitia.kernel import Log, Table
+
+
+def steady(value: Any, *, fields: bool = False) -> int:
+    """Return a hash that equal values share, whatever the order of their sets.
+
+    Objects of other classes may define equality as they like, so they all have one hash.  With
+    `fields`, records, classes and the members of enumerations are told apart as well.
+    """
+    if isinstance(value, int | float):
+        return hash(value) if value == value else 0
+    if isinstance(value, str):
+        return crc32(value.encode(errors="surrogatepass"))
+    if isinstance(value, bytes):
+        return crc32(value)
+    if isinstance(value, tuple | Log):
+        return hash(tuple([steady(item, fields=fields) for item in value]))
+    if isinstance(value, frozenset):
+        return hash(frozenset([steady(item, fields=fields) for item in value]))
+    if value is None or not fields:
+        return -7
+    return steady((type(value).__name__, _fields(value)), fields=True)
+
+
+def _fields(value: Any) -> Any:
+    if isinstance(value, msgspec.Struct):
+        return msgspec.structs.astuple(value)
+    if isinstance(value, Mapping | Table):
+        return frozenset(steady(pair, fields=True) for pair in value.items())
+    if isinstance(value, Enum):
+        return value.name
+    if isinstance(value, type):
+        return value.__name__
+    if dataclasses.is_dataclass(value):
+        return tuple(getattr(value, it.name) for it in dataclasses.fields(value) if it.compare)
+    return tuple(getattr(value, it.name) for it in getattr(value, "__attrs_attrs__", ()) if it.eq)

@@ -1,0 +1,228 @@
+"""A search on disk is the search in memory, state for state, however its work is divided."""
+
+from __future__ import annotations
+
+import signal
+import tracemalloc
+from functools import partial
+from itertools import count
+
+import pytest
+from click.testing import CliRunner
+
+from comitia import campaigns, protocols
+from comitia.campaigns import CampaignError, levels, searching, steps
+from comitia.check import Limits, System, breadth_first, space_of
+from comitia.cli.check import command
+
+from .own import Inline, facts, model, run, start, until
+
+slow = pytest.mark.slow
+
+
+@pytest.fixture
+def divided(monkeypatch):
+    """Let workers handle all but the smallest levels, in many pieces and parts."""
+    monkeypatch.setattr(searching, "ALONE", 5)
+    monkeypatch.setattr(levels, "BLOCK", 20)
+    monkeypatch.setattr("os.fsync", lambda descriptor: None)
+    yield
+    steps._pupils.clear()
+
+
+def grid(size=6, invariant=None, sometimes=None, wraps=False, initial=((0, 0, 0),)):
+    """Three counters; `invariant` and `sometimes` are the one state that is wrong, or wanted."""
+
+    def following(state):
+        for axis, value in enumerate(state):
+            if value + 1 < size:
+                yield axis, (*state[:axis], value + 1, *state[axis + 1 :])
+        if wraps and state == (1, 0, 0):
+            yield "back", (0, 0, 0)
+
+    return space_of(
+        System(
+            initial,
+            following,
+            invariants={"Elsewhere": lambda state: state != invariant} if invariant else {},
+            sometimes={"there": lambda state: state == sometimes} if sometimes else {},
+        )
+    )
+
+
+def counter():
+    return space_of(System([0], lambda n: [("up", (n + 1) % 40), ("jump", n * 3 % 40)]))
+
+
+SPACES = {
+    "all runs end": grid,
+    "a state is wrong": partial(grid, invariant=(3, 2, 4)),
+    "an initial state is wrong": partial(grid, invariant=(1, 1, 1), initial=[(0, 0, 0), (1, 1, 1)]),
+    "a deadlock": partial(grid, 4, wraps=True),
+    "a goal": partial(grid, 4, sometimes=(2, 3, 1)),
+    "a goal out of reach": partial(grid, 3, sometimes=(9, 9, 9)),
+    "states of one part": counter,
+}
+
+
+@pytest.mark.parametrize("name", SPACES)
+def test_a_system_gives_the_report_of_one_process(name, divided, tmp_path):
+    report = campaigns.search(SPACES[name], tmp_path, on=Inline(), jobs=2)
+    assert facts(report) == facts(breadth_first(SPACES[name]()))
+
+
+@pytest.mark.parametrize(
+    ("line", "jobs"),
+    [
+        ("commit three_phase_splits", 1),
+        ("commit three_phase_splits", 3),
+        pytest.param("paxos quorums_that_miss", 2, marks=slow),  # symmetry, and a second pass
+        pytest.param("raft elections --servers 2", 3, marks=slow),  # richer states
+    ],
+)
+def test_a_model_gives_the_report_of_one_process(line, jobs, divided, tmp_path):
+    report = campaigns.search(model(line), tmp_path, on=Inline(), jobs=jobs)
+    assert facts(report) == facts(breadth_first(model(line)()))
+
+
+@slow
+def test_a_search_that_is_interrupted_again_and_again_ends_with_the_same_counts(divided, tmp_path):
+    def interrupt(number, given):
+        if number == 30:
+            raise KeyboardInterrupt
+        return ""
+
+    load, cuts = model("paxos quorums_that_miss"), []
+    while (report := campaigns.search(load, tmp_path, on=Inline(interrupt), jobs=1)).cut:
+        cuts.append(report.passes)
+    assert len(cuts) >= 2
+    assert facts(report) == facts(breadth_first(load()))
+    assert facts(campaigns.search(load, tmp_path, on=Inline(), jobs=1)) == facts(report)
+    assert [path.name for path in tmp_path.glob("pass-*")] == ["pass-2"]
+
+
+CUBE = """
+import os, time
+from comitia.check import System
+from comitia.campaigns import searching
+
+searching.ALONE = 60
+
+
+def following(state):
+    if state in ((4, 4, 4), (6, 6, 6)) and not os.path.exists(f"stopped-at-{state[0]}"):
+        open(f"stopped-at-{state[0]}", "w").close()
+        time.sleep(3600)
+    for axis, value in enumerate(state):
+        yield axis, (*state[:axis], (value + 1) % 12, *state[axis + 1 :])
+
+
+MODEL = System([(0, 0, 0)], following)
+"""
+
+
+@slow
+def test_the_command_goes_on_after_ctrl_c_and_after_a_kill(tmp_path):
+    (tmp_path / "cube.py").write_text(CUBE)
+    line = "check cube:MODEL --folder search --jobs 2"
+    for at, number in ((4, signal.SIGINT), (6, signal.SIGKILL)):
+        with start(tmp_path, line) as driver:
+            until((tmp_path / f"stopped-at-{at}").exists, driver)
+            driver.send_signal(number)
+            said = driver.communicate()[0]
+        if number == signal.SIGINT:
+            assert (driver.returncode, "a search goes on after its last" in said) == (3, True), said
+    code, said = run(tmp_path, line)
+    assert (code, "1,728 states, 5,185 generated, depth 34" in said) == (0, True), said
+
+
+def test_a_task_that_lacks_memory_is_halved_and_the_report_says_so(divided, tmp_path):
+    engine = Inline(lambda number, _: "found that memory was short" * (number % 7 == 0))
+    report, expected = campaigns.search(grid, tmp_path, on=engine, jobs=1), breadth_first(grid())
+    assert "repeated in halves; the first found that memory was short" in report.cautions.pop()
+    assert facts(report) == facts(expected)
+
+
+def cube(size):
+    def following(state):
+        return [(at, (*state[:at], (state[at] + 1) % size, *state[at + 1 :])) for at in range(4)]
+
+    return space_of(System([(0, 0, 0, 0)], following))
+
+
+@slow
+def test_memory_does_not_grow_with_the_number_of_states(divided, tmp_path, monkeypatch):
+    """In memory, the second search takes a hundred bytes more for each further state."""
+    monkeypatch.setattr(levels, "BLOCK", 256)
+    monkeypatch.setattr(searching, "PIECE", 256)
+    monkeypatch.setattr(searching, "ARRIVED", 1024)
+    campaigns.search(partial(cube, 3), tmp_path / "imports", on=Inline(), jobs=1)
+    peaks = []
+    for size in (7, 11):
+        tracemalloc.start()
+        report = campaigns.search(partial(cube, size), tmp_path / str(size), on=Inline(), jobs=1)
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
+        assert report.states == size**4
+    assert peaks[1] - peaks[0] < 40 * (11**4 - 7**4)
+    assert sum(path.stat().st_size for path in tmp_path.glob("11/pass-1/*/*")) == 11**4 * (13 + 8)
+
+
+_built = count()
+
+
+def unsteady():
+    """Each process meets the same values in another order."""
+    steps = (1, 2) if next(_built) % 2 else (2, 1)
+    return space_of(System([0], lambda n: [(step, (n * 2 + step) % 500) for step in steps]))
+
+
+def test_a_model_that_differs_between_processes_is_refused(divided, tmp_path):
+    with pytest.raises(CampaignError, match="takes them in another order, in another process"):
+        campaigns.search(unsteady, tmp_path, on=Inline(), jobs=1)
+
+
+def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):
+    monkeypatch.setattr(searching, "ENDS", 10)
+    report = campaigns.search(partial(grid, 3), tmp_path)
+    assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
+
+
+def test_a_folder_with_a_damaged_level_or_another_model_is_refused(tmp_path):
+    campaigns.search(partial(grid, 3), tmp_path, Limits(depth=3))
+    with pytest.raises(CampaignError, match="belongs to another campaign"):
+        campaigns.search(partial(grid, 4), tmp_path)
+    next(tmp_path.glob("pass-1/level-1/*.seen")).write_bytes(b"")
+    with pytest.raises(CampaignError, match="is damaged"):
+        campaigns.search(partial(grid, 3), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("raft elects --folder f", "cannot check that"),
+        ("raft --on tcp://127.0.0.1:25001", "need a --folder"),
+        ("raft --search depth --folder f", "--folder serves the breadth-first search"),
+    ],
+)
+def test_the_command_explains_what_it_cannot_do_on_disk(line, said, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    result = CliRunner().invoke(command, line.split())
+    assert (result.exit_code, said in result.output) == (2, True), result.output
+
+
+def safety_models():
+    for name in protocols.names():
+        for make in protocols.load(name).models:
+            yield f"{name} {getattr(make, 'func', make).__name__}"
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("line", dict.fromkeys(safety_models()))
+def test_every_model_gives_the_report_of_one_process(line, divided, tmp_path):
+    load = model(line)
+    if (space := load()).eventually or space.leads_to:
+        pytest.skip("it asks for liveness")
+    limits = Limits(depth=breadth_first(space, Limits(states=5_000)).depth + 1)
+    report = campaigns.search(load, tmp_path, limits, on=Inline(), jobs=2)
+    assert facts(report) == facts(breadth_first(load(), limits))
