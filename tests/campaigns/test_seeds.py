@@ -9,6 +9,7 @@ import sys
 import zipfile
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -198,6 +199,12 @@ def test_a_script_without_a_guard_starts_once(tokens, tmp_path):
         "print(campaigns.seeds(functools.partial(tokens.named, 'PASSES'), range(4), jobs=1).lost)"
     )
     assert subprocess.check_output([sys.executable, "script.py"], text=True) == "started\n{}\n"
+
+
+@slow
+def test_the_example_of_the_page_runs():
+    page = (Path(__file__).parents[2] / "docs" / "campaigns.md").read_text()
+    exec(page.split("```python\n")[1].split("```")[0], {})
 
 
 @pytest.mark.parametrize("on", ["dask", "spark", "ray://127.0.0.1:25001", "127.0.0.1:25001", ""])

@@ -1,0 +1,121 @@
+"""Seeds and states per second and core, in one process, in two, and on Dask and Spark.
+
+    python benchmarks/engines.py [--seeds 600] [--states 1500000] [--engines dask,spark]
+    python benchmarks/engines.py --large 200000000 --folder FOLDER
+
+The clusters are local and have two workers.  The clock starts when an engine is ready, and includes
+the start of the children.  `--large` searches until it has that many states, and prints the memory
+of the largest process as the search grows.
+"""
+
+from __future__ import annotations
+
+import argparse
+import resource
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from comitia import campaigns, protocols
+from comitia.campaigns.engines import connected
+from comitia.check import Limits, Progress
+from comitia.cli.check import _space
+
+MODEL = partial(_space, "paxos", ["agreement", "--ballots", "2"], None)
+LARGE = partial(_space, "paxos", ["agreement", "--acceptors", "5", "--ballots", "3"], None)
+
+
+def local_dask() -> Any:
+    """Return a Dask cluster with two workers, without dashboards, that listens only on loopback."""
+    from distributed import Nanny, Scheduler, SpecCluster
+
+    # Without an address, Dask serves its health checks on all interfaces.
+    closed = {"host": "127.0.0.1", "dashboard": False, "dashboard_address": "127.0.0.1:0"}
+    worker = {"cls": Nanny, "options": {**closed, "nthreads": 1, "silence_logs": 50}}
+    scheduler = {"cls": Scheduler, "options": {**closed, "port": 0}}
+    return SpecCluster({0: worker, 1: worker}, scheduler, silence_logs=50)
+
+
+@contextmanager
+def engine(name: str) -> Iterator[Any]:
+    """Provide the argument `on` for a local cluster."""
+    if name == "dask":
+        with local_dask() as cluster:
+            yield cluster.scheduler_address
+    elif name == "spark":
+        with connected("local[2,4]") as spark:
+            for job in [spark.executor.submit(time.sleep, 0.2) for _ in range(2)]:
+                job.result()
+            yield spark.executor
+    else:
+        yield name
+
+
+def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
+    """Return seeds and states per second."""
+    began = time.monotonic()
+    results = campaigns.seeds(partial(protocols.load, "raft"), range(seeds), on=on, jobs=jobs)
+    assert results.tally.seeds == seeds
+    seeds_per_s = seeds / (time.monotonic() - began)
+    with tempfile.TemporaryDirectory() as folder:
+        report = campaigns.search(MODEL, folder, Limits(states=states), on=on, jobs=jobs)
+    return seeds_per_s, report.states / report.seconds
+
+
+def compare(engines: list[str], seeds: int, states: int) -> None:
+    """Print a row for each engine."""
+    print(
+        "| engine | seeds/s and core | ratio | states/s and core | ratio |\n|---|---|---|---|---|"
+    )
+    known: dict[int, tuple[float, float]] = {}
+    for name, jobs in [("processes", 1), ("processes", 2), *((name, 2) for name in engines)]:
+        if name != "processes" and not find_spec({"dask": "distributed", "spark": "pyspark"}[name]):
+            print(f"| {name} | pip install 'comitia[{name}]' |")
+            continue
+        with engine(name) as on:
+            found = rates(on, jobs, seeds, states)
+        known.setdefault(jobs, found)
+        against, word = (known[1], "one") if name == "processes" else (known[2], "two")
+        cells = [
+            f"{rate / jobs:,.0f} | {rate / other:.2f} of {word}"
+            for rate, other in zip(found, against, strict=True)
+        ]
+        print(f"| {name}, {jobs} | {' | '.join(cells)} |", flush=True)
+
+
+def large(states: int, folder: str) -> None:
+    """Print the memory of the driver and its children at each level."""
+    depths = set[int]()
+
+    def show(progress: Progress) -> None:
+        if progress.depth not in depths and progress.states > 100_000:
+            depths.add(progress.depth)
+            size = sum(path.stat().st_size for path in Path(folder).glob("pass-*/*/*"))
+            print(f"{progress.states:,} states, {progress.seconds:.0f} s, {size >> 20} MiB on disk")
+
+    report = campaigns.search(LARGE, folder, Limits(states=states), show)
+    driver, child = (
+        resource.getrusage(who).ru_maxrss >> 10
+        for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
+    )
+    print(f"{report}; the driver took at most {driver} MiB, and a child {child} MiB")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seeds", type=int, default=600)
+    parser.add_argument("--states", type=int, default=1_500_000)
+    parser.add_argument("--engines", default="dask,spark")
+    parser.add_argument("--large", type=int)
+    parser.add_argument("--folder")
+    options = parser.parse_args()
+    if options.large:
+        with tempfile.TemporaryDirectory(dir=options.folder) as temporary:
+            large(options.large, temporary)
+    else:
+        compare(list(filter(None, options.engines.split(","))), options.seeds, options.states)
