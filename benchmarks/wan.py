@@ -7,6 +7,11 @@ Asia, with round trips of 21.8, 169 and 189.2 ms.  A client at each site reads a
 back, one after the other, each on a key of its own; only messages between sites take time.  The
 very classes that the network runs are stepped here.  A leader sits in Southeast Asia; a client
 elsewhere sends its commands there and waits for the answer.
+
+The second table counts the wide-area delays until a client knows that its transaction is committed,
+among three and five sites that are all equally far apart.  Two-phase commit over a replicated log
+stores "prepared" and then "committed" in a majority of the sites.  It has its best case here: the
+coordinator and the leader of the log are at the client's site.
 """
 
 from __future__ import annotations
@@ -20,11 +25,15 @@ from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.abd.node import Abd
 from comitia.protocols.caspaxos.messages import Change
 from comitia.protocols.caspaxos.node import CasPaxos
+from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.messages import Transact
 from comitia.protocols.raft import PROTOCOL as RAFT
 
 SITES = {1: "West US 2", 2: "West Central US", 3: "Southeast Asia"}
 ROUND_TRIP_MS = {(1, 2): 21.8, (1, 3): 169.0, (2, 3): 189.2}
 ITERATIONS = 20
+DELAY_MS = 50.0
+"""The distance between any two sites of the second table, one way."""
 Then = Callable[[Any], None]
 
 
@@ -55,7 +64,7 @@ class Site(Out):
     def send(self, to: NodeId, message: Message) -> None:
         target, src = self.world.sites[to], self.node.id
         self.world.after(
-            one_way_ms(src, to),
+            self.world.one_way_ms(src, to),
             lambda: target.turn(lambda: target.node.on_message(src, message, target)),
         )
 
@@ -63,7 +72,7 @@ class Site(Out):
         self.timers[timer] = number = self.timers.get(timer, 0) + 1
         # Each site draws another moment, or elections would never end.
         low, high = after
-        delay_ms = low + (high - low) * self.node.id / len(SITES)
+        delay_ms = low + (high - low) * self.node.id / self.world.size
         self.world.after(delay_ms, lambda: self.fire(timer, number))
 
     def fire(self, timer: str, number: int) -> None:
@@ -96,12 +105,18 @@ class Site(Out):
 
 
 class World:
-    """Three sites and the time."""
+    """The sites and the time."""
 
-    def __init__(self, make: Callable[[NodeId, tuple[NodeId, ...]], Node]) -> None:
+    def __init__(
+        self,
+        make: Callable[[NodeId, tuple[NodeId, ...]], Node],
+        size: int = len(SITES),
+        distance: Callable[[NodeId, NodeId], float] = one_way_ms,
+    ) -> None:
+        self.size, self.one_way_ms = size, distance
         self.now_ms, self.number, self.tokens = 0.0, 0, 0
         self.heap: list[tuple[float, int, Callable[[], None]]] = []
-        voters = tuple(SITES)
+        voters = tuple(range(1, size + 1))
         self.sites = {id: Site(self, make(id, voters)) for id in voters}
         for site in self.sites.values():
             site.turn(lambda site=site: site.node.on_start(site))  # type: ignore[misc]
@@ -201,11 +216,40 @@ def rows() -> list[tuple[str, dict[NodeId, float]]]:
     return found
 
 
+def equally_far(a: NodeId, b: NodeId) -> float:
+    return 0.0 if a == b else DELAY_MS
+
+
+def delays(world: World, site: NodeId, requests: list[tuple[Request, object]]) -> float:
+    """Return how many wide-area delays the named `requests` take, one after the other."""
+    began = world.now_ms
+    for request, name in requests:
+        world.sites[site].request(request, name, lambda result: None)
+        world.run(lambda: not world.sites[site].waiting)
+    return (world.now_ms - began) / DELAY_MS
+
+
+def commits(size: int) -> dict[str, float]:
+    """Return the wide-area delays of one commit among `size` sites, by protocol."""
+    transaction = Transact(1, (), ((b"key", b"value"),))
+    logged = World(raft, size, equally_far)
+    logged.run(lambda: logged.now_ms > 10_000)
+    records: list[tuple[Request, object]] = [(Propose(v), v) for v in (b"prepared", b"committed")]
+    return {
+        "two-phase commit over Raft": delays(logged, leaders(logged)[0], records),
+        "Consus": delays(World(Consus, size, equally_far), 1, [(transaction, 1)]),
+    }
+
+
 def main() -> None:
-    """Print the table."""
+    """Print the tables."""
     print("read-modify-write, ms".ljust(38), *(name.rjust(16) for name in SITES.values()))
     for name, means in rows():
         print(name.ljust(38), *(f"{means[site]:16.1f}" for site in SITES))
+    three, five = commits(3), commits(5)
+    print("\na commit, wide-area delays".ljust(39), "3 sites".rjust(16), "5 sites".rjust(16))
+    for name in three:
+        print(name.ljust(38), f"{three[name]:16.1f}", f"{five[name]:16.1f}")
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from comitia import protocols
 from comitia.check import Limits, Outcome, Report, World, on_all_cores
 from comitia.explorer.page import PAGES
 from comitia.kernel import Model, Protocol, Reconfigure
+from comitia.protocols.commit import CONSUS
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
@@ -43,6 +44,7 @@ MODELS = {
 
 SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name != "commit"}
 """Nobody asks the nodes of two-phase commit for a transaction in the simulator."""
+SIMULATED["consus"] = CONSUS, Settings()
 SIMULATED["signed"] = SPECIFIED["byzantine"], Settings(options={"messages": "signed"})
 
 each_file = pytest.mark.parametrize("path", FILES.values(), ids=FILES)

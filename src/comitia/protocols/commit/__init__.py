@@ -4,6 +4,7 @@ Sources: Jim Gray, "Notes on Data Base Operating Systems", 1978 (two-phase commi
 "Nonblocking Commit Protocols", 1981 (three-phase commit); Jim Gray and Leslie Lamport, "Consensus
 on Transaction Commit", 2006 (Paxos Commit); C. Mohan, Bruce Lindsay, Ron Obermarck, "Transaction
 Management in the R* Distributed Database Management System", 1986 (presumed abort).
+The folder `consus` has transactions across data centres.
 
 **Left out**  The election of a new coordinator of three-phase
 commit (its timeouts alone decide); Paxos Commit's optimisation of bundled messages.
@@ -15,6 +16,7 @@ the acknowledgements of commits in memory, and asks for them again after a resta
 
 from comitia.kernel import Codec, Node, NodeId, Protocol
 from comitia.protocols.commit import messages, models
+from comitia.protocols.commit.consus import CONSUS
 from comitia.protocols.commit.invariants import Consistency
 from comitia.protocols.commit.specification import SPECIFICATIONS
 from comitia.protocols.commit.transactions import Transactions
@@ -49,6 +51,7 @@ PROTOCOL = Protocol(
             messages.Phase1b,
             messages.Phase2a,
             messages.Phase2b,
+            *CONSUS.codec.messages,
         ),
     ),
     make=make,
@@ -61,8 +64,9 @@ PROTOCOL = Protocol(
         models.three_phase_splits,
         models.paxos_commit,
         models.paxos_commit_quorums_that_miss,
+        *CONSUS.models,
     ),
-    specification=SPECIFICATIONS,
+    specification=(*SPECIFICATIONS, *CONSUS.specifications),
 )
 
 TRANSACTIONS = Protocol(
@@ -73,3 +77,5 @@ TRANSACTIONS = Protocol(
     promises=(),
     view=transactions_view,
 )
+
+__all__ = ["CONSUS", "PROTOCOL", "TRANSACTIONS", "make"]

@@ -148,6 +148,13 @@ class Past(Record):
         place = bisect_left(self.open, number)
         return number <= self.upto and self.open[place : place + 1] != (number,)
 
+    def including(self, number: int) -> Past:
+        """Return this report with one more transaction that is over."""
+        still = (*self.open, *range(self.upto + 1, number))
+        return Past(
+            self.coordinator, max(self.upto, number), tuple(n for n in still if n != number)
+        )
+
     def is_later_than(self, other: Past) -> bool:
         """Does this report cover more than `other`?  A transaction that is over stays so."""
         return (self.upto, -len(self.open)) > (other.upto, -len(other.open))

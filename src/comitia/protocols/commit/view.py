@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from comitia.kernel import Look, View
+from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.view import view as centre_view
 from comitia.protocols.commit.messages import ABORTED, COMMITTED, PRECOMMITTED, PREPARED, Begin
 from comitia.protocols.commit.paxos_commit import Acceptor, Leader
 from comitia.protocols.commit.seats import RESOURCE
@@ -17,9 +19,11 @@ LOOK = Look(
 )
 
 
-def view(node: ResourceManager | TransactionManager | Acceptor | Leader) -> View:
+def view(node: ResourceManager | TransactionManager | Acceptor | Leader | Consus) -> View:
     """Return the state of a member of one transaction."""
     match node:
+        case Consus():
+            return centre_view(node)
         case Acceptor():
             role, leader, state = "acceptor", None, ""
         case Leader():

@@ -1,5 +1,5 @@
 ---------------------------- MODULE TwoGenerals ----------------------------
-(* Jim Gray, "Notes on Data Base Operating Systems", 1978, section 5.8.3.3. *)
+(* Jim Gray, "Notes on Data Base Operating Systems", 1978.                   *)
 (* Two generals exchange messengers until dawn.  A messenger who is caught  *)
 (* is a Receive that never happens.                                         *)
 EXTENDS Naturals

@@ -1,0 +1,48 @@
+"""Consus: transactions across data centres, in three wide-area delays.
+
+Source: Robert Escriva and Robbert van Renesse, "Consus: Taming the Paxi", 2016.
+
+Every centre holds all data.  A transaction runs in one of them, its home, and commits if a majority
+of the centres would have run it the same way.  Read `messages.py`, `centre.py` (the commit), then
+`catching_up.py`.
+
+**Left out**  The replication inside a centre, which is one node here; changes of the centres.
+
+**Differs** The paper collects the votes with generalized Paxos, whose fast quorums need all of
+three centres.  Votes of different centres never conflict, so here each vote has its own instance of
+Paxos, and a majority suffices.  A centre that cannot lock a key at once votes no; it never waits
+and never takes a lock away.  The home locks when the transaction commits, not while it runs.
+"""
+
+from comitia.kernel import Codec, Protocol, Request
+from comitia.protocols.commit.consus import models
+from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.invariants import INVARIANTS
+from comitia.protocols.commit.consus.messages import MESSAGES, Get, Transact
+from comitia.protocols.commit.consus.specification import SPECIFICATION
+from comitia.protocols.commit.consus.view import LOOK, view
+
+
+def ask(token: int, verb: str, key: str, value: bytes) -> Request:
+    """Return a transaction of the simulator; every third write also changes a key of all."""
+    if verb == "read":
+        return Get(token, key.encode())
+    shared = ((b"shared", value),) if token % 3 == 0 else ()
+    return Transact(token, (), ((key.encode(), value if verb == "write" else None), *shared))
+
+
+CONSUS = Protocol(
+    name="consus",
+    source='Robert Escriva and Robbert van Renesse, "Consus: Taming the Paxi", 2016',
+    codec=Codec("consus", 1, MESSAGES),
+    make=Consus,
+    promises=INVARIANTS,
+    view=view,
+    look=LOOK,
+    stress={"patience_ms": ((20, 60), (200, 400)), "tidy_ms": ((50, 100),)},
+    ask=ask,
+    verbs=("read", "write", "delete"),
+    models=(models.consus, models.consus_take_over, models.consus_conflict),
+    sizes=(3, 3, 4, 5),
+    specification=SPECIFICATION,
+)

@@ -1,0 +1,197 @@
+"""The commit protocol of Consus: every centre votes, accepts votes, and learns.
+
+A centre counts its own acceptance without a message to itself.  That is safe, because everything
+that follows from it leaves the node only when the step is on disk.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from comitia.kernel import ZERO, Ballot, NodeId, Out, Request, Timer, received, replace
+from comitia.protocols.commit.consus.catching_up import CatchingUp
+from comitia.protocols.commit.consus.messages import (
+    Accepted,
+    Execution,
+    Get,
+    Look,
+    Name,
+    Promised,
+    Proposal,
+    Reads,
+    TakeOver,
+    Transact,
+    Vote,
+    Votes,
+    Writes,
+)
+from comitia.protocols.commit.consus.state import ABSENT, CONFLICT, TIDY, Kept, timer_of
+from comitia.protocols.commit.ending import MOST_OPEN
+
+LESS_OFTEN = 3
+"""The number of times that the patience doubles while centres take over from each other."""
+
+
+class Consus(CatchingUp):
+    """A data centre with a copy of all data."""
+
+    def on_start(self, out: Out) -> None:
+        for name in self.open:
+            self.wait(name, out)
+        if self.ended:
+            out.set_timer(TIDY, after=self.tidy_ms)
+
+    # The home runs a transaction.
+
+    def on_request(self, request: Request, out: Out) -> None:
+        match request:
+            case Look(key=key):
+                out.answer(request, self.data.get(key, ABSENT))
+            case Get(key=key):
+                version, value = self.data.get(key, ABSENT)
+                self.begin(request, ((key, version),), (), value, out)
+            case Transact(reads=reads, writes=writes):
+                self.begin(request, reads, writes, None, out)
+            case _:
+                super().on_request(request, out)
+
+    def begin(
+        self, request: Request, reads: Reads, writes: Writes, result: bytes | None, out: Out
+    ) -> None:
+        """A transaction leaves its home only with a vote of yes."""
+        versions = {key: self.version(key) for key, _ in writes} | dict(reads)
+        execution = Execution(self.id, self.begun + 1, tuple(sorted(versions.items())), writes)
+        if len(self.open) + len(self.ended) >= MOST_OPEN:
+            out.refuse(request, self.owed())
+        elif not execution.reads:
+            out.answer(request, result)  # it has touched no key
+        elif not self.can(execution):
+            out.refuse(request, CONFLICT)
+        else:
+            self.begun += 1
+            self.asked = self.asked.set(execution.name, (request, result))
+            self.see(execution, out)
+
+    def owed(self) -> str:
+        """Return the reason why this centre begins no more transactions."""
+        unaware = {centre for name in self.ended for centre in self.unaware(name)}
+        whom = ", ".join(f"n{centre}" for centre in sorted(unaware)) or "votes"
+        return f"{len(self.open) + len(self.ended)} transactions wait for {whom}"
+
+    # Ballot 0: every centre votes, and accepts the votes of all.
+
+    def can(self, execution: Execution) -> bool:
+        """Would the transaction read the same here, and can it lock its keys at once?"""
+        return all(self.version(key) == version for key, version in execution.reads) and not any(
+            execution.overwrites(kept.execution) or kept.execution.overwrites(execution)
+            for _, kept in self.open.items()
+            if kept.can
+        )
+
+    def see(self, execution: Execution, out: Out) -> Kept | None:
+        """Vote on a transaction if it is new here; return its state, or None if it has ended."""
+        name = execution.name
+        if name not in self.open and not self.knows(name):
+            can = self.can(execution)
+            self.open = self.open.set(name, Kept(execution, can, votes=((self.id, can),)))
+            out.broadcast(self.others, Vote(execution, can))
+            self.wait(name, out)
+            self.hear(self.id, name, ZERO, ((self.id, can),), out)
+        return self.open.get(name)
+
+    @received(Vote)
+    def on_vote(self, src: NodeId, message: Vote, out: Out) -> None:
+        vote, kept = (src, message.can), self.see(message.execution, out)
+        if kept is not None and kept.promised == ZERO and vote not in kept.votes:
+            self.accept(kept, ZERO, tuple(sorted((*kept.votes, vote))), out)
+        self.hear(src, message.execution.name, ZERO, (vote,), out)
+
+    def accept(self, kept: Kept, ballot: Ballot, votes: Votes, out: Out) -> None:
+        """Phase 2b; accepting implies a promise."""
+        name = kept.execution.name
+        self.open = self.open.set(name, replace(kept, promised=ballot, last=ballot, votes=votes))
+        out.broadcast(self.others, Accepted(kept.execution, ballot, votes))
+        self.hear(self.id, name, ballot, votes, out)
+
+    # Every centre learns the outcome by itself.
+
+    @received(Accepted)
+    def on_accepted(self, src: NodeId, message: Accepted, out: Out) -> None:
+        self.see(message.execution, out)
+        self.hear(src, message.execution.name, message.ballot, message.votes, out)
+
+    def hear(self, acceptor: NodeId, name: Name, ballot: Ballot, votes: Votes, out: Out) -> None:
+        """A transaction commits when a majority can, and aborts when a majority no longer can."""
+        if name not in self.open:
+            return
+        heard = self.heard.get(name, frozenset()) | {(acceptor, ballot, *vote) for vote in votes}
+        self.heard = self.heard.set(name, heard)
+        # A vote counts only when a majority has accepted it.  Until then, a centre that takes over
+        # may not hear of it, and replace it with no.
+        counts = Counter(acceptance[1:] for acceptance in heard)
+        chosen = {centre: can for (_, centre, can), n in counts.items() if n >= self.majority}
+        yes, no = sum(chosen.values()), sum(not can for can in chosen.values())
+        if yes >= self.majority:
+            self.end(self.open[name].execution, True, out)
+        elif len(self.voters) - no < self.majority:
+            self.end(self.open[name].execution, False, out)
+
+    # Later ballots: a centre takes over from those that are silent.
+
+    def wait(self, name: Name, out: Out) -> None:
+        least, most = self.patience_ms
+        times = min(self.open[name].promised.round, LESS_OFTEN)
+        out.set_timer(timer_of(name), after=(least, most << times))
+
+    def on_timer(self, timer: Timer, out: Out) -> None:
+        if timer == TIDY:
+            super().on_timer(timer, out)
+            return
+        home, number = map(int, timer.split("."))
+        kept = self.open[home, number]
+        ballot = kept.promised.next(self.id)
+        self.promise(kept, ballot, out)
+        out.broadcast(self.others, TakeOver(kept.execution, ballot))
+
+    def promise(self, kept: Kept, ballot: Ballot, out: Out) -> None:
+        """Accept nothing below `ballot` any more, and give its owner time to finish."""
+        name = kept.execution.name
+        self.open = self.open.set(name, replace(kept, promised=ballot))
+        self.promises = self.promises.delete(name)
+        self.wait(name, out)
+
+    @received(TakeOver)
+    def on_take_over(self, src: NodeId, message: TakeOver, out: Out) -> None:
+        name, kept = message.execution.name, self.see(message.execution, out)
+        if kept is None:
+            self.tell(src, name, out)
+        elif message.ballot > kept.promised:
+            self.promise(kept, message.ballot, out)
+            out.send(src, Promised(name, message.ballot, kept.last, kept.votes))
+
+    @received(Promised)
+    def on_promised(self, src: NodeId, message: Promised, out: Out) -> None:
+        name, ballot, kept = message.name, message.ballot, self.open.get(message.name)
+        # The proposer accepts its own proposal, so it makes no second one, even after a restart.
+        if kept is None or ballot != kept.promised or ballot == kept.last:
+            return
+        promises = self.promises.get(name, frozenset()) | {(src, message)}
+        self.promises = self.promises.set(name, promises)
+        if len(promises) + 1 >= self.majority:
+            reports = [(kept.last, kept.votes), *((each.last, each.votes) for _, each in promises)]
+            votes = self.pick(reports)
+            out.broadcast(self.others, Proposal(kept.execution, ballot, votes))
+            self.accept(kept, ballot, votes, out)
+
+    def pick(self, reports: list[tuple[Ballot, Votes]]) -> Votes:
+        """Return for each centre the vote of the highest ballot in `reports`, or else no."""
+        known = dict(vote for _, votes in sorted(reports) for vote in votes)
+        return tuple((centre, known.get(centre, False)) for centre in sorted(self.voters))
+
+    @received(Proposal)
+    def on_proposal(self, src: NodeId, message: Proposal, out: Out) -> None:
+        name, kept = message.execution.name, self.see(message.execution, out)
+        if kept is None:
+            self.tell(src, name, out)
+        elif message.ballot >= kept.promised and message.ballot != kept.last:
+            self.accept(kept, message.ballot, message.votes, out)

@@ -1,0 +1,117 @@
+"""The messages of Consus, and the requests of its clients."""
+
+from __future__ import annotations
+
+from comitia.kernel import Ballot, Message, NodeId, Record, Request
+from comitia.protocols.commit.messages import Past
+
+Name = tuple[NodeId, int]
+"""A transaction's home, and its number there."""
+Reads = tuple[tuple[bytes, int], ...]
+"""Keys, each with the version that a transaction has read; a key without a write has version 0."""
+Writes = tuple[tuple[bytes, bytes | None], ...]
+"""Keys, each with its new value; None deletes it."""
+Votes = tuple[tuple[NodeId, bool], ...]
+"""Centres in ascending order, each with its vote: can it commit?"""
+
+
+class Execution(Record):
+    """The record of a transaction, as its home has run it.
+
+    `reads` includes the keys in `writes`: a write creates the version after the one that was read.
+    """
+
+    home: NodeId
+    number: int
+    reads: Reads
+    writes: Writes
+
+    @property
+    def name(self) -> Name:
+        """The transaction's name, which no other has."""
+        return self.home, self.number
+
+    def overwrites(self, other: Execution) -> bool:
+        """Does this transaction write a key that `other` reads or writes?"""
+        return not dict(self.writes).keys().isdisjoint(key for key, _ in other.reads)
+
+
+class Vote(Message):
+    """The sender's vote, which it has accepted itself.
+
+    The home's yes is the first wide-area delay, and the votes of the others are the second.
+    """
+
+    execution: Execution
+    can: bool
+
+
+class Accepted(Message):
+    """The third delay: all votes that the sender has accepted in `ballot`."""
+
+    execution: Execution
+    ballot: Ballot
+    votes: Votes
+
+
+class TakeOver(Message):
+    """Phase 1a of Paxos, for all votes on a transaction that has taken too long."""
+
+    execution: Execution
+    ballot: Ballot
+
+
+class Promised(Message):
+    """Phase 1b: the sender accepts nothing below `ballot`; it has accepted `votes` in `last`."""
+
+    name: Name
+    ballot: Ballot
+    last: Ballot
+    votes: Votes
+
+
+class Proposal(Message):
+    """Phase 2a: a vote for every centre; no for those that no promise has reported."""
+
+    execution: Execution
+    ballot: Ballot
+    votes: Votes
+
+
+class Ended(Message):
+    """The outcome of a transaction, for a centre that has missed it."""
+
+    execution: Execution
+    committed: bool
+
+
+class Knows(Message):
+    """The transactions whose outcomes the sender knows; if it `asks`, the receiver answers so."""
+
+    past: tuple[Past, ...]
+    asks: bool
+
+
+MESSAGES = (Vote, Accepted, TakeOver, Promised, Proposal, Ended, Knows)
+
+
+class Look(Request):
+    """Read `key` in this centre's copy, for a transaction; the answer is (version, value)."""
+
+    token: int
+    key: bytes
+
+
+class Transact(Request):
+    """Commit `writes` if `reads` are still current; a refusal means an abort."""
+
+    token: int
+    reads: Reads
+    writes: Writes
+
+
+class Get(Request):
+    """A transaction that only reads `key`; the answer is its value."""
+
+    token: int
+    key: bytes

@@ -1,0 +1,99 @@
+"""Small worlds of Consus."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from comitia.kernel import Model, Network, NodeId, Out
+from comitia.kernel.model import Line, Nodes, Script, anything
+from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.invariants import INVARIANTS
+from comitia.protocols.commit.consus.messages import Execution, Transact, Vote
+from comitia.protocols.commit.consus.state import TIDY, timer_of
+
+
+class Modelled(Consus):
+    """A centre that never forgets, and that always votes no if it `refuses`."""
+
+    def __init__(self, id: NodeId, voters: tuple[NodeId, ...], refuses: bool) -> None:
+        super().__init__(id, voters)
+        self.refuses = refuses
+
+    def can(self, execution: Execution) -> bool:
+        return not self.refuses and super().can(execution)
+
+    def end(self, execution: Execution, committed: bool, out: Out) -> None:
+        super().end(execution, committed, out)
+        out.cancel_timer(TIDY)
+
+
+def outcomes(nodes: Nodes) -> set[bool]:
+    """Return the outcomes that some centre knows: True for a commit."""
+    return {kept.committed for node in nodes.values() for _, kept in node.ended.items()}
+
+
+def ended(nodes: Nodes) -> bool:
+    """Does every centre that is up know the outcome of every transaction that it has seen?"""
+    return not any(node.open for node in nodes.values())
+
+
+def world(
+    centres: int, clients: tuple[Script, ...], taker: NodeId, refuser: NodeId = 0, **more: Any
+) -> Model:
+    """Each home begins one transaction, and centre `taker` may take each over once."""
+    ids = tuple(range(1, centres + 1))
+
+    def within(node: Consus) -> bool:
+        ballots = [kept.promised for _, kept in node.open.items()]
+        return node.begun <= 1 and all(b.round <= (b.proposer == taker) for b in ballots)
+
+    return Model(
+        nodes={id: partial(Modelled, id, ids, id == refuser) for id in ids},
+        clients=clients,
+        within=within,
+        promises=INVARIANTS,
+        # After a crash a transaction may need more ballots than the bound allows.
+        leads_to={} if more.get("crashes") else {"every transaction ends": (anything, ended)},
+        ends=anything,
+        final=True,
+        **more,
+    )
+
+
+WRITE = Transact(1, (), ((b"x", b"1"),))
+BEGUN: Script = ((1, WRITE),)
+
+
+def consus(centres: int = 3, taker: int = 0, refuser: int = 3, crashes: int = 0) -> Model:
+    """One transaction: centre `refuser` votes no, and `taker` may take over; 0 is nobody."""
+    sometimes = {"the transaction commits": lambda nodes: True in outcomes(nodes)}
+    return world(
+        centres, (BEGUN,), taker, refuser, prologue=BEGUN, crashes=crashes, sometimes=sometimes
+    )
+
+
+RACE: tuple[Line, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_of((1, 1))))
+
+
+def consus_take_over(in_order: bool = True) -> Model:
+    """Two centres have voted yes, and the third takes over while their votes are on the way."""
+    sometimes = {
+        "the transaction commits": lambda nodes: True in outcomes(nodes),
+        "the transaction aborts": lambda nodes: False in outcomes(nodes),
+    }
+    network = Network.FIFO if in_order else Network.SET
+    return world(3, (BEGUN,), 3, 3, prologue=RACE, network=network, sometimes=sometimes)
+
+
+def consus_conflict(centres: int = 2, taker: int = 0, crashes: int = 0) -> Model:
+    """Two transactions from two homes: each writes the key that the other reads."""
+    clients = tuple(
+        ((home, Transact(home, ((read, 0),), ((written, b"1"),))),)
+        for home, read, written in ((1, b"x", b"y"), (2, b"y", b"x"))
+    )
+    sometimes = {
+        "one commits": lambda nodes: True in outcomes(nodes),
+        "one aborts": lambda nodes: False in outcomes(nodes),
+    }
+    return world(centres, clients, taker, crashes=crashes, sometimes=sometimes)

@@ -1,0 +1,25 @@
+"""The view of a centre that status and the explorer show."""
+
+from __future__ import annotations
+
+from comitia.kernel import Look, View
+from comitia.protocols.commit.consus.state import State
+
+LOOK = Look(epoch="", fields=("data", "open"))
+
+
+def view(node: State) -> View:
+    """Return the state of a centre; there is no leader and no log."""
+    return View(
+        role="centre",
+        epoch=0,
+        leader=None,
+        last=node.begun,
+        committed=0,
+        voters=node.voters,
+        facts=(
+            ("keys", str(len(node.data))),
+            ("under way", str(len(node.open))),
+            ("kept for others", str(len(node.ended))),
+        ),
+    )
