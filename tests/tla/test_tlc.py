@@ -52,6 +52,12 @@ def test_TLC_is_asked_about_the_same_files(check, tmp_path):
     assert re.search(r"-cp \S+tools.jar tlc2.TLC -metadir \S+ -config \S+M.cfg M.tla", asked)
 
 
+def test_deadlocks_are_ignored_by_an_option_that_every_TLC_knows(check, write, tmp_path):
+    write(BODY, f"{CONFIG} CHECK_DEADLOCK FALSE")
+    assert check(HOLDS.format(generated=4, states=3)).exit_code == 0
+    assert "tlc2.TLC -deadlock " in (tmp_path / "asked").read_text()
+
+
 def test_a_difference_is_told_and_fails(check):
     result = check(HOLDS.format(generated="1,004", states="1,003"))
     assert result.exit_code == 1

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from comitia import tla
 from comitia.cli import main
+from comitia.tla.reasons import Reasons
 from comitia.tla.traces import equals, follow, read_trace
 from comitia.tla.values import Function, ModelValue
 
@@ -129,3 +130,18 @@ def test_a_long_trace_takes_time_in_proportion(spec) -> None:
     )
     lines = (json.dumps({"event": "Next", "state": {"x": n % 7}}) for n in range(1, 5_001))
     assert follow(counter, read_trace(lines)).lines == 5_000
+
+
+@pytest.mark.parametrize(
+    "action",
+    [
+        "x < 5 /\\ x > 1 /\\ x' = 0",
+        "x < 5 /\\\n  x > (* at least *)\n  1 /\\ x' = 0",
+        "\n  /\\ x < 5 /\\ x > 1 \\* both\n  /\\ x' = 0",
+        "x < 5 \u2227 x > 1 \u2227 x' = 0",
+    ],
+)
+def test_a_false_part_is_quoted_alone_wherever_it_stands(spec, action: str) -> None:
+    found = spec(f"VARIABLE x\nInit == x = 1\nReset == {action}\nNext == Reset")
+    (refusal,) = Reasons(found).of((1,), (0,))
+    assert [text for text, _ in refusal.false] == ["x > 1"]

@@ -598,7 +598,19 @@ class Compiler:
         if len(node.items) == 1:
             return self.expression(node.items[0], around)
         kind: ast.boolop = ast.And() if node.conjunction else ast.Or()
-        return ast.BoolOp(kind, [self.truth(item, around) for item in node.items])
+        items = list(node.items)
+        if node.conjunction and around.then is THEN:
+            # Both states are known, and most actions fail at the variables that they leave alone.
+            items.sort(key=lambda item: not self._is_frame(item, around.scope))
+        return ast.BoolOp(kind, [self.truth(item, around) for item in items])
+
+    def _is_frame(self, node: s.Node, scope: Scope) -> bool:
+        """Does `node` only say that some variables are unchanged?  That is quick to answer."""
+        return (
+            isinstance(node, s.Apply)
+            and node.name == "UNCHANGED"
+            and self.only_variables(node.arguments[0], scope)
+        )
 
     def apply(self, node: s.Apply, around: Around) -> ast.expr:
         if not node.path and (core := CORE.get(node.name)) is not None:

@@ -289,6 +289,7 @@ class Parser:
     # Expressions.
 
     def expression(self, outer: Binding = OPEN) -> s.Node:
+        begin = self.at
         left = self.operand()
         product = False
         while (token := self.peek()).kind == "symbol" and token.text in INFIX:
@@ -300,12 +301,16 @@ class Parser:
                     break
                 if outer.high >= binding.low:
                     self.fail("put brackets around one of the operators, which bind alike")
+            middle = self.at
             self.take()
             if token.text in ("/\\", "\\/"):
-                right = self.expression(binding)
-                chained = isinstance(left, s.Junction) and left.conjunction == (token.text == "/\\")
-                items = left.items if chained and product else [left]  # type: ignore[attr-defined]
-                left = s.Junction(token.place, token.text == "/\\", [*items, right])
+                right, both = self.expression(binding), token.text == "/\\"
+                if product and isinstance(left, s.Junction) and left.conjunction == both:
+                    items, spans = left.items, left.spans
+                else:
+                    items, spans = [left], (self.span(begin, middle),)
+                spans += (self.span(middle + 1, self.at),)
+                left = s.Junction(token.place, both, [*items, right], spans)
                 product = True
                 if self.sees("\\/" if token.text == "/\\" else "/\\"):
                     self.fail("put brackets around one of the operators, which bind alike")
@@ -346,7 +351,7 @@ class Parser:
 
     def junction(self) -> s.Node:
         """A list whose bullets stand below each other; what is not to their right ends an item."""
-        bullet, items = self.peek(), []
+        bullet, items, spans = self.peek(), [], []
         while True:
             here = self.tokens[self.at]
             if here.text != bullet.text or here.column != bullet.column or here.kind != "symbol":
@@ -355,9 +360,17 @@ class Parser:
                 break
             self.at += 1
             self.columns.append(bullet.column)
+            begin = self.at
             items.append(self.expression())
+            spans.append(self.span(begin, self.at))
             self.columns.pop()
-        return s.Junction(bullet.place, bullet.text == "/\\", items)
+        return s.Junction(bullet.place, bullet.text == "/\\", items, tuple(spans))
+
+    def span(self, begin: int, end: int) -> s.Span:
+        """Return the text of the tokens from `begin` to the one before `end`."""
+        last, after = self.tokens[end - 1].place, self.tokens[end].place
+        before = after.column if after.line == last.line else None
+        return s.Span(self.tokens[begin].place, last.line, before)
 
     def suffixes(self, node: s.Node) -> s.Node:
         while True:

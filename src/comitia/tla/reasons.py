@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from itertools import zip_longest
 from typing import Any, NamedTuple
 
 from comitia.tla import syntax as s
@@ -72,7 +73,7 @@ class Reasons(Named):
                 names = [variable for variable, _ in part.chosen]
                 if not meant(part.name, arguments, Function(zip(names, values, strict=True))):
                     continue
-                now = tuple(each for each in asked(state, state, *chosen) if not each[2])
+                now = tuple(each for each in asked(state, state, *chosen) if not each[1])
                 refusal = self._judge(part, now, arguments, values)
                 known = found.get(part.name)
                 if refusal.false and (known is None or len(refusal.false) < len(known.false)):
@@ -93,14 +94,14 @@ class Reasons(Named):
         values: tuple[Any, ...],
     ) -> Refusal:
         false = []
-        for node, column, _, holds in asked:
+        for span, _, holds in asked:
             try:
                 if holds():
                     continue
-                said = self.text(node.place, column)
+                said = self.text(span)
             except EvalError as error:
-                said = f"{self.text(node.place, column)}, but {error}"
-            false.append((said, node.place))
+                said = f"{self.text(span)}, but {error}"
+            false.append((said, span.first))
         names = [variable for variable, _ in part.chosen]
         label = label_of(part.name, arguments, dict(zip(names, values, strict=True)))
         return Refusal(part.name, label, tuple(false))
@@ -120,37 +121,28 @@ class Reasons(Named):
         """Return a function of two states: the parts of the action, each with its question."""
         around = Around(part.scope, NOW, THEN)
         parts = []
-        for item, column in conjuncts(node, 0):
+        line = s.Span(node.place._replace(column=1), node.place.line, None)
+        for item, span in conjuncts(node, line):
             try:
                 asked = function([], self.compiler.truth(item, around))
             except SpecError:
                 continue
             primed = bool(self.compiler.traits(item, part.scope) & ACTION)
-            place = [self.compiler.constant(item), const(column), const(primed)]
-            parts.append(tuple_([*place, asked]))
+            parts.append(tuple_([self.compiler.constant(span), const(primed), asked]))
         made: Callable[..., Any] = self.compiler.globals[
             self.compiler.code(["s", "t", *part.locals], call("tuple", tuple_(parts)))
         ]
         return made
 
-    def text(self, place: Place, column: int) -> str:
-        """Return the part of an action as it is written: the item of a list whose bullets stand at
-        `column`, or the whole line."""
-        lines = self._source(place.file)
-        if not lines:
+    def text(self, span: s.Span) -> str:
+        """Return the part of an action as it is written, on one line."""
+        lines = self._source(span.first.file)[span.first.line - 1 : span.last]
+        if not any(lines):
             return "this part"
-        at = place.line - 1
-        first = at
-        while column and first >= 0 and lines[first][column - 1 : column + 1] != "/\\":
-            first -= 1
-        if not column or first < 0:
-            return _bare(lines[at])
-        found = [lines[first][column + 1 :]]
-        for line in lines[first + 1 :]:
-            if not line.strip() or len(line) - len(line.lstrip()) < column:
-                break
-            found.append(line)
-        return " ".join(filter(None, map(_bare, found)))
+        if span.before is not None:
+            lines[-1] = lines[-1][: span.before - 1]
+        lines[0] = lines[0][span.first.column - 1 :]
+        return " ".join(filter(None, map(_bare, lines)))
 
     def _source(self, file: str) -> list[str]:
         if file not in self._lines:
@@ -167,22 +159,22 @@ def nearest(refusals: list[Refusal]) -> list[Refusal]:
     return [r for r in refusals if len(r.false) <= len(refusals[0].false) + NEAR]
 
 
-def conjuncts(node: s.Node, column: int) -> Iterator[tuple[s.Node, int]]:
-    """Yield the parts of a conjunction, each with the column of its bullet."""
+def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
+    """Yield the parts of a conjunction, which is written at `span`, each with its own text."""
     match node:
         case s.Junction(conjunction=True):
-            for item in node.items:
-                yield from conjuncts(item, node.place.column)
+            for item, own in zip_longest(node.items, node.spans):
+                yield from conjuncts(item, own or span)
         case s.Let():
-            for item, at in conjuncts(node.body, column):
+            for item, at in conjuncts(node.body, span):
                 yield s.Let(item.place, node.definitions, item), at
         case s.If():  # its parts count where the test chooses them
-            for item, at in conjuncts(node.then, column):
+            for item, at in conjuncts(node.then, span):
                 yield s.If(item.place, node.test, item, s.Literal(item.place, True)), at
-            for item, at in conjuncts(node.other, column):
+            for item, at in conjuncts(node.other, span):
                 yield s.If(item.place, node.test, s.Literal(item.place, True), item), at
         case _:
-            yield node, column
+            yield node, span
 
 
 def _bare(line: str) -> str:

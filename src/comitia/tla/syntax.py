@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from comitia.tla.errors import Place
 
@@ -34,12 +34,22 @@ class Apply(Node):
     path: tuple[tuple[str, list[Node]], ...] = ()
 
 
+class Span(NamedTuple):
+    """A piece of a file: from `first` to the column `before` of line `last`, or to its end."""
+
+    first: Place
+    last: int
+    before: int | None
+
+
 @dataclass(slots=True, eq=False)
 class Junction(Node):
     """A list of `/\\` or `\\/`, or a chain of them."""
 
     conjunction: bool
     items: list[Node]
+    spans: tuple[Span, ...] = ()
+    """The text of each item, if the list is written in a file."""
 
 
 Pattern: TypeAlias = "str | tuple[str, ...]"

@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -75,8 +75,10 @@ def run(program: Path, specification: Path, config: Config, seconds: float | Non
     """Return what TLC finds.  Raises SpecError if it cannot check the specification."""
     with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as folder:
         own = Path(folder) / f"{specification.stem}.cfg"
-        own.write_text(config.text(), encoding="utf-8")
+        # Older versions of TLC know the option -deadlock, but no CHECK_DEADLOCK.
+        own.write_text(replace(config, check_deadlock="").text(), encoding="utf-8")
         command = ["java", "-XX:+UseParallelGC", "-cp", str(program), "tlc2.TLC"]
+        command += ["-deadlock"] if config.check_deadlock == "FALSE" else []
         command += ["-metadir", folder, "-config", str(own), specification.name]
         try:
             done = subprocess.run(
