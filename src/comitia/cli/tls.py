@@ -54,3 +54,31 @@ def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
     click.echo(f"{directory}/ca.key  makes more certificates: keep it away from the nodes")
     for id in wanted:
         click.echo(f"{directory / name_of(id)}/  for the machine of {name_of(id)} alone: --tls")
+
+
+@command.command(epilog="Example: comitia tls client certs kube-apiserver")
+@click.argument("directory", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@click.argument("name")
+@click.option(
+    "--days", default=365, show_default=True, type=click.IntRange(1, 3650),
+    help="How long the certificate is good.",
+)  # fmt: skip
+def client(directory: Path, name: str, days: int) -> None:
+    """Make a certificate for a client of the etcd port.
+
+    DIRECTORY holds the authority that `comitia tls init` has made.  The client then needs no
+    password; if etcd's authentication is enabled, it is the user NAME.
+    """
+    from comitia.net.peers.authority import AUTHORITY_KEY, Authority
+    from comitia.net.peers.keyring import KeysError
+
+    if not (directory / AUTHORITY_KEY).exists():
+        raise click.UsageError(f"{directory} has no authority: comitia tls init {directory}")
+    try:
+        Authority(directory).certify_client(name, days)
+    except KeysError as error:
+        raise click.UsageError(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{error.filename or directory}: {error.strerror}") from error
+    at = directory / name
+    click.echo(f"etcdctl --cacert {at}/ca.crt --cert {at}/tls.crt --key {at}/tls.key")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -84,24 +85,42 @@ class Authority:
     def certify(self, nodes: Mapping[NodeId, Collection[str]], days: int) -> None:
         """Create a new key and certificate for each of `nodes`, with its hosts."""
         for id, hosts in nodes.items():
-            private = ec.generate_private_key(ec.SECP256R1())
-            issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-            purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-            made = (
-                _begun(_named(name_of(id)), private.public_key(), days)
-                .issuer_name(self._certificate.subject)
-                .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-                .add_extension(_usage(signs=False), critical=True)
-                .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-                .add_extension(issuer, critical=False)
-                .add_extension(x509.SubjectAlternativeName(_hosts((*HERE, *hosts))), critical=False)
-                .sign(self._key, hashes.SHA256())
-            )
-            folder = self._directory / name_of(id)
-            folder.mkdir(mode=0o700, exist_ok=True)
-            write_whole(folder / AUTHORITY, _text(self._certificate), 0o644)
-            write_whole(folder / KEY, _secret(private), 0o600)
-            write_whole(folder / CERTIFICATE, _text(made), 0o644)
+            self._issue(name_of(id), (*HERE, *hosts), days)
+
+    def certify_client(self, name: str, days: int) -> None:
+        """Create a new key and certificate for a client.  Raises CertificateError."""
+        try:
+            number_of(name)
+        except KeysError:
+            if re.fullmatch(r"\w[\w.:@-]{0,63}", name, re.ASCII):
+                self._issue(name, (), days)
+                return
+        raise CertificateError(
+            f"{name!r} cannot name a client: use letters, digits and . : @ - _, but not n1 or c1"
+        )
+
+    def _issue(self, name: str, hosts: Collection[str], days: int) -> None:
+        """Write the folder `name`; only a certificate with `hosts` can be that of a server."""
+        private = ec.generate_private_key(ec.SECP256R1())
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        purposes = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
+        purposes.append(ExtendedKeyUsageOID.CLIENT_AUTH)
+        begun = (
+            _begun(_named(name), private.public_key(), days)
+            .issuer_name(self._certificate.subject)
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_usage(signs=False), critical=True)
+            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
+            .add_extension(issuer, critical=False)
+        )
+        if hosts:
+            begun = begun.add_extension(x509.SubjectAlternativeName(_hosts(hosts)), critical=False)
+        made = begun.sign(self._key, hashes.SHA256())
+        folder = self._directory / name
+        folder.mkdir(mode=0o700, exist_ok=True)
+        write_whole(folder / AUTHORITY, _text(self._certificate), 0o644)
+        write_whole(folder / KEY, _secret(private), 0o600)
+        write_whole(folder / CERTIFICATE, _text(made), 0o644)
 
 
 def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:
