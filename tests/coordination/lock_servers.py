@@ -17,7 +17,7 @@ from typing import Any
 import redis
 
 from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_ports
+from comitia.net.ports import free_block, free_ports
 from comitia.torture.faults import faketime
 
 HOUR_MS = 3_600_000
@@ -140,6 +140,17 @@ class Comitia(Servers):
         self.cluster.stop()
 
 
+class EtcdDoor(Comitia):
+    """A cluster of Comitia, reached as if it were etcd."""
+
+    scheme = "etcd"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        first = self.cluster.doors["etcd"] = free_block(range(3))
+        self.ports = [first, first + 1, first + 2]
+
+
 class Redis(Servers):
     """With `appendfsync always`, as Redlock needs it."""
 
@@ -259,6 +270,7 @@ KINDS: dict[str, tuple[Callable[[Path], Servers], str]] = {
     "comitia": (Comitia, "python3"),
     "redis": (Redis, "redis-server"),
     "etcd": (Etcd, "etcd"),
+    "etcd-door": (EtcdDoor, "python3"),
     "zookeeper": (ZooKeeper, "java"),
 }
 """How they are made, and the program they need."""

@@ -11,15 +11,16 @@ from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from comitia.cli import _bolt, _etcd_files, main
+from comitia.cli import _etcd_files, main
 from comitia.cli._etcd_files import KEY_VALUE, Snapshot
 from comitia.cli._tally import Stopped
 from comitia.net.ports import free_ports
+from comitia.wire import bolt
 
 
 def database(buckets: dict[bytes, dict[bytes, bytes]]) -> bytes:
     file = io.BytesIO()
-    _bolt.write(file, {name: sorted(items.items()) for name, items in buckets.items()})
+    bolt.write(file, {name: sorted(items.items()) for name, items in buckets.items()})
     return file.getvalue()
 
 
@@ -31,7 +32,7 @@ sized = st.builds(lambda part, count: part * count, st.binary(min_size=1), st.in
     st.dictionaries(st.binary(min_size=1), st.dictionaries(sized, sized, max_size=40), max_size=3)
 )
 def test_buckets_are_read_as_they_were_written(buckets: dict[bytes, dict[bytes, bytes]]) -> None:
-    reader = _bolt.Reader(database(buckets))
+    reader = bolt.Reader(database(buckets))
     for name, items in buckets.items():
         assert list(reader.items(name)) == sorted(items.items())
 
@@ -41,11 +42,11 @@ def test_random_damage_is_named_or_harmless() -> None:
     random, refused = Random(1), 0
     for _ in range(300):
         content = bytearray(intact)
-        page = random.randrange(len(intact) // _bolt.PAGE_BYTES)
-        content[page * _bolt.PAGE_BYTES + random.randrange(64)] = random.randrange(256)
+        page = random.randrange(len(intact) // bolt.PAGE_BYTES)
+        content[page * bolt.PAGE_BYTES + random.randrange(64)] = random.randrange(256)
         try:
-            list(_bolt.Reader(bytes(content)).items(b"key"))
-        except _bolt.Damaged:
+            list(bolt.Reader(bytes(content)).items(b"key"))
+        except bolt.Damaged:
             refused += 1
     assert refused
 

@@ -1,7 +1,6 @@
 """Snapshot files of etcd, as `etcdctl snapshot save` writes and `snapshot restore` reads them.
 
-Such a file is a database of bbolt, followed by its SHA-256.  The bucket `key` holds every change
-since the last compaction under its revision, and the bucket `lease` the leases.
+`comitia.wire.etcd_snapshots` describes their format.
 """
 
 from __future__ import annotations
@@ -10,25 +9,16 @@ import hashlib
 import mmap
 import os
 import struct
-from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import groupby
 from pathlib import Path
 from typing import Final
 
-from comitia.cli import _bolt
 from comitia.cli._tally import Stopped
 from comitia.net.disk.syncing import sync_directory
-from comitia.wire.etcd import MESSAGES
-from comitia.wire.protobuf import Malformed, declare
+from comitia.wire import bolt, etcd_snapshots
+from comitia.wire.etcd_snapshots import COMPACTED, KEY_VALUE, LEASE, REVISION
+from comitia.wire.protobuf import Malformed
 
-KEY_VALUE: Final = MESSAGES["KeyValue"]
-LEASE: Final = declare({"Lease": "1 int64 ID, 2 int64 TTL"}, {})["Lease"]
-REVISION: Final = struct.Struct(">qcq")
-"""A revision, `_`, and the place of a change within the revision.  `t` follows for a deletion."""
-COMPACTED: Final = (b"finishedCompactRev", b"scheduledCompactRev")
-EMPTY: Final = b"alarm auth authRoles authUsers cluster members members_removed".split()
-"""The further buckets that etcd expects."""
 HASH_BYTES: Final = 32
 
 
@@ -49,9 +39,9 @@ def read(path: Path) -> tuple[Snapshot, bytes]:
     """Return the content of a file, and its hash.  Raises Stopped, OSError."""
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         try:
-            database = _bolt.Reader(content)
+            database = bolt.Reader(content)
             return _snapshot(database, path), _verified(content)
-        except (_bolt.Damaged, Malformed, struct.error) as error:
+        except (bolt.Damaged, Malformed, struct.error) as error:
             raise Stopped(f"{path} is damaged: {error}; save the snapshot again") from error
 
 
@@ -61,11 +51,11 @@ def _verified(content: mmap.mmap) -> bytes:
     with memoryview(content) as view:
         digest = hashlib.sha256(view[:size]).digest()
     if content[size:] not in (digest, b""):
-        raise _bolt.Damaged("its content does not match its SHA-256")
+        raise bolt.Damaged("its content does not match its SHA-256")
     return digest
 
 
-def _snapshot(database: _bolt.Reader, path: Path) -> Snapshot:
+def _snapshot(database: bolt.Reader, path: Path) -> Snapshot:
     if b"key" not in database or b"meta" not in database:
         raise Stopped(f"{path} is a database of bbolt, but not that of etcd 3")
     snapshot = Snapshot()
@@ -90,32 +80,15 @@ def _snapshot(database: _bolt.Reader, path: Path) -> Snapshot:
 
 def write(path: Path, snapshot: Snapshot) -> None:
     """Write a file that is compacted at its revision; it appears whole or not at all."""
-    buckets = {name: [] for name in EMPTY} | {
-        b"key": _changes(snapshot),
-        b"lease": sorted(
-            (struct.pack(">q", id), LEASE.encode({"ID": id, "TTL": ttl_s}))
-            for id, ttl_s in snapshot.leases.items()
-        ),
-        b"meta": [(name, REVISION.pack(snapshot.revision, b"_", 0)) for name in COMPACTED],
-    }
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
         with part.open("w+b") as file:
-            _bolt.write(file, buckets)
-            file.seek(0)
-            file.write(hashlib.file_digest(file, "sha256").digest())
+            etcd_snapshots.write(
+                file, snapshot.revision, snapshot.records.values(), snapshot.leases
+            )
             file.flush()
             os.fsync(file.fileno())
         part.rename(path)
         sync_directory(path.absolute().parent)
     finally:
         part.unlink(missing_ok=True)
-
-
-def _changes(snapshot: Snapshot) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each record under the revision that wrote it."""
-    records = snapshot.records.values()
-    ordered = sorted((KEY_VALUE.decode(record)["mod_revision"], record) for record in records)
-    for revision, together in groupby(ordered, lambda each: each[0]):
-        for place, (_, record) in enumerate(together):
-            yield REVISION.pack(revision, b"_", place), record

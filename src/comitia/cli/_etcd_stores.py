@@ -8,11 +8,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from comitia.cli._etcd_files import KEY_VALUE, Snapshot
+from comitia.cli._etcd_files import Snapshot
 from comitia.cli._tally import PATIENCE_S, Stopped, Tally
 from comitia.machines.etcd.loading import NOT_EMPTY
 from comitia.net.operators.remote import connected, entry
 from comitia.wire.etcd import METHODS
+from comitia.wire.etcd_snapshots import KEY_VALUE
 from comitia.wire.protobuf import Malformed, Values
 
 PART_BYTES: Final = 256 << 10

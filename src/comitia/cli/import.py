@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli._bolt import is_bolt
 from comitia.cli._loop import run
 from comitia.cli._migrating import SCHEME, copy_tree, import_snapshot, ports_of, tree_options
 from comitia.cli._nodes import address, entry_options, output_option
 from comitia.cli._signals import stopping_like_ctrl_c
+from comitia.wire.bolt import is_bolt
 
 if TYPE_CHECKING:
     from comitia.cli._moving import Moving

@@ -10,6 +10,10 @@ def varint(value: int) -> bytes:
     """Return `value` in groups of seven bits; a negative one takes ten bytes."""
     if 0 <= value < 0x80:
         return _SMALL[value]
+    if 0 < value < 1 << 21:  # most revisions and sizes, without a loop
+        if value < 1 << 14:
+            return b"%c%c" % (value & 0x7F | 0x80, value >> 7)
+        return b"%c%c%c" % (value & 0x7F | 0x80, value >> 7 & 0x7F | 0x80, value >> 14)
     value &= MASK
     groups = []
     while value > 0x7F:

@@ -256,6 +256,27 @@ class Session:
             self.queued += size
             self._waiting[stream.id] = stream
 
+    def respond(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
+        """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
+        size, id = len(data), stream.id
+        fits = size <= FRAME and size <= stream.window and size <= self._window
+        if not fits or stream.receiving or self._resize or self.choked or self._ready > PORTION:
+            self.begin(stream, headers)
+            self.send(stream, data)
+            self.end(stream, trailers)
+            return
+        self._window -= size
+        self._ready += size
+        self._out += (
+            _head.pack(len(headers) << 8 | HEADERS, END_HEADERS, id),
+            headers,
+            _head.pack(size << 8, 0, id),
+            data,
+            _head.pack(len(trailers) << 8 | HEADERS, END_HEADERS | END_STREAM, id),
+            trailers,
+        )
+        del self.streams[id]
+
     def end(self, stream: Stream, trailers: bytes) -> None:
         """End the response with a header block, once its body has left."""
         if stream.queued:
@@ -285,6 +306,8 @@ class Session:
                 if self._ready > PORTION or self._window <= 0:
                     break
                 self._drain(stream)
+        if not self._out:
+            return b""
         out, self._out, self._ready = self._out, [], 0
         return b"".join(out)
 

@@ -27,7 +27,7 @@ from comitia.machines.etcd.store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
 from comitia.machines.machine import Command, Millis, Told
 from comitia.machines.reply import Reply
-from comitia.machines.varints import delimited, number
+from comitia.machines.varints import number, varint
 
 FORMAT = "etcd 1"
 CHUNK = 256 << 10
@@ -149,7 +149,7 @@ class Etcd:
         if request.range_end or request != requests.Range(request.key):
             store.check(request.revision)
         elif len(found := store.live.get(request.key, b"")) < LONG:  # the usual request
-            return found and delimited(2, found) + b"\x20\x01"
+            return found and b"\x12%b%b\x20\x01" % (varint(len(found)), found)  # kvs and count
         records, missing, last = ranges.select(store, request, PAGE)
         if missing or sum(map(len, records)) > LONG:
             return last, records, missing
@@ -161,7 +161,8 @@ class Etcd:
             self._permit(rights, request)
         if self.alarms:
             self._require_space()
-        transactions.check_put(self.store, self.leases.held, request)
+        if request.lease or request.ignore_value or request.ignore_lease:
+            transactions.check_put(self.store, self.leases.held, request)
         return transactions.put(self.store, request)
 
     def _delete(self, credentials: bytes, request: requests.Delete) -> bytes:

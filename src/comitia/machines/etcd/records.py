@@ -28,6 +28,27 @@ def record(key: bytes, create: int, mod: int, version: int, lease: int, value: b
     )
 
 
+def following(before: Record, mod: int, lease: int, value: bytes) -> tuple[Record, int]:
+    """Return the next record of a key that exists, and the lease that the key had before."""
+    at = _behind_key(before) + 1
+    while before[at] > 0x7F:
+        at += 1
+    same = before[: at + 2]  # the key, create_revision, and the tag of mod_revision
+    at += 2
+    while before[at] > 0x7F:
+        at += 1
+    version, at = read_varint(before, at + 2)
+    held = signed(read_varint(before, at + 1)[0]) if before[at : at + 1] == b"0" else 0
+    return b"%b%b %b%b%b%b" % (
+        same,
+        varint(mod),
+        varint(version + 1),
+        b"0" + varint(lease) if lease else b"",
+        b"*" + varint(len(value)) if value else b"",
+        value,
+    ), held
+
+
 def deletion(key: bytes, mod: int) -> Record:
     """Return the record of a key that was deleted at revision `mod`."""
     return b"\n%b%b\x18%b" % (varint(len(key)), key, varint(mod))

@@ -20,6 +20,7 @@ from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.records import (
     Record,
     deletion,
+    following,
     is_deletion,
     key_of,
     mod_of,
@@ -144,8 +145,7 @@ class Store:
             new = record(key, revision, revision, 1, lease, value)
             self._add(key, new, lease)
         else:
-            create, _, version, held, _ = numbers_of(before)
-            new = record(key, create, revision, version + 1, lease, value)
+            new, held = following(before, revision, lease, value)
             self._replace(key, before, held, new, lease)
         self.pending.append((key, new, before))
         self.written += len(new) + OVERHEAD

@@ -100,8 +100,7 @@ class Users(msgspec.Struct, array_like=True):
 
     def rights(self, credentials: bytes) -> Rights | None:
         """Return the client's rights, or None if it may do everything.  Raises Refused."""
-        name = self.name(credentials)
-        if name is None:
+        if not (credentials or self.secret) or (name := self.name(credentials)) is None:
             return None
         return Rights([each for role in self.users[name].roles for each in self.roles[role]])
 

@@ -70,6 +70,14 @@ class Access:
             return CERTIFIED + client.certified
         return REQUIRED + token if guard.protected else token and TOKEN + token
 
+    def refusal(self, call: Call) -> Status | None:
+        """Return why this member's copy of the users refuses the credentials of `call`, if so."""
+        try:
+            self._services.machine.users.name(call.credentials)
+        except Refused as refused:
+            return refused.status
+        return None
+
     def _knows(self, client: Client, password: str) -> bool:
         """Return whether `password` is that of the member.  Raises Guessing."""
         guard = self._services.backend.guard

@@ -66,6 +66,8 @@ class Client(Connection):
         """The calls that wait for something other than the reply to a command."""
         self.blocked: dict[Call, Callable[[], None]] = {}
         """The congested calls, each with the function that continues it."""
+        self.answering = False
+        """Whether `flush` follows the responses that are being sent."""
         self.lists = asyncio.Semaphore(LISTS)
         self._speech: Speech | None = None
         self._first = b""
@@ -99,7 +101,6 @@ class Client(Connection):
             self._speech = Grpc(self) if data[:4] == PREFACE[:4] else Gateway(self)
         self._speech.feed(data)
         self.hand_in()
-        self.services.flush()
         self.flush()
 
     def submit(self, call: Call, command: Command, size: int, writes: bool) -> None:
@@ -124,23 +125,23 @@ class Client(Connection):
             (backend.write if writes else backend.read)(portion.commands, portion.size, done)
 
     def _answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
-        services = self.services
+        services, self.answering = self.services, True
         for call, outcome in zip(calls, outcomes, strict=True):
             call.due -= 1
-            if isinstance(outcome, tuple | list):
+            if isinstance(outcome, (tuple, list)):
                 services.respond(call, outcome)
                 if call.complete and call.method.many_requests and not call.due:
                     call.end()
             else:
                 call.end(status_of(outcome, writes))
         self._due -= 1
+        self.answering = False
         self.flush()
         if self.busy and not self._due:
             self.busy = False
             asyncio.get_running_loop().call_soon(self.proceed)
 
     def flush(self) -> None:
-        self.services.unflushed.pop(self, None)
         if self._speech is not None:
             self._speech.flush()
         if self.blocked and not self._choked:

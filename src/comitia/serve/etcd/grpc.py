@@ -56,7 +56,8 @@ class Grpc:
             return Unknown(self.session, headers.get(b":path", b"").decode("latin-1"))
         call.method = method
         token = headers.get(b"token") or headers.get(b"authorization", b"")
-        call.credentials = client.services.access.credentials(client, token)
+        if token or client.certified or client.services.backend.guard.protected:
+            call.credentials = client.services.access.credentials(client, token)
         if method.many_responses:
             call.needs_leader = headers.get(b"hasleader") == b"true"
         return call
@@ -71,6 +72,11 @@ class Grpc:
 
     def flush(self) -> None:
         session, client = self.session, self.client
+        if not session.queued:
+            if data := session.output():
+                client.write(data)
+                session.choked = client.choked
+            return
         for _ in range(PORTIONS):
             session.choked = client.choked
             if data := session.output():
@@ -111,6 +117,10 @@ class GrpcCall(Stream, Call):
 
     def received(self, data: bytes, last: bool) -> None:
         if self.over:
+            return
+        whole = last and self._partial is None and not self.method.many_requests
+        if whole and int.from_bytes(data[:_PREFIX]) == len(data) - _PREFIX:  # the usual request
+            self._request(data[_PREFIX:])
             return
         if self._partial is not None:
             self._partial += data
@@ -171,11 +181,14 @@ class GrpcCall(Stream, Call):
     def send(self, message: bytes) -> None:
         if self.over:
             return
-        self._write(len(message).to_bytes(_PREFIX) + message)
+        data = len(message).to_bytes(_PREFIX) + message
         if self.method.many_responses:
-            self.client.services.touch(self.client)
+            self._write(data)
         else:
-            self.end()
+            self.grpc.session.respond(self, _HEADERS, data, _OK)
+            self.ended()
+        if not self.client.answering:
+            self.client.services.touch(self.client)
 
     async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
         size = len(first) + len(last)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import tempfile
 import zlib
 from collections.abc import Callable
 from functools import cached_property, partial
@@ -13,10 +15,12 @@ import msgspec
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.store import PAGE
-from comitia.machines.varints import number
+from comitia.machines.varints import delimited, number
+from comitia.net.forked import computed
 from comitia.net.operators import operations
 from comitia.net.operators.metrics import CONTENT_TYPE, Metrics
 from comitia.serve.etcd.call import Call
+from comitia.wire import etcd_snapshots
 from comitia.wire.etcd import MESSAGES
 from comitia.wire.protobuf import Values
 
@@ -26,10 +30,11 @@ if TYPE_CHECKING:
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
 TRANSFER_S = 10.0
+BLOB = 32 << 10
+"""The bytes of a snapshot in each response, as in etcd."""
 JSON, TEXT = "application/json", "text/plain; charset=utf-8"
 
 MEMBERS = Status(Code.FAILED_PRECONDITION, "comitia: change the members with `comitia members`")
-SNAPSHOT = Status(Code.UNIMPLEMENTED, "comitia: save the state with `comitia backup`")
 
 Answer = Callable[[int, bytes, str], None]
 """Sends a page: the status, the body and its type."""
@@ -48,9 +53,10 @@ class Maintenance:
             "Hash": self._hash,
             "HashKV": self._hash,
             "MoveLeader": self._move_leader,
-            "Snapshot": partial(_refuse, SNAPSHOT),
-            **dict.fromkeys(changes, partial(_refuse, MEMBERS)),
+            "Snapshot": self._snapshot,
+            **dict.fromkeys(changes, _change_members),
         }
+        self._saving = asyncio.Lock()  # each snapshot needs a copy of the process
         self._addresses: dict[int, str] = {}  # a member that is down keeps its last one
 
     def _response(self, name: str, values: Values) -> tuple[int, bytes]:
@@ -116,6 +122,34 @@ class Maintenance:
                 await asyncio.sleep(0)
         return newest, number(2, crc) + number(3, compacted if call.method.name == "HashKV" else 0)
 
+    async def _snapshot(self, call: Call, request: Values) -> None:
+        """Send the current keys and the leases as a file that etcd and `comitia import` read."""
+        await self._as_root(call)
+        try:
+            with tempfile.NamedTemporaryFile(prefix="comitia-", suffix=".db") as file:
+                async with self._saving:
+                    revision = int(await computed(partial(self._save, file.name)))
+                left = file.seek(0, os.SEEK_END)
+                file.seek(0)
+                while blob := file.read(BLOB):
+                    left -= len(blob)
+                    call.send(
+                        self._services.header(revision) + number(2, left) + delimited(3, blob)
+                    )
+                    await call.free()
+        except OSError as error:
+            text = f"comitia: no snapshot could be written to {tempfile.gettempdir()}: {error}"
+            raise Refused(Status(Code.INTERNAL, text)) from None
+        call.end()
+
+    def _save(self, path: str) -> bytes:
+        """Write the file, in a copy of this process; return its revision."""
+        store, held = self._services.machine.store, self._services.machine.leases.held
+        with open(path, "r+b") as file:
+            leases = {id: lease.ttl_s for id, lease in held.items()}
+            etcd_snapshots.write(file, store.revision, store.live.values(), leases)
+        return b"%d" % store.revision
+
     async def _move_leader(self, call: Call, request: Values) -> tuple[int, bytes]:
         await self._as_root(call)
         host, target = self._host, request.get("targetID", 0)
@@ -172,5 +206,5 @@ _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 _json = msgspec.json.encode
 
 
-async def _refuse(status: Status, call: Call, request: Values) -> Any:
-    raise Refused(status)
+async def _change_members(call: Call, request: Values) -> Any:
+    raise Refused(MEMBERS)

@@ -20,7 +20,7 @@ from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
 from comitia.serve.etcd.access import Access
-from comitia.serve.etcd.call import LONGEST, Call, new_lease, status_of
+from comitia.serve.etcd.call import LONGEST, NOT_SENT, Call, new_lease, status_of
 from comitia.serve.etcd.locks import Locks
 from comitia.serve.etcd.maintenance import Maintenance
 from comitia.serve.etcd.watches import Watches
@@ -35,6 +35,8 @@ LOOK_S = 0.25
 LEADERLESS_S = 2.0
 """Streams that ask for a leader survive an election that is shorter than this."""
 
+_OPEN = ("Authenticate", "Status", "MemberList", "Watch")
+"""The methods that need no credentials, or judge them by themselves."""
 _READS = {
     "LeaseTimeToLive": b"TIMETOLIVE",
     "LeaseLeases": b"LEASES",
@@ -93,6 +95,10 @@ class Services:
         name = call.method.name
         if size > LONGEST and name != "Load":
             call.end(errors.TOO_LARGE)
+        elif call.credentials and name not in _OPEN and self.access.refusal(call):
+            # The requests of strangers stay out of the log; but this member may be behind.
+            call.due += 1
+            self.backend.sync(partial(self._reconsider, call, request, size))
         elif (word := _WRITES.get(name)) is not None:
             call.client.submit(call, [word, call.credentials, encode(request)], size, True)
         elif (quick := self._quick.get(name)) is not None:
@@ -101,6 +107,22 @@ class Services:
             call.client.submit(call, [word, call.credentials, encode(request)], size, False)
         else:
             self._start(call, partial(self._work[name], call, request))
+
+    def _reconsider(self, call: Call, request: Values, size: int, synced: object) -> None:
+        call.due -= 1
+        if type(synced) is GivenUp:
+            call.end(NOT_SENT)
+        elif (refusal := self.access.refusal(call)) is not None:
+            call.end(refusal)
+        elif not call.over:  # later, because the backend is in the middle of its reads
+            call.due += 1
+            asyncio.get_running_loop().call_soon(self._handle_late, call, request, size)
+
+    def _handle_late(self, call: Call, request: Values, size: int) -> None:
+        call.due -= 1
+        if not call.over:
+            self.handle(call, request, size)
+            call.client.hand_in()
 
     def completed(self, call: Call) -> None:
         """The client has sent the last request of a stream; its watches go on."""

@@ -1,0 +1,251 @@
+"""Members with an etcd door in a thread of this process, and a client built on the h2 library."""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import json
+import socket
+import threading
+import time
+from collections import defaultdict, deque
+from urllib.parse import unquote
+
+import h2.config
+import h2.connection
+import h2.events
+
+from comitia import protocols
+from comitia.net.config import Config
+from comitia.net.ports import free_ports
+from comitia.serve.fronts import front_of
+from comitia.service.process import Member
+from comitia.wire.etcd import METHODS
+
+PATIENCE_S = 60
+
+
+def until(condition, what="the condition"):
+    """Wait until `condition` returns something true, and return that."""
+    deadline_s = time.monotonic() + PATIENCE_S
+    while not (found := condition()):
+        assert time.monotonic() < deadline_s, f"waited in vain for {what}"
+        time.sleep(0.02)
+    return found
+
+
+class Failed(Exception):
+    """A call has ended with an error; the arguments are its code and text."""
+
+
+class Client:
+    """One connection of gRPC, to this door or to a real etcd."""
+
+    def __init__(self, port, token="", tls=None):
+        self.token = token
+        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_S)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
+        self.http = h2.connection.H2Connection(h2.config.H2Configuration(header_encoding="ascii"))
+        self.http.initiate_connection()
+        self._bodies, self._headers, self._ended = defaultdict(bytearray), defaultdict(dict), set()
+        self._flush()
+
+    def _flush(self):
+        self.socket.sendall(self.http.data_to_send())
+
+    def _read(self):
+        data = self.socket.recv(1 << 20)
+        if not data:
+            raise ConnectionResetError("the server has closed the connection")
+        for event in self.http.receive_data(data):
+            if isinstance(event, h2.events.DataReceived):
+                self._bodies[event.stream_id] += event.data
+                self.http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+            elif isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
+                self._headers[event.stream_id].update(event.headers)
+            elif isinstance(event, h2.events.StreamEnded | h2.events.StreamReset):
+                self._ended.add(event.stream_id)
+        self._flush()
+
+    def open(self, name, path=None, **headers):
+        """Begin a call."""
+        id = self.http.get_next_available_stream_id()
+        sent = {":method": "POST", ":scheme": "http", ":authority": "localhost"}
+        sent |= {":path": path or METHODS[name].path, "content-type": "application/grpc"}
+        sent |= {"te": "trailers", **headers, **({"token": self.token} if self.token else {})}
+        self.http.send_headers(id, list(sent.items()))
+        return Stream(self, id, METHODS[name])
+
+    def start(self, method, /, **request):
+        """Send the only request of a call."""
+        return self.open(method).send(True, **request)
+
+    def call(self, method, /, **request):
+        """Return the only response.  Raises Failed."""
+        return self.start(method, **request).receive()
+
+    def refusal(self, method, /, **request):
+        """Return code and text of the error that a call must have."""
+        try:
+            response = self.call(method, **request)
+        except Failed as error:
+            return error.args
+        raise AssertionError(f"{method} has succeeded: {response}")
+
+    def put(self, key, value=b"", **more):
+        """Return the revision of a put."""
+        return self.call("Put", key=key, value=value, **more)["header"]["revision"]
+
+    def get(self, key, **more):
+        """Return the values of a range."""
+        return [kv.get("value", b"") for kv in self.call("Range", key=key, **more).get("kvs", ())]
+
+    def watch(self, key, **more):
+        """Return a stream with one watch, which has been created."""
+        stream = self.open("Watch").send(create_request={"key": key, **more})
+        created = stream.receive()
+        assert created.get("created") and not created.get("canceled"), created
+        return stream
+
+    def close(self):
+        self.socket.close()
+
+
+class Stream:
+    """One call."""
+
+    def __init__(self, client, id, method):
+        self.client, self.id, self.method = client, id, method
+        self._events = deque()
+
+    def send(self, last=False, /, **request):
+        message = self.method.request.encode(request)
+        return self.raw(len(message).to_bytes(5) + message, last)
+
+    def raw(self, data, last=False):
+        client = self.client
+        while self.id not in client._ended:
+            size = min(client.http.local_flow_control_window(self.id), 16_384)
+            if data and not size:
+                client._read()
+                continue
+            client.http.send_data(self.id, data[:size], end_stream=last and len(data) <= size)
+            client._flush()
+            if not (data := data[size:]):
+                break
+        return self
+
+    def receive(self):
+        """Return the next response, or None at the end of a stream.  Raises Failed."""
+        client = self.client
+        body = client._bodies[self.id]
+        while len(body) < 5 or len(body) < 5 + int.from_bytes(body[1:5]):
+            if self.id in client._ended:
+                headers = client._headers[self.id]
+                if headers["grpc-status"] == "0":
+                    return None
+                raise Failed(int(headers["grpc-status"]), unquote(headers["grpc-message"]))
+            client._read()
+        end = 5 + int.from_bytes(body[1:5])
+        message = bytes(body[5:end])
+        del body[:end]
+        return self.method.response.decode(message)
+
+    def events(self, count):
+        """Return the next events of a watch."""
+        while len(self._events) < count:
+            response = self.receive()
+            assert not response.get("canceled"), response
+            self._events += response.get("events", ())
+        return [self._events.popleft() for _ in range(count)]
+
+    def cancel(self):
+        self.client.http.reset_stream(self.id)
+        self.client._flush()
+
+
+def post(port, path, body=None, method="POST", **headers):
+    """Return status and JSON of the gateway's answer."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)
+    try:
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
+        connection.request(method, path, data, headers)
+        answer = connection.getresponse()
+        return answer.status, json.load(answer)
+    finally:
+        connection.close()
+
+
+class Stage:
+    """A cluster whose members share one event loop."""
+
+    def __init__(self, folder, size=1, protocol="raft", **settings):
+        self.loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self.loop.run_forever, daemon=True)
+        self._thread.start()
+        self.members, self._clients, self._configs = {}, [], {}
+        ids, found = range(1, size + 1), iter(free_ports(4 * size))
+        self.ports = {id: next(found) for id in ids}
+        peers = {str(id): f"127.0.0.1:{next(found)}" for id in ids}
+        for id in ids:
+            self._configs[id] = Config(
+                node=id, data=str(folder / f"n{id}"), protocol=protocol, members=peers,
+                etcd=f"127.0.0.1:{self.ports[id]}", peer=peers[str(id)],
+                redis=f"127.0.0.1:{next(found)}", http=f"127.0.0.1:{next(found)}",
+                **{"timeout_ms": 1000 * PATIENCE_S} | settings,
+            )  # fmt: skip
+        self.port = self.ports[1]
+        self.start(*ids)
+
+    def run(self, coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(PATIENCE_S)
+
+    def inside(self, function):
+        """Return the result of `function`, called between two turns of the members."""
+
+        async def call():
+            return function()
+
+        return self.run(call())
+
+    def start(self, *ids):
+        async def one(config):
+            fronts = front_of(protocols.load(config.protocol), config.reads, config.timeout_ms)
+            self.members[config.node] = Member(config, *fronts)
+            await self.members[config.node].open()
+
+        async def all():
+            await asyncio.gather(*(one(self._configs[id]) for id in ids))
+
+        self.run(all())
+
+    def stop(self, id):
+        self.run(self.members.pop(id).close())
+
+    def door(self, id=1):
+        return self.members[id].front.doors["etcd"]
+
+    def leader(self):
+        def agreed():
+            leaders = {member.host.view.leader for member in self.members.values()}
+            return len(leaders) == 1 and leaders <= self.members.keys() and leaders.pop()
+
+        return until(lambda: self.inside(agreed), "a leader")
+
+    def client(self, id=1, **options):
+        self._clients.append(Client(self.ports[id], **options))
+        return self._clients[-1]
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        for client in self._clients:
+            client.close()
+        for id in list(self.members):
+            self.stop(id)
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self._thread.join(PATIENCE_S)
+        self.loop.close()

@@ -1,0 +1,332 @@
+"""The door: malformed input, JSON, passwords and certificates, maintenance, and etcdctl."""
+
+from __future__ import annotations
+
+import gc
+import http.client
+import json
+import os
+import socket
+import ssl
+import subprocess
+import sys
+import tracemalloc
+import weakref
+
+import pytest
+from click.testing import CliRunner
+from etcd_stage import PATIENCE_S, Failed, Stage, post, until
+
+from comitia.cli import _etcd_files
+from comitia.cli.tls import command as tls
+from comitia.machines.etcd.machine import encode
+from comitia.serve.etcd import grpc
+from comitia.serve.fronts import served
+from comitia.wire import http2
+
+ALL = {"key": b"\0", "range_end": b"\0"}
+QUICK = {"election_timeout_ms": 50}
+NO_USER = (3, "etcdserver: user name is empty")
+INVALID = (16, "etcdserver: invalid auth token")
+
+
+def talk(port, data):
+    """Return all that the door says to `data` before it closes the connection."""
+    with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection:
+        connection.sendall(data)
+        return b"".join(iter(lambda: connection.recv(1 << 16), b""))
+
+
+@pytest.mark.slow
+def test_a_member_imports_the_protocol_only_when_a_client_comes():
+    code = (
+        "import sys; from comitia.protocols.raft import PROTOCOL;"
+        "from comitia.serve.fronts import front_of; front_of(PROTOCOL)[1]();"
+        "print([m for m in sys.modules if m.startswith(('comitia.serve.etcd.', 'comitia.wire.h'))])"
+    )
+    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert said.stdout == "['comitia.serve.etcd.door']\n"
+
+
+def test_a_malformed_call_gets_an_error_and_the_connection_goes_on(client):
+    for data, code in (
+        (b"\0\0\0\0\2\x0a\x05", 13),
+        (b"\0\0\0\0\x09cut", 13),
+        (b"", 13),
+        (b"\1\0\0\0\0", 12),
+        (b"\0\xff\xff\xff\xff", 8),
+    ):
+        with pytest.raises(Failed) as failed:
+            client.open("Range").raw(data, last=True).receive()
+        assert failed.value.args[0] == code, data
+    with pytest.raises(Failed, match="unknown method /no"):
+        client.open("Range", path="/no").send(True).receive()
+    assert client.put(b"a") == 2
+
+
+def test_a_malformed_connection_gets_a_reason_and_is_closed(stage):
+    assert b"odd numbers" in talk(stage.port, http2.PREFACE + http2.frame(1, 4, 2, b"\x82"))
+    for data in (b"*1\r\n$4\r\nPING\r\n\r\n", b"\x16\3\1\0\0", b"GET /" + b"x" * 70_000):
+        assert talk(stage.port, data).startswith(b"HTTP/1.1 400")
+    until(lambda: not stage.door().connections)
+
+
+def test_unfinished_requests_cannot_fill_the_memory(stage, client, monkeypatch):
+    monkeypatch.setattr(grpc, "UNREAD", 100_000)
+    with pytest.raises((OSError, Exception)) as ended:  # noqa: PT012
+        for _ in range(10):
+            client.open("Put").raw((1 << 20).to_bytes(5) + bytes(20_000))
+        client.call("Status")
+    assert not isinstance(ended.value, TimeoutError | Failed)
+    until(lambda: not stage.door().connections)
+
+
+def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read(stage, client):
+    commands = [
+        [b"PUT", b"", encode({"key": b"%d" % n, "value": bytes(100_000)})] for n in range(500)
+    ]
+    stage.inside(lambda: stage.door().machine.apply(commands))
+    client.call("Status")
+    tracemalloc.start()
+    try:
+        streams = [client.start("Range", **ALL) for _ in range(20)]
+        (connection,) = stage.door().connections.values()
+        until(lambda: len(connection.lasting) == 20 and len(connection.blocked) == 8)
+        assert tracemalloc.get_traced_memory()[1] < 10 << 20
+    finally:
+        tracemalloc.stop()
+    for stream in streams:
+        stream.cancel()
+    until(lambda: not connection.lasting and not stage.door()._services._tasks)
+
+
+def test_a_connection_that_has_ended_is_freed_without_the_collector(stage):
+    """A member never collects old objects: a cycle would stay for ever."""
+    gc.disable()
+    try:
+        client = stage.client()
+        client.watch(b"a")
+        client.open("LeaseKeepAlive").send(ID=1).receive()
+        client.start("Observe", name=b"e")
+        client.refusal("Leader", name=b"e")
+        plain = http.client.HTTPConnection("127.0.0.1", stage.port)
+        plain.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
+        plain.getresponse().read()
+        plain.request("POST", "/v3/watch", '{"create_request": {"key": "YQ=="}}')
+        answer = plain.getresponse()
+        held = stage.inside(
+            lambda: [
+                weakref.ref(each)
+                for connection in stage.door().connections.values()
+                for each in (connection, connection._speech, *connection.lasting)
+            ]
+        )
+        for each in (client, answer, plain):
+            each.close()
+        stage.client().put(b"b")  # the member remembers its last batch
+        stage.client().get(b"b")
+        until(lambda: not any(each() for each in held))
+    finally:
+        gc.enable()
+
+
+def test_json_streams_take_several_requests_and_the_connection_is_used_again(stage, client):
+    connection = http.client.HTTPConnection("127.0.0.1", stage.port, timeout=PATIENCE_S)
+    client.call("LeaseGrant", ID=1, TTL=600)
+    connection.request("POST", "/v3/lease/keepalive", iter([b'{"ID": "1"} {"I', b'D": 2}']))
+    lines = [json.loads(line)["result"] for line in connection.getresponse().read().splitlines()]
+    assert [(line["ID"], line.get("TTL")) for line in lines] == [("1", "600"), ("2", None)]
+    connection.request("POST", "/v3beta/watch", '{"createRequest": {"key": "YQ"}}')
+    answer = connection.getresponse()
+    assert json.loads(answer.readline())["result"]["created"]
+    client.put(b"a", b"1")
+    assert json.loads(answer.readline())["result"]["events"][0]["kv"]["value"] == "MQ=="
+    connection.close()
+
+
+def test_requests_of_json_that_are_sent_ahead_are_answered_in_order(stage):
+    put = b'POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"key": "YQ=="}'
+    said = talk(stage.port, put * 3 + b"GET /version HTTP/1.0\r\n\r\n")
+    assert [part[:1] for part in said.split(b'"revision":"')[1:]] == [b"2", b"3", b"4"]
+    assert said.endswith(b'{"etcdserver":"3.5.21","etcdcluster":"3.5.0"}')
+
+
+def test_a_web_page_cannot_write(stage):
+    assert post(stage.port, "/v3/kv/put", {"key": "YQ=="}, Origin="http://example.com")[0] == 403
+    assert stage.client().get(b"a") == []
+
+
+def test_an_alarm_stops_puts_until_it_is_disarmed(stage, client):
+    alarm = {"memberID": 1, "alarm": 1}
+    client.call("Alarm", action=1, **alarm)
+    assert client.call("Alarm")["alarms"] == [alarm]
+    assert client.refusal("Put", key=b"a") == (8, "etcdserver: mvcc: database space exceeded")
+    assert post(stage.port, "/health", method="GET")[1]["reason"] == "ALARM NOSPACE"
+    client.call("Alarm", action=2, **alarm)
+    assert client.put(b"a") == 2
+
+
+def test_a_contender_that_gives_up_leaves_the_queue_and_observers_see_each_leader(client):
+    for id in (1, 2, 3):
+        client.call("LeaseGrant", ID=id, TTL=600)
+    observer = client.start("Observe", name=b"e")
+    leader = client.call("Campaign", name=b"e", lease=1, value=b"one")["leader"]
+    assert observer.receive()["kv"]["value"] == b"one"
+    impatient = client.start("Campaign", name=b"e", lease=2, value=b"two")
+    until(lambda: client.get(b"e/2"))
+    patient = client.start("Campaign", name=b"e", lease=3, value=b"three")
+    until(lambda: client.get(b"e/3"))
+    impatient.cancel()
+    until(lambda: not client.get(b"e/2"))
+    client.call("Resign", leader=leader)
+    assert patient.receive()["leader"]["key"] == b"e/3"
+    assert observer.receive()["kv"]["value"] == b"three"
+
+
+def test_a_token_ends_with_its_password_and_gives_only_the_rights_of_its_user(stage, client):
+    for name in ("root", "ann"):
+        client.call("UserAdd", name=name, password="one")
+    client.call("RoleAdd", name="readers")
+    client.call("RoleGrantPermission", name="readers", perm={"key": b"a", "range_end": b"b"})
+    for user, role in (("root", "root"), ("ann", "readers")):
+        client.call("UserGrantRole", user=user, role=role)
+    client.call("AuthEnable")
+    assert client.refusal("Range", key=b"a") == NO_USER
+    client.token = client.call("Authenticate", name="root", password="one")["token"]
+    ann = stage.client(token=client.call("Authenticate", name="ann", password="one")["token"])
+    assert ann.get(b"a") == []
+    for method, request in (("Put", {"key": b"a"}), ("Load", {"ID": 1}), ("Observe", {})):
+        assert ann.refusal(method, **request) == (7, "etcdserver: permission denied")
+    refused = ann.open("Watch").send(create_request={"key": b"b"}).receive()
+    assert refused["cancel_reason"].endswith(
+        "PermissionDenied desc = etcdserver: permission denied"
+    )
+    stream = ann.watch(b"a")
+    client.call("UserChangePassword", name="ann", password="two")
+    assert ann.refusal("Range", key=b"a") == INVALID
+    client.put(b"a")
+    assert stream.events(1)  # as in etcd, a watch is judged when it is created
+    ann.token = b"root".hex() + ann.token[ann.token.index(".") :]
+    assert ann.refusal("Range", key=b"a") == INVALID
+
+
+@pytest.fixture
+def certificates(tmp_path):
+    folder = tmp_path / "certs"
+    for words in (["init", str(folder), "n1"], ["client", str(folder), "api"]):
+        result = CliRunner().invoke(tls, words)
+        assert result.exit_code == 0, result.output
+    return folder
+
+
+@pytest.fixture
+def guarded(tmp_path, certificates):
+    """A member with TLS and a password, as one that other machines reach."""
+    (tmp_path / "password").write_text("sesame\n")
+    settings = {"tls": str(certificates / "n1"), "password_file": str(tmp_path / "password")}
+    with Stage(tmp_path, options=QUICK, **settings) as made:
+        yield made
+
+
+def trusting(certificates, shown=None):
+    context = ssl.create_default_context(cafile=certificates / "ca.crt")
+    context.set_alpn_protocols(["h2"])
+    if shown:
+        context.load_cert_chain(shown / "tls.crt", shown / "tls.key")
+    return context
+
+
+def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certificates, tmp_path):
+    stranger = guarded.client(tls=trusting(certificates))
+    assert stranger.socket.selected_alpn_protocol() == "h2"
+    for method in ("Put", "Range", "LeaseGrant", "Compact", "UserAdd", "Lock", "Load", "Snapshot"):
+        assert stranger.refusal(method, **{"key": b"a"} if method in "PutRange" else {}) == NO_USER
+    assert stranger.open("Watch").send(create_request={"key": b"a"}).receive()["canceled"]
+    assert "authentication failed" in stranger.refusal("Authenticate", name="root", password="?")[1]
+    for stranger.token in ("made.up", "member:" + b"wrong".hex(), "member:?"):
+        assert stranger.refusal("Put", key=b"a") == INVALID
+    assert not guarded.members[1].front.application.machine.used  # nothing has reached the log
+    stranger.token = stranger.call("Authenticate", name="root", password="sesame")["token"]
+    assert stranger.put(b"a") == 2
+    certified = guarded.client(tls=trusting(certificates, certificates / "api"))
+    assert certified.put(b"a") == 3
+    for name in ("root", "api"):
+        certified.call("UserAdd", name=name, options={"no_password": True})
+    certified.call("UserGrantRole", user="root", role="root")
+    certified.call("AuthEnable")
+    assert certified.refusal("Put", key=b"a")[0] == 7  # now it is the user of its name
+    assert stranger.put(b"a") == 4
+    for words in (["init", str(tmp_path / "other")], ["client", str(tmp_path / "other"), "root"]):
+        CliRunner().invoke(tls, words)
+    with pytest.raises(OSError, match=r"(?i)ssl|reset|closed|pipe|EOF"):
+        guarded.client(tls=trusting(certificates, tmp_path / "other" / "root")).call("Status")
+
+
+def test_a_client_cannot_get_the_certificate_of_a_node(certificates):
+    for name in ("n2", "../up", ""):
+        assert CliRunner().invoke(tls, ["client", str(certificates), name]).exit_code == 2
+
+
+@pytest.mark.slow
+@pytest.mark.peer("etcdctl")
+def test_etcdctl_with_a_certificate_or_the_password(guarded, certificates):
+    def etcdctl(words, *more, said=None):
+        where = [f"--endpoints=https://127.0.0.1:{guarded.port}", f"--cacert={certificates}/ca.crt"]
+        patient = [f"--command-timeout={PATIENCE_S}s", f"--dial-timeout={PATIENCE_S}s"]
+        done = subprocess.run(
+            ["etcdctl", *where, *patient, *(more or shown), *words.split()],
+            env=os.environ | {"ETCDCTL_API": "3"}, input=said, capture_output=True, text=True,
+        )  # fmt: skip
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    shown = [f"--cert={certificates}/api/tls.crt", f"--key={certificates}/api/tls.key"]
+    assert etcdctl("put a 1") == "OK\n"
+    assert etcdctl("get a", "--user=root:sesame") == "a\n1\n"
+    assert etcdctl("txn", said='value("a") = "1"\n\nput a 2\n\n\n') == "SUCCESS\n\nOK\n"
+    assert etcdctl("lock name echo held") == "held\n"
+    assert f"https://127.0.0.1:{guarded.port}" in etcdctl("member list")
+    assert ", 3.5.21, " in etcdctl("endpoint status")
+    etcdctl(f"snapshot save {certificates}/saved.db")
+    etcdctl(f"snapshot restore {certificates}/saved.db --data-dir {certificates}/restored")
+    saved, _ = _etcd_files.read(certificates / "saved.db")
+    assert saved.records == guarded.door().machine.store.live != {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", [p for p in served() if p not in ("pbft", "abd", "caspaxos")])
+def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol):
+    with Stage(tmp_path, 3, protocol) as trio:
+        clients = [trio.client(id) for id in (1, 2, 3)]
+        stream = clients[0].watch(b"a")
+        assert [each.put(b"a", b"%d" % n) for n, each in enumerate(clients)] == [2, 3, 4]
+        assert [event["kv"]["value"] for event in stream.events(3)] == [b"0", b"1", b"2"]
+        assert len({each.call("HashKV", revision=3)["hash"] for each in clients}) == 1
+        assert clients[0].call("HashKV")["hash"] != clients[0].call("HashKV", revision=3)["hash"]
+        urls = [[f"http://127.0.0.1:{port}"] for port in trio.ports.values()]
+        until(
+            lambda: [m.get("clientURLs") for m in clients[0].call("MemberList")["members"]] == urls
+        )
+
+        def moved():
+            leader = trio.leader()
+            try:
+                return clients[leader - 1].call("MoveLeader", targetID=leader % 3 + 1)
+            except Failed:  # a busy machine has had an election meanwhile
+                return None
+
+        term = clients[0].call("Status").get("raftTerm", 0)
+        until(moved)
+        until(lambda: clients[0].call("Status").get("raftTerm", 0) > term)
+        assert "comitia members" in clients[0].refusal("MemberAdd")[1]
+
+
+def test_a_member_that_stops_ends_its_streams_and_keeps_its_keys(stage, client):
+    stream = client.watch(b"other")
+    client.put(b"a", b"1")
+    stage.stop(1)
+    client.http.state_machine.process_input = lambda input: []  # h2 reads nothing behind GOAWAY
+    with pytest.raises(Failed, match="server stopped"):
+        stream.receive()
+    stage.start(1)
+    assert stage.client().get(b"a") == [b"1"]

@@ -1,0 +1,210 @@
+"""The machine by itself: history, snapshots, compaction, imports, and commands that are wrong."""
+
+from __future__ import annotations
+
+import random
+from itertools import islice
+
+import pytest
+from etcd_requests import KEYS, Requests
+
+from comitia.kernel import DecodeError
+from comitia.machines.etcd import machine as module
+from comitia.machines.etcd import retention, store
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, Rights
+from comitia.machines.reply import Failure, pack_replies
+from comitia.wire.etcd import MESSAGES
+
+WORDS = {
+    "DeleteRange": b"DELETE",
+    "LeaseGrant": b"GRANT",
+    "LeaseRevoke": b"REVOKE",
+    "LeaseKeepAlive": b"KEEPALIVE",
+    "LeaseTimeToLive": b"TIMETOLIVE",
+    "LeaseLeases": b"LEASES",
+}
+ALL = {"key": b"\0", "range_end": b"\0"}
+
+
+def do(machine, word, credentials=b"", time_ms=0, **request):
+    return machine.apply([[word, credentials, encode(request)]], time_ms)[0]
+
+
+def listed(machine, **request):
+    return MESSAGES["RangeResponse"].decode(do(machine, b"RANGE", **ALL | request)[1])
+
+
+def commands(seed, machine):
+    requests = Requests(random.Random(seed))
+    while True:
+        requests.revision = machine.store.revision
+        name, request = requests.next()
+        yield [WORDS.get(name, name.upper().encode()), b"", encode(request)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_every_revision_since_the_compaction_reads_as_it_did_when_it_was_new(seed):
+    machine, dice, then = Etcd(), random.Random(seed), {}
+    for command in islice(commands(seed, machine), 600):
+        machine.apply([command])
+        then[machine.store.revision] = listed(machine).get("kvs", [])
+        old = dice.choice([each for each in then if each >= machine.store.compacted][-8:])
+        key, end = sorted(dice.sample(KEYS, 2))
+        expected = [kv for kv in then[old] if key <= kv["key"] < end]
+        told = listed(machine, key=key, range_end=end, revision=old, limit=2)
+        assert (told.get("kvs", []), told.get("count", 0)) == (expected[:2], len(expected))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_snapshot_shows_its_moment_while_commands_and_compactions_go_on(seed, monkeypatch):
+    monkeypatch.setattr(module, "PAGE", 2)
+    monkeypatch.setattr(store, "PAGE", 2)
+    machine, copy = Etcd(), Etcd()
+    source = commands(seed, machine)
+    for _ in range(5):
+        machine.apply(list(islice(source, 60)))
+        digest, chunks, later, replies = machine.digest(), [], [], []
+        for chunk in machine.snapshot():
+            chunks.append(chunk)
+            compact = [b"COMPACT", b"", encode({"revision": machine.store.revision - 1})]
+            later.append([*islice(source, 4), *[compact] * (len(chunks) == 2)])
+            replies.append(machine.apply(later[-1]))
+        copy.restore(chunks)
+        assert copy.digest() == digest != machine.digest()
+        assert [copy.apply(batch) for batch in later] == replies
+        assert copy.digest() == machine.digest()
+        assert (copy.store.attached, copy.store.size) == (
+            machine.store.attached,
+            machine.store.size,
+        )
+
+
+def test_a_damaged_snapshot_is_refused():
+    machine = Etcd()
+    do(machine, b"PUT", key=b"a")
+    chunks = list(machine.snapshot())
+    for wrong in ([], chunks[:-1], [b"junk"], [*chunks, b"junk"]):
+        with pytest.raises(DecodeError):
+            Etcd().restore(wrong)
+
+
+def test_a_compaction_frees_everything_that_no_revision_shows():
+    machine = Etcd()
+    machine.apply(list(islice(commands(1, machine), 500)))
+    do(machine, b"DELETE", **ALL)
+    do(machine, b"COMPACT", revision=do(machine, b"PUT", key=b"last")[0])
+    while machine.store.free():
+        pass
+    kept = machine.store
+    assert (kept._older, list(kept._gone), len(kept._log), kept.attached) == ({}, [], 1, {})
+
+
+def test_the_machine_compacts_by_itself_what_is_both_old_and_far_back(monkeypatch):
+    monkeypatch.setattr(retention, "KEPT_REVISIONS", 1000)
+    machine, puts = Etcd(), [[b"PUT", b"", encode({"key": b"a"})]] * 100
+    for minute in range(30):
+        machine.apply(puts, minute * 60_000)
+    assert machine.store.compacted == machine.store.revision - 1600
+    do(machine, b"PUT", key=b"a", time_ms=10**10)
+    assert machine.store.compacted == machine.store.revision - 1001
+
+
+def test_the_machine_compacts_a_history_that_needs_too_much_memory(monkeypatch):
+    monkeypatch.setattr(retention, "KEPT_BYTES", 100_000)
+    monkeypatch.setattr(retention, "STEP_BYTES", 10_000)
+    machine = Etcd()
+    for _ in range(500):
+        do(machine, b"PUT", key=b"a", value=bytes(750))
+    assert 90 <= machine.store.revision - machine.store.compacted <= 110
+
+
+def test_no_command_raises_whatever_it_carries():
+    """etcd-io/etcd #6093: one request stopped every member."""
+    dice, machine = random.Random(5), Etcd()
+    numbers = [0, 1, 2, -1, 1 << 62, (1 << 63) - 1, -(1 << 63), (1 << 64) - 1]
+    fields = {
+        **dict.fromkeys(
+            ["key", "range_end", "value", "hashed", "secret"], (b"", b"\0", b"a", b"\xff" * 99)
+        ),
+        **dict.fromkeys(["name", "user", "role"], ("", "root", "ann")),
+        **dict.fromkeys("ID TTL lease limit revision count action alarm memberID".split(), numbers),  # noqa: SIM905
+        **dict.fromkeys(["sort_order", "sort_target", "target", "permType", "version"], numbers),
+        **dict.fromkeys(["create_revision", "mod_revision", "renewal"], numbers),
+        **dict.fromkeys(["prev_kv", "ignore_value", "keys", "keys_only"], (True, False)),
+    }
+
+    def request(depth=2):
+        made = {name: dice.choice(each[: dice.choice([3, 3, 9])]) for name, each in fields.items()}
+        made = {name: value for name, value in made.items() if dice.random() < 0.6}
+        if depth and dice.random() < 0.5:
+            step = dice.choice(["request_range", "request_put", "request_delete_range"])
+            inner = request(depth - 1)
+            made |= {"success": [{step: inner}], "compare": [inner], "perm": inner}
+            made |= {"kvs": [inner], "leases": [inner]}
+        return made
+
+    succeeded = set()
+    for n in range(4000):
+        machine = machine if n % 400 else Etcd()
+        word = dice.choice(sorted(module._commands()))
+        credentials = dice.choice([b"", OPERATOR, OPERATOR, REQUIRED + b"\xff.", b"Cann"])
+        command = [word, credentials, encode(request())]
+        odd = [command[:1], [*command, b""], [word, b"", dice.randbytes(3)], [b"?", b"", b"\x80"]]
+        replies = machine.apply([command, dice.choice(odd)])
+        pack_replies(replies)
+        succeeded |= set() if isinstance(replies[0], Failure) else {word}
+        if not n % 100:
+            digest = machine.digest()
+            machine.read([command, [b"PUT", OPERATOR, encode({"key": b"a"})]])
+            machine.restore(list(machine.snapshot()))
+            assert machine.digest() == digest
+    assert len(succeeded) >= 28
+
+
+@pytest.mark.parametrize(
+    ("begin", "end", "allowed"),
+    [
+        (b"a", b"", True),
+        (b"a", b"e", True),
+        (b"a", b"e\0", True),
+        (b"a", b"f", False),
+        (b"f", b"", False),
+        (b"x", b"\0", True),
+        (b"a", b"\0", False),
+        (b"A", b"b", False),
+    ],
+)
+def test_grants_that_touch_each_other_cover_a_range_together(begin, end, allowed):
+    grants = [(b"a", b"c", READ), (b"c", b"e", READWRITE), (b"e", b"", READ), (b"e", b"x", WRITE)]
+    try:
+        Rights([*grants, (b"x", b"\0", READ)]).require(READ, begin, end)
+    except Refused:
+        assert not allowed
+    else:
+        assert allowed
+
+
+def test_an_import_appears_at_once_and_survives_a_snapshot_between_its_parts():
+    first = {"key": b"b", "create_revision": 5, "mod_revision": 9, "version": 3, "lease": 7}
+    second = {"key": b"a", "create_revision": 12, "mod_revision": 12, "version": 1, "value": b"v"}
+    begun, machine = Etcd(), Etcd()
+    do(begun, b"LOAD", ID=1, kvs=[first | {"key": b"abandoned"}])
+    for _ in range(2):
+        do(begun, b"LOAD", ID=2, kvs=[first])
+    machine.restore(begun.snapshot())
+    assert listed(machine) == {}
+    last = {"ID": 2, "kvs": [second], "revision": 20, "count": 2}
+    for wrong in ({"count": 3}, {"revision": 11}, {}, {"kvs": [first | {"version": 4}]}):
+        assert "the import has" in do(machine, b"LOAD", **last | wrong).text
+    for _ in range(2):
+        assert do(machine, b"LOAD", **last, leases=[{"ID": 7, "TTL": 60}])[0] == 20
+    assert listed(machine)["kvs"] == [second, first]
+    assert [ttl_ms for _, _, ttl_ms in machine.renewed()] == [60_000]
+    assert "compacted" in do(machine, b"RANGE", key=b"a", revision=19).text
+    assert "no key was ever written" in do(machine, b"LOAD", ID=3).text
+    assert do(machine, b"REVOKE", ID=7)[0] == 21
+    begun.restore(machine.snapshot())
+    assert listed(begun, revision=20)["kvs"] == [second, first]
+    assert listed(begun)["kvs"] == [second]

@@ -1,0 +1,76 @@
+"""HPACK, with the library hpack as the oracle."""
+
+from __future__ import annotations
+
+import hpack as oracle
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from comitia.wire import hpack
+
+NAMES = st.sampled_from([b":path", b":status", b"token", b"accept-encoding"]) | st.binary(
+    max_size=8
+)
+VALUES = st.sampled_from([b"200", b"/", b"gzip, deflate", b"x" * 2000]) | st.binary(max_size=40)
+HEADERS = st.lists(st.tuples(NAMES, VALUES, st.booleans()), max_size=5)
+
+
+@settings(max_examples=60)
+@given(st.lists(st.tuples(HEADERS, st.booleans(), st.sampled_from([None, None, 0, 100, 4096]))))
+def test_blocks_of_the_library_are_decoded_also_when_they_repeat(blocks):
+    encoder, decoder = oracle.Encoder(), hpack.Decoder()
+    for headers, huffman, size in blocks:
+        if size is not None and size != encoder.header_table_size:
+            encoder.header_table_size = size
+        for _ in range(3):
+            block = encoder.encode(headers, huffman)
+            assert decoder.decode(block) == {name: value for name, value, _ in headers}
+
+
+def test_every_byte_and_every_static_entry_is_decoded():
+    block = oracle.Encoder().encode([(b"a", bytes(range(256)))], huffman=True)
+    assert hpack.Decoder().decode(block) == {b"a": bytes(range(256))}
+    for index in range(1, 62):
+        block = bytes([0x80 | index])
+        assert hpack.Decoder().decode(block) == dict(oracle.Decoder().decode(block, raw=True))
+
+
+@settings(max_examples=60)
+@given(st.lists(st.tuples(NAMES, VALUES), max_size=5))
+def test_the_library_decodes_our_blocks_and_its_table_stays_empty(headers):
+    decoder = oracle.Decoder()
+    assert decoder.decode(hpack.encode(*headers), raw=True) == headers
+    assert not decoder.header_table.dynamic_entries
+
+
+@settings(max_examples=300)
+@given(st.binary(max_size=12))
+def test_any_bytes_mean_the_same_to_both_or_are_refused(block):
+    try:
+        ours = hpack.Decoder().decode(block)
+    except hpack.Undecodable:
+        return
+    assert ours == dict(oracle.Decoder().decode(block, raw=True))
+
+
+@pytest.mark.parametrize(
+    "block",
+    [
+        b"\x80",
+        b"\xbe",
+        b"\x3f\xe2\x1f",
+        b"\x82\x20",
+        b"\x00\x81\x00\x00",
+        b"\xff" * 9,
+        b"\x00\x05a",
+    ],
+)
+def test_a_malformed_block_is_refused(block):
+    with pytest.raises(hpack.Undecodable):
+        hpack.Decoder().decode(block)
+
+
+def test_a_short_block_cannot_stand_for_huge_headers():
+    with pytest.raises(hpack.Undecodable, match="more than"):
+        hpack.Decoder().decode(oracle.Encoder().encode([(b"a", b"x" * 4000)] * 20))

@@ -1,0 +1,189 @@
+"""HTTP/2, with the library h2 as the client: it raises an error for every breach of the rules."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import h2.connection
+import h2.events
+import pytest
+from h2.settings import SettingCodes
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from comitia.wire import hpack, http2
+from comitia.wire.http2 import PREFACE, Session, Stream, Violation, frame
+
+REQUEST = [(":method", "POST"), (":scheme", "http"), (":authority", "x"), (":path", "/")]
+
+
+class Echo(Stream):
+    """Answers with the body, twice."""
+
+    def __init__(self, pair):
+        self.pair, self.body = pair, b""
+
+    def received(self, data, last):
+        self.body += data
+        if last:
+            session = self.pair.server
+            headers, trailers = hpack.encode((b":status", b"200")), hpack.encode((b"done", b"1"))
+            if self.id & 2:
+                session.respond(self, headers, 2 * self.body, trailers)
+                return
+            session.begin(self, headers)
+            session.send(self, self.body)
+            session.send(self, self.body)
+            session.end(self, trailers)
+
+    def reset(self):
+        self.pair.resets.append(self.id)
+
+
+class Pair:
+    """A client and a server, with bytes that arrive in pieces of `step`."""
+
+    def __init__(self, step=1 << 20):
+        self.server, self.client = Session(lambda headers: Echo(self)), h2.connection.H2Connection()
+        self.step, self.reading = step, True
+        self.bodies, self.events, self.resets = defaultdict(bytes), [], []
+        self.client.initiate_connection()
+        self.settle()
+
+    def settle(self):
+        while True:
+            data = self.client.data_to_send()
+            for at in range(0, len(data), self.step):
+                self.server.feed(data[at : at + self.step])
+            if not (answer := self.server.output()):
+                return
+            for event in self.client.receive_data(answer):
+                self.events.append(event)
+                if isinstance(event, h2.events.DataReceived):
+                    self.bodies[event.stream_id] += event.data
+                    if self.reading:
+                        size = event.flow_controlled_length
+                        self.client.acknowledge_received_data(size, event.stream_id)
+
+    def ask(self, body, padding=None, headers=(), **priority):
+        id = self.client.get_next_available_stream_id()
+        self.client.send_headers(id, [*REQUEST, *headers], end_stream=not body, **priority)
+        for at in range(0, len(body), 16_000):
+            if self.client.local_flow_control_window(id) < 17_000:
+                self.settle()
+            self.client.send_data(id, body[at : at + 16_000], at + 16_000 >= len(body), padding)
+        return id
+
+    def of(self, kind):
+        return [event for event in self.events if isinstance(event, kind)]
+
+
+@settings(max_examples=30)
+@given(
+    st.lists(st.tuples(st.sampled_from([0, 1, 16_384, 70_000]), st.none() | st.integers(0, 255))),
+    st.sampled_from([1000, 65_535, 1 << 24]),
+    st.sampled_from([0, 4096]),
+    st.sampled_from([1001, 1 << 20]),
+)
+def test_responses_arrive_whole_and_within_the_windows(requests, window, table, step):
+    pair = Pair(step)
+    codes = {SettingCodes.INITIAL_WINDOW_SIZE: window, SettingCodes.HEADER_TABLE_SIZE: table}
+    pair.client.update_settings(codes)
+    pair.settle()
+    sent = {}
+    for size, padding in requests[:5]:
+        body = (bytes(range(251)) * 300)[:size]
+        sent[pair.ask(body, padding, priority_weight=padding or None)] = body
+    pair.settle()
+    assert {event.stream_id for event in pair.of(h2.events.StreamEnded)} == sent.keys()
+    assert all(pair.bodies[id] == 2 * body for id, body in sent.items())
+    assert (pair.server.streams, pair.server.queued) == ({}, 0)
+
+
+def test_bytes_may_arrive_one_by_one_and_headers_in_several_frames():
+    pair = Pair(step=1)
+    id = pair.ask(b"body", headers=[("long", "#" * 12_000)])
+    pair.client.ping(b"12345678")
+    pair.settle()
+    assert pair.bodies[id] == b"bodybody"
+    assert [event.ping_data for event in pair.of(h2.events.PingAckReceived)] == [b"12345678"]
+
+
+def test_the_windows_for_the_client_are_given_back(monkeypatch):
+    monkeypatch.setattr(http2, "WINDOW", 100_000)
+    pair = Pair()
+    id = pair.ask(bytes(300_000))
+    pair.settle()
+    assert len(pair.bodies[id]) == 600_000
+
+
+def test_a_reset_frees_the_queue_of_a_client_that_does_not_read():
+    pair = Pair()
+    pair.reading = False
+    id = pair.ask(bytes(100_000))
+    pair.settle()
+    assert pair.server.queued == 200_000 - 65_535
+    pair.client.reset_stream(id)
+    pair.settle()
+    assert (pair.server.queued, pair.resets) == (0, [id])
+
+
+def test_a_server_that_leaves_names_the_last_stream_and_refuses_later_ones():
+    pair = Pair()
+    id = pair.ask(b"")
+    pair.settle()
+    pair.server.leave()
+    pair.ask(b"")
+    pair.server.feed(pair.client.data_to_send())
+    assert pair.server.output() == frame(http2.GOAWAY, 0, 0, id.to_bytes(4) + bytes(4)) + frame(
+        http2.RST_STREAM, 0, id + 2, http2.REFUSED_STREAM.to_bytes(4)
+    )
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        frame(http2.DATA, 0, 1, b"x"),
+        frame(http2.DATA, 0, 0),
+        frame(http2.HEADERS, http2.END_HEADERS, 2, b"\x82"),
+        frame(http2.HEADERS, http2.END_HEADERS, 1, b"\x80"),
+        frame(http2.HEADERS, http2.END_HEADERS | http2.PADDED, 1, b"\x05\x82"),
+        frame(http2.HEADERS, 0, 1, b"\x82") + frame(http2.PING, 0, 0, bytes(8)),
+        frame(http2.HEADERS, 0, 1) + frame(http2.CONTINUATION, 0, 1, bytes(16_000)) * 6,
+        frame(http2.CONTINUATION, http2.END_HEADERS, 1),
+        frame(http2.PING, 0, 0, b"short"),
+        frame(http2.SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff"),
+        frame(http2.WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff"),
+        frame(http2.PUSH_PROMISE, 0, 1, bytes(4)),
+        b"\x01\0\0\0\0\0\0\0\1",
+    ],
+    ids=range(13),
+)
+def test_a_breach_of_the_rules_ends_the_connection(data):
+    with pytest.raises(Violation):
+        Pair().server.feed(data)
+
+
+FRAMES = st.builds(
+    frame,
+    st.integers(0, 10),
+    st.sampled_from([0, 1, 4, 5, 0x2D]),
+    st.sampled_from([0, 1, 3]),
+    st.sampled_from([b"\x82", bytes(4), b"\0\0\1\0", b"\0\4\0\0\0\0"]) | st.binary(max_size=8),
+)
+
+
+@settings(max_examples=150)
+@given(st.lists(FRAMES, max_size=8))
+def test_any_frames_are_handled_or_are_a_violation(frames):
+    pair = type("Pair", (), {"resets": []})()
+    pair.server = Session(lambda headers: Echo(pair))
+    pair.server.feed(PREFACE + frame(http2.HEADERS, http2.END_HEADERS, 1, b"\x82"))
+    try:
+        for each in frames:
+            pair.server.feed(each)
+            pair.server.output()
+    except Violation as violation:
+        assert violation.code and str(violation)
+    pair.server.close()
+    assert (pair.server.streams, pair.server.queued) == ({}, 0)
