@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 from processes import Cluster, comitia, first_port, serving
 
 pytestmark = pytest.mark.slow
@@ -50,7 +51,9 @@ def test_clients_that_have_seen_more_than_a_backup_holds_are_told_to_begin_again
         old.settle()
         lease = old.ask("lease/grant", TTL=600)["ID"]
         kept = old.put(lease=lease)
-        comitia("backup", backup, "--node", f"127.0.0.1:{old.http[1]}")
+        with redis.Redis(port=old.redis[1], db=3, socket_timeout=60) as client:
+            client.set("in", "another database")
+        assert ": 2 keys, " in comitia("backup", backup, "--node", f"127.0.0.1:{old.http[1]}")
         seen = max(old.put() for _ in range(5))
     for attempt in ("first", "second"):
         words = ("restore", backup, "--data", str(tmp_path / attempt), "--yes")

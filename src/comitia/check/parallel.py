@@ -71,6 +71,11 @@ class Pace:
             self._seconds[forks] = seconds / states
 
 
+def _cores() -> int:
+    affinity = getattr(os, "sched_getaffinity", None)  # not on macOS
+    return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
+
+
 class ParallelBreadthFirst(BreadthFirst):
     """Breadth-first search with several children per level."""
 
@@ -83,7 +88,7 @@ class ParallelBreadthFirst(BreadthFirst):
     ) -> None:
         """`jobs`: the number of processes, by default the number of cores."""
         super().__init__(space, limits, on_progress)
-        self.jobs = jobs or len(os.sched_getaffinity(0))
+        self.jobs = jobs or _cores()
         self.pace = Pace()
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:

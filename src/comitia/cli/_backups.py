@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import click
 import msgspec
 
 from comitia.net.operators.backups import Backup
+
+_KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
 
 class Held(msgspec.Struct, kw_only=True):
@@ -23,6 +26,7 @@ class Held(msgspec.Struct, kw_only=True):
     taken: str
     """The time of the backup, in UTC."""
     keys: int
+    """Those of all databases and of etcd, and ZooKeeper's nodes."""
     size: int
     """Bytes of state."""
     digest: str
@@ -73,8 +77,8 @@ def read_back(backup: Backup) -> Held:
             f"{backup.path}: every checksum fits, but not the digest of the state: it was made by "
             f"version {header.version}, which understands it differently"
         )
-    (keys,) = service.sessions.machine.read([(b"DBSIZE",)])
-    assert isinstance(keys, int)
+    facts = service.sessions.machine.facts().values()
+    keys = sum(int(found[1]) for fact in facts if (found := _KEYS.match(fact)))
     taken = datetime.fromtimestamp(header.taken_ms / 1000, UTC)
     return Held(
         file=str(backup.path),
