@@ -16,7 +16,8 @@ from comitia import extension
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
     """The folder of the extension, in a package that has nothing else."""
-    return shutil.copytree(Path(extension.__file__).parent, tmp_path / "comitia" / "extension")
+    source, target = Path(extension.__file__).parent, tmp_path / "comitia" / "extension"
+    return shutil.copytree(source, target, ignore=shutil.ignore_patterns("__pycache__"))
 
 
 def described(copy: Path, switch: str = "") -> str:
