@@ -60,10 +60,12 @@ def redis_benchmark(
 ) -> Result:
     """Run Debian's redis-benchmark once."""
     command = f"redis-benchmark -p {port} -c {clients} -n {count} -P {pipeline} -t {test}"
-    output = subprocess.run(
-        [*command.split(), "-r", "100000", "--csv"], capture_output=True, text=True, check=True
-    ).stdout
-    rows = list(csv.reader(io.StringIO(output)))
+    done = subprocess.run(
+        [*command.split(), "-r", "100000", "--csv"], capture_output=True, text=True
+    )
+    if done.returncode:
+        raise SystemExit(f"{command}: {done.stderr.strip()}")
+    rows = list(csv.reader(io.StringIO(done.stdout)))
     row = dict(zip(rows[-2], rows[-1], strict=True))
     return Result(float(row["rps"]), float(row["p50_latency_ms"]), float(row["p99_latency_ms"]))
 

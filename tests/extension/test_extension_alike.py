@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import gc
+import subprocess
 import sys
+from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from fake_cluster import Cluster
@@ -16,13 +18,13 @@ from comitia.machines.coordination import Coordination
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command import LEVEL
 from comitia.machines.reply import OK
-from comitia.machines.sessions import Batch, Sessions, decode_batch, encode_batch
+from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.machines.together import Together
 from comitia.net.intake import Intake
 from comitia.serve.redis import RedisFront
 from comitia.serve.redis.access import plain
 from comitia.service.expiry import Expiry
-from comitia.wire.resp import bulk_command, join
+from comitia.wire.resp import bulk_command
 
 pytestmark = pytest.mark.usefixtures("native")
 
@@ -155,7 +157,7 @@ def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> N
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
     monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
     monkeypatch.setattr("comitia.service.outbox.Outbox.answers_soon", lambda self: False)
-    monkeypatch.setattr("time.time", lambda: 1000.0)  # MONITOR shows it
+    monkeypatch.setattr("comitia.serve.redis.measuring.time", SimpleNamespace(time=lambda: 1.0))
     runs, run_packed = [], Redis._run_packed
     monkeypatch.setattr(Redis, "_run_packed", lambda *args: runs.append(1) or run_packed(*args))
 
@@ -173,41 +175,8 @@ def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> N
 
 
 def test_no_memory_and_no_reference_leaks() -> None:
-    random, sessions = Random(1), Sessions(together())
-    portions = [[command(random, KNOWN) for _ in range(20)] for _ in range(20)]
-    numbers = iter(range(1, 10**6))
-
-    def fails(commands):
-        raise KeyError
-
-    def work() -> None:
-        for portion in portions:
-            commands = packed(portion)
-            commands += packed(portion)
-            number = next(numbers)
-            _, _, replies = sessions.apply(encode_batch(Batch(1, 1, number, number, 1, commands)))
-            join(replies, 2), join([[b"v", None], OK, 10**12], 3), join([1 << 70], 2)
-            assert commands.names() and commands.last and commands == [*commands[:-1], commands[-1]]
-            assert packed([*portion, [b"PING"]]) is None
-            assert decode_batch(encode_batch(Batch(1, 1, 1, 1, 1, portion))[:-1]) is None
-            with pytest.raises(KeyError):
-                Redis()._db.execute(
-                    packed([[b"SET", b"k", b"v"], [b"HGET", b"k", b"f"]]), 0, 2, fails
-                )
-            commands += portion
-        sessions.machine.apply([[b"FLUSHALL"]])
-
-    def counts() -> list[int]:
-        work()
-        for _ in range(300):
-            sessions.machine.apply(())  # frees what FLUSHALL has left
-        gc.collect()
-        name = packed([[b"GET", b"k"]]).last
-        return [sys.getallocatedblocks(), *map(sys.getrefcount, (OK, None, name, PLAIN[b"SET"]))]
-
-    counts()
-    before = counts()
-    for _ in range(25):
-        work()
-    # A leak in any one call would amount to 500.
-    assert max(abs(new - old) for new, old in zip(counts(), before, strict=True)) < 250
+    """In a process of its own, where no thread of another test allocates anything."""
+    script = Path(__file__).with_name("leaks.py")
+    growth = subprocess.check_output([sys.executable, script, "25"], text=True).split()
+    assert len(growth) == 5
+    assert max(abs(int(each)) for each in growth) < 250  # a leak in any call would amount to 500

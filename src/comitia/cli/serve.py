@@ -13,6 +13,7 @@ import click
 from comitia.cli._errors import unawaited
 from comitia.cli._loop import run
 from comitia.cli._named import protocol_named
+from comitia.net import collector
 from comitia.net.config import TABLES, Config, ConfigError, load, pairs, password_in
 from comitia.net.local import OUTDATED
 from comitia.net.protection import Unprotected, check_protected
@@ -86,9 +87,10 @@ def command(path: Path | None, **flags: Any) -> None:
 
     Settings come from the file, then from COMITIA_* variables, then from flags.
     """
-    from comitia.net.disk.papers import Outdated
-    from comitia.serve.fronts import front_of, keeps_log
-    from comitia.service.process import run as serve
+    with collector.resting():
+        from comitia.net.disk.papers import Outdated
+        from comitia.serve.fronts import front_of, keeps_log
+        from comitia.service.process import run as serve
 
     if not __debug__:
         raise click.UsageError("python -O removes the checks this program relies on; run without")

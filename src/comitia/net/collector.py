@@ -14,9 +14,23 @@ If a node runs inside another program, the program's collector stays unchanged.
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 NEVER = 1 << 30
 """The number of middle collections before there would be a full one."""
+
+
+@contextmanager
+def resting() -> Iterator[None]:
+    """Collect nothing while modules are imported: it would take a tenth of their time."""
+    enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if enabled:
+            gc.enable()
 
 
 def begin() -> None:
