@@ -418,6 +418,26 @@ def test_a_log_is_shortened_when_clients_have_done_writing(
     run(tmp_path, scene)
 
 
+def test_a_member_that_lags_does_not_take_its_own_slowness_for_a_pause_of_clients(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction, "QUIET_S", 0.05)
+    monkeypatch.setattr(compaction, "REST_BYTES", 20_000)
+
+    async def scene(cluster: Cluster) -> None:
+        await cluster.start_all()
+        slow = cluster.hosts[3].compaction
+        slow.laggards.heard(1, committed=80, here=0, now_s=0)
+        await cluster.propose([bytes(900)] * 30)
+        await eventually(lambda: cluster.hosts[1].compaction.taken and slow.applied_bytes > 20_000)
+        await asyncio.sleep(0.3)
+        assert slow.taken == 0
+        await cluster.propose([bytes(900)] * 50)
+        await eventually(lambda: slow.taken)
+
+    run(tmp_path, scene)
+
+
 def test_a_transfer_goes_on_where_a_broken_connection_left_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

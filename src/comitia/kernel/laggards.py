@@ -21,9 +21,12 @@ class Laggards:
         self._before: dict[NodeId, tuple[Slot, float]] = {}  # how far this member was, and when
         self.behind: set[NodeId] = set()
         """A member that falls silent stays here, since it may be installing a snapshot."""
+        self.furthest: Slot = 0
+        """The highest slot that a peer has committed: until then, this member lags itself."""
 
     def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float) -> None:
         """`peer` has committed everything up to `committed`, and this member up to `here`."""
+        self.furthest = max(self.furthest, committed)
         before, since_s = self._before.get(peer, (here, now_s - LATELY_S))
         if committed < before:
             self.behind.add(peer)

@@ -168,6 +168,8 @@ class Compaction:
         self.start()
         host, seen, self._seen = self._host, self._seen, self.applied_bytes
         quiet = 0 <= self.applied_bytes - seen < QUIET_BYTES
+        # A slow member applies little although clients write, and a snapshot would slow it further.
+        quiet = quiet and host.applied >= self.laggards.furthest
         due = self.applied_bytes > max(REST_BYTES, self._size // 8)
         may = isinstance(host.node, Replica) and not host.node.keeps and not self._busy
         may = may and self._taken is None
