@@ -280,48 +280,40 @@ class Client(Connection):
                 self.proceed()
 
     def _submit(self) -> None:
-        """Hand the next writes to the log: one call for each run of them without a read between."""
-        commands: list[Command] = []
-        size = reads = 0
-        may_repeat = bool(self._seen)
+        """Hand the next writes to the log, each in a call that is answered at its own moment."""
+        write, reads, may_repeat = self.door.backend.write, 0, bool(self._seen)
         for _, operation, request in self._requests:
-            if operation in _LOGGED:
-                sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat)
-                self._serial += 1
-                size += len(request) + 64
-                if operation == CLOSE:
-                    commands.append([b"CLOSE", sender])
-                    self._leaving = True
-                    break
-                commands.append([WORDS[operation], sender, request, self.credentials])
+            if operation not in _LOGGED:
+                reads += 1
+                if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
+                    return
+                may_repeat = may_repeat and operation in _SILENT
                 continue
-            reads += 1
-            if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
-                break
-            may_repeat = may_repeat and operation in _SILENT
-            if commands:
-                self._awaited += 1
-                self.door.backend.write(commands, size, self._written)
-                commands, size = [], 0
-        if commands:
+            sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat)
+            self._serial += 1
             self._awaited += 1
-            self.door.backend.write(commands, size, self._written)
+            if operation == CLOSE:
+                self._leaving = True
+                write([[b"CLOSE", sender]], 64, self._written)
+                return
+            command = [WORDS[operation], sender, request, self.credentials]
+            write([command], 64 + len(request) + len(self.credentials), self._written)
 
     def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
-        """The machine has just executed a run of writes, and nothing after them."""
+        """The machine has just executed a write, and nothing after it."""
         if not self._answered(replies):
             return
-        for reply in replies:
-            if not isinstance(reply, bytes) or reply[8:12] in _LOST:
-                self.close()
-                return
-            xid, operation, _ = self._requests.popleft()
-            self._reply(BEFORE_RESULT.pack(len(reply) + 4, xid) + reply)
-            if self._seen:  # a repeated write has its old zxid, and later ones may follow it
-                zxid = LONG.unpack_from(reply)[0]
-                self._seen = zxid if zxid < self._attachment else 0
-            if operation == CLOSE:
-                self.closing, self._speaks_until_s = True, math.inf
+        reply = replies[0]
+        if not isinstance(reply, bytes) or reply[8:12] in _LOST:
+            self.close()
+            return
+        xid, operation, _ = self._requests.popleft()
+        self._reply(BEFORE_RESULT.pack(len(reply) + 4, xid) + reply)
+        if self._seen:  # a repeated write has its old zxid, and later ones may follow it
+            zxid = LONG.unpack_from(reply)[0]
+            self._seen = zxid if zxid < self._attachment else 0
+        if operation == CLOSE:
+            self.closing, self._speaks_until_s = True, math.inf
         if self._awaited:
             while self._requests[0][1] not in _LOGGED:
                 self._answer()

@@ -141,15 +141,11 @@ class Door(Port[Client]):
                 if (attached := self._attached.pop(path, None)) is not None:
                     self.watches.forget(attached)
                     attached.detached()
-            elif watched and kind != ACL_CHANGED:
-                once, lasting = self.watches.fire(kind, path)
-                if once or lasting:
-                    event = jute.event(zxid, kind, path)
-                    for client in once:
+            elif watched and kind != ACL_CHANGED and (watchers := self.watches.fire(kind, path)):
+                event = jute.event(zxid, kind, path)
+                for client in watchers:
+                    if acl == OPEN or permissions(acl, client.credentials) & READ:
                         client.notify(event)
-                    for client in lasting:  # such a watch needed no permission when it was set
-                        if acl == OPEN or permissions(acl, client.credentials) & READ:
-                            client.notify(event)
 
     def flush_soon(self, client: Client) -> None:
         """Send the events of `client` when the present batch has been executed."""

@@ -86,7 +86,7 @@ class Return:
         field, kind = (MZXID, DATA_CHANGED) if mode == DATA else (PZXID, CHILDREN_CHANGED)
         for path in paths:
             if (stat := self._stat(path)) is None:
-                yield self._tree.zxid, DELETED, path, OPEN
+                yield self._missing_since(path), DELETED, path, OPEN
             elif stat[field] > self._seen:
                 yield stat[field], kind, path, OPEN
             else:
@@ -114,10 +114,15 @@ class Return:
         """Return whether the Stat of the node, or of its nearest ancestor, shows a change."""
         if (stat := self._stat(path)) is not None:
             return max(stat[MZXID], stat[PZXID]) > self._seen
+        return self._missing_since(path) > self._seen
+
+    def _missing_since(self, path: bytes) -> int:
+        """Return the latest zxid at which a node that is missing can have been deleted."""
         stat, end = self._stat(b"/"), 0
         while (end := path.find(b"/", end + 1)) > 0 and (deeper := self._stat(path[:end])):
             stat = deeper
-        return stat is not None and stat[PZXID] > self._seen
+        assert stat is not None
+        return stat[PZXID]
 
     def _lasting(self, persistent: Sequence[bytes], recursive: Sequence[bytes]) -> list[Change]:
         exact, roots = set(filter(self._may_have_changed, persistent)), set(recursive)
@@ -142,7 +147,7 @@ class Return:
         """Yield the changes of a node as far as its Stat still shows them."""
         if (node := self._tree.get(path)) is None:
             if self._may_have_changed(path):
-                yield self._tree.zxid, DELETED, path, OPEN
+                yield self._missing_since(path), DELETED, path, OPEN
             return
         stat = STAT.unpack(stat_of(node))
         for field, kind in (CZXID, CREATED), (MZXID, DATA_CHANGED), (PZXID, CHILDREN_CHANGED):

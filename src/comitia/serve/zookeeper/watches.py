@@ -54,20 +54,22 @@ class Watches(Generic[W]):
         for mode, path in [*self.held.get(watcher, ())]:
             self.remove(watcher, mode, path)
 
-    def fire(self, kind: int, path: bytes) -> tuple[Collection[W], Collection[W]]:
-        """Return the watchers of a change: those whose watch ends with it, and the others."""
-        once: dict[W, None] = {}
+    def fire(self, kind: int, path: bytes) -> Collection[W]:
+        """Return the watchers of a change, and remove the watches that end with it."""
+        found: dict[W, None] = {}
         for mode in _ENDED.get(kind, (DATA,)):
-            for watcher in [*self._tables[mode].get(path, ())]:
-                self.remove(watcher, mode, path)
-                once[watcher] = None
-        lasting = {**self._tables[PERSISTENT].get(path, {})}
+            if path in self._tables[mode]:
+                for watcher in [*self._tables[mode][path]]:
+                    self.remove(watcher, mode, path)
+                    found[watcher] = None
+        if path in self._tables[PERSISTENT]:
+            found |= self._tables[PERSISTENT][path]
         if (recursive := self._tables[RECURSIVE]) and kind != CHILDREN_CHANGED:
-            lasting |= recursive.get(path, {})
+            found |= recursive.get(path, {})
             while path != b"/":
                 path = parent_of(path)
-                lasting |= recursive.get(path, {})
-        return once, [each for each in lasting if each not in once]
+                found |= recursive.get(path, {})
+        return found
 
 
 _ENDED: Final = {DELETED: (DATA, CHILDREN), CHILDREN_CHANGED: (CHILDREN,)}

@@ -1,0 +1,135 @@
+"""Random requests get the same replies and events from ZooKeeper and from Comitia.
+
+Zxids and session numbers are compared by their order and identity, times not at all.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from zookeeper_member import Alone
+from zookeeper_random import request_by
+from zookeeper_raw import CLOSE, Frame, Raw, Request, add_watch, auth, create, said, stat_in, until
+
+from comitia.net.ports import free_ports
+
+pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
+JAR = Path("/usr/share/java/zookeeper.jar")
+SEEDS = int(os.environ.get("COMITIA_SEEDS", "5"))
+
+
+def serves(port: int) -> bool:
+    try:
+        return b"Mode" in said(port, b"srvr", patience_s=2)
+    except OSError:
+        return False
+
+
+@pytest.fixture(scope="module")
+def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    if not JAR.exists():
+        end = pytest.fail if os.environ.get("COMITIA_REQUIRE_PEERS") else pytest.skip
+        end("needs ZooKeeper, which is not installed")
+    folder, (port,) = tmp_path_factory.mktemp("zookeeper"), free_ports(1)
+    settings = f"dataDir={folder} clientPort={port} clientPortAddress=127.0.0.1 tickTime=30000"
+    (folder / "zoo.cfg").write_text("\n".join([*settings.split(), "admin.enableServer=false"]))
+    options = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-Dzookeeper.forceSync=no", "-cp", JAR]
+    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
+    with (folder / "log").open("w") as log:
+        server = subprocess.Popen(["java", *options, main, folder / "zoo.cfg"], stdout=log, stderr=log)
+    try:
+        until(lambda: serves(port))
+        yield port
+    finally:
+        server.kill()
+        server.wait()
+
+
+class Side:
+    """Three clients of one server, and what they were told."""
+
+    def __init__(self, port: int, top: str) -> None:
+        self.clients = [Raw(port) for _ in range(3)]
+        self.clients[0].do(auth("bob:test"))
+        self.clients[1].do(auth("ann:secret"))
+        self._zxids = {self.clients[0](create(top)).zxid: 0}
+        self._sessions = {0: None} | {each.session: at for at, each in enumerate(self.clients)}
+
+    def _stat(self, data: bytes) -> Any:
+        stat = stat_in(data)
+        zxids = [self._zxids[each] for each in (stat.czxid, stat.mzxid, stat.pzxid)]
+        return *zxids, *stat[4:7], self._sessions[stat.owner], *stat[8:10]
+
+    def _steps(self, body: bytes) -> Iterator[Any]:
+        while not body[4]:
+            (operation,), head, body = struct.unpack_from(">i", body), body[:9], body[9:]
+            text = 4 + max(0, int.from_bytes(body[:4], signed=True))
+            size = {-1: 4, 1: text, 4: text + 68, 5: 68}.get(operation, 0)
+            yield head, self._body(operation, Frame(0, 0, 0, body[:size]))
+            body = body[size:]
+
+    def _body(self, operation: int, reply: Frame) -> Any:
+        if operation in (8, 12, 103):
+            return reply.names, operation == 12 and self._stat(reply.body)
+        if operation in (3, 4, 5, 6, 7, 15):
+            return reply.body[:-68], self._stat(reply.body)
+        return [*self._steps(reply.body)] if operation in (14, 22) else reply.body
+
+    def ask(self, at: int, requests: list[Any]) -> list[Any]:
+        client, told = self.clients[at], []
+        client.send(*requests)
+        for operation, _ in requests:
+            reply = client.reply()
+            if operation in (1, 2, 5, 7, 14, 15, -11):
+                self._zxids[reply.zxid] = len(self._zxids)
+            told.append((client.events, reply.error or self._body(operation, reply)))
+            client.events = []
+        return told
+
+
+def together(dice: random.Random, top: str) -> list[Request]:
+    """Return requests to be sent at once.
+
+    They end with a setACL: ZooKeeper checks the writes behind one against the old ACL.
+    """
+    requests = [request_by(dice, top)]
+    while requests[-1][0] != 7 and dice.random() < 0.8:
+        requests.append(request_by(dice, top))
+    return requests
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_random_requests_are_answered_as_zookeeper_does(real: int, alone: Alone, seed: int) -> None:
+    dice, top = random.Random(seed), f"/seed{seed}"
+    theirs, ours = Side(real, top), Side(alone.port, top)
+    for _ in range(150):
+        at, requests = dice.randrange(3), together(dice, top)
+        for request, one, other in zip(
+            requests, ours.ask(at, requests), theirs.ask(at, requests), strict=True
+        ):
+            assert one == other, (at, request[0], request[1][:200])
+    for side in (theirs, ours):
+        side.clients[2].do(CLOSE)
+    assert sorted(ours.clients[0].told()) == sorted(theirs.clients[0].told())
+
+
+@pytest.mark.parametrize("recursive", [False, True])
+def test_a_persistent_watch_gets_the_events_that_zookeeper_sends(
+    real: int, alone: Alone, recursive: bool
+) -> None:
+    dice, top = random.Random(0), f"/watched{recursive}"
+    steps = [request_by(dice, top, step=True) for _ in range(1000)]
+    steps = [each for each in steps if each[0] != 13]
+    told = []
+    for side in (Side(real, top), Side(alone.port, top)):
+        side.clients[1].do(add_watch(top if recursive else f"{top}/a", recursive))
+        side.ask(0, steps)
+        told.append(side.clients[1].told())
+    assert told[0] == told[1] != []

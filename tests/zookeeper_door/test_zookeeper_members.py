@@ -1,0 +1,171 @@
+"""Sessions on three members, which are killed and paused."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import time
+from collections.abc import Callable, Iterator
+
+import pytest
+from zookeeper_raw import (
+    CLOSE,
+    DELETED,
+    EPHEMERAL,
+    PATIENCE_S,
+    SEQUENTIAL,
+    Raw,
+    children,
+    create,
+    exists,
+    get,
+    put,
+    said,
+    set_watches,
+    sync,
+    until,
+)
+
+from comitia.net.local import LocalCluster, Ports
+from comitia.net.ports import free_block
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    made = LocalCluster(tmp_path_factory.mktemp("cluster"), Ports.free(3), {"timeout_ms": "60000"})
+    made.doors = {"zookeeper": free_block(range(3))}
+    try:
+        made.start_all()
+        list(made.wait_until_served())
+        yield made
+    finally:
+        made.stop()
+
+
+def patiently(connect: Callable[[], Raw]) -> Raw:
+    """Connect as clients do: again and again while the member has no leader."""
+    deadline_s = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return connect()
+        except ConnectionError:
+            assert time.monotonic() < deadline_s
+            time.sleep(0.1)
+
+
+def at(cluster: LocalCluster, id: int, timeout_ms: int = 600_000) -> Raw:
+    return patiently(lambda: Raw(cluster.door("zookeeper", id), timeout_ms))
+
+
+def moved(client: Raw, cluster: LocalCluster, id: int) -> Raw:
+    return patiently(lambda: client.again(cluster.door("zookeeper", id)))
+
+
+def roles(cluster: LocalCluster) -> list[int]:
+    """Return the members, the leader first."""
+    leader = cluster.leader()
+    assert leader is not None
+    return sorted(cluster.ids, key=lambda id: id != leader)
+
+
+@contextlib.contextmanager
+def paused(cluster: LocalCluster, *ids: int) -> Iterator[None]:
+    for id in ids:
+        cluster.processes[id].send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for id in ids:
+            cluster.processes[id].send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def killed(cluster: LocalCluster, *ids: int) -> Iterator[None]:
+    for id in ids:
+        cluster.kill(id)
+    try:
+        yield
+    finally:
+        for id in ids:
+            cluster.start(id)
+        list(cluster.wait_until_served())
+
+
+def test_a_session_moves_to_another_member_and_the_first_lets_it_go(cluster: LocalCluster) -> None:
+    client = at(cluster, 1)
+    client.do(create("/moves", flags=EPHEMERAL))
+    back = moved(client, cluster, 2)
+    assert client.is_closed()
+    assert back(exists("/moves")).stat.owner == back.session == client.session
+
+
+def test_a_session_its_lock_and_its_open_write_outlive_the_leader(cluster: LocalCluster) -> None:
+    leader, follower, _ = roles(cluster)
+    client, request = at(cluster, leader), create("/locks/", flags=EPHEMERAL | SEQUENTIAL)
+    client.do(create("/locks"))
+    client.lose_reply(request)
+    with killed(cluster, leader):
+        back = moved(client, cluster, follower)
+        assert back(request).text == "/locks/0000000000"
+        assert back(children("/locks")).names == ["0000000000"]
+
+
+def test_a_member_that_fell_behind_shows_nothing_old_and_sends_no_client_away(
+    cluster: LocalCluster,
+) -> None:
+    """ZOOKEEPER-1675."""
+    leader, follower, _ = roles(cluster)
+    reader = at(cluster, leader)
+    reader.do(create("/news", b"old"))
+    with paused(cluster, leader):
+        writer = at(cluster, follower)
+        writer.do(put("/news", b"new"))
+        reader.send(get("/news"))
+    assert reader.reply().text == "new"
+    assert moved(writer, cluster, leader)(get("/news")).text == "new"
+
+
+def test_an_ephemeral_node_stays_gone_when_a_member_dies_as_its_session_closes(
+    cluster: LocalCluster,
+) -> None:
+    """ZOOKEEPER-2355 and 4837."""
+    leader, follower, _ = roles(cluster)
+    client, watcher = at(cluster, follower), at(cluster, follower)
+    client.do(create("/closing", flags=EPHEMERAL))
+    watcher.do(exists("/closing", watch=True))
+    client.send(CLOSE)
+    with killed(cluster, follower):
+        if (back := moved(client, cluster, leader)).session:  # the close may have been lost
+            back.all(CLOSE)
+    assert [at(cluster, id)(exists("/closing")).error for id in cluster.ids] == [-101] * 3
+    watcher = moved(watcher, cluster, follower)
+    watcher.do(set_watches(watcher.seen, data=["/closing"]))
+    assert watcher.events == [(DELETED, "/closing")]
+
+
+def test_a_pause_of_the_members_ends_no_session(cluster: LocalCluster) -> None:
+    client = at(cluster, 1, timeout_ms=20_000)
+    with paused(cluster, *cluster.ids):
+        time.sleep(24)  # more than the session may be silent
+    back = moved(client, cluster, 2)
+    time.sleep(1)  # for the members to look at their sessions
+    assert moved(back, cluster, 3).session == client.session
+
+
+def test_a_member_without_the_others_holds_new_clients_and_lets_its_own_go(
+    cluster: LocalCluster,
+) -> None:
+    """go-zookeeper 72."""
+    leader, follower, other = roles(cluster)
+    port, client = cluster.door("zookeeper", follower), at(cluster, follower, timeout_ms=8000)
+    with killed(cluster, leader, other):
+        time.sleep(1.5)  # so that the next request asks for a renewal
+        client.send(sync())
+        assert client.is_closed()
+        until(lambda: b"not currently serving" in said(port, b"srvr"))
+        began_s = time.monotonic()
+        with pytest.raises(ConnectionError):
+            Raw(port)
+        assert time.monotonic() - began_s > 1  # a busy machine only makes it longer

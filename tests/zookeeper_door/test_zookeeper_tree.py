@@ -1,0 +1,192 @@
+"""The machine by itself: errors, all or nothing, time, and snapshots."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from zookeeper_random import request_by
+from zookeeper_raw import (
+    CONTAINER,
+    EPHEMERAL,
+    Request,
+    check,
+    create,
+    create_ttl,
+    delete,
+    fields,
+    multi,
+    put,
+    set_acl,
+)
+
+from comitia.kernel import DecodeError
+from comitia.machines.zookeeper.access import joined
+from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
+from comitia.machines.zookeeper.records import LONG, RESULT
+from comitia.machines.zookeeper.tree import CONTAINER_MS
+from comitia.machines.zookeeper.writes import WORDS
+
+HERE = joined([(b"ip", b"127.0.0.1")])
+
+
+class Writer:
+    """A session, as a front door would use it."""
+
+    def __init__(self, machine: ZooKeeper | None = None) -> None:
+        self.machine, self.time_ms, self.serial = machine or ZooKeeper(), 1_000_000, 0
+        (reply,) = self.machine.apply([[b"OPEN", fields(9000), b"secret"]], self.time_ms)
+        self.name, self.attachment, _ = ATTACHED.unpack(reply)
+
+    def command(self, request: Request) -> list[bytes]:
+        self.serial += 1
+        sender = SENDER.pack(self.name, self.attachment, self.serial - 1, False)
+        return [WORDS[request[0]], sender, request[1], HERE]
+
+    def __call__(self, *requests: Request) -> list[int]:
+        replies = self.machine.apply([*map(self.command, requests)], self.time_ms)
+        return [RESULT.unpack_from(each)[1] for each in replies]
+
+    def paths(self) -> list[str]:
+        below = (each.decode() for each in self.machine.tree.below(b"/"))
+        return sorted(each for each in below if not each.startswith("/zookeeper"))
+
+    def wait(self, time_ms: int) -> None:
+        self.time_ms += time_ms
+        if self.machine.due(self.time_ms):
+            self.machine.apply((), self.time_ms)
+
+
+def derived(machine: ZooKeeper) -> Any:
+    tree = machine.tree
+    return tree.children, tree.ephemerals, tree.size, tree._ends, [*tree._queue]
+
+
+@pytest.mark.parametrize(
+    ("request_", "error"),
+    [
+        *[(create(path), -8) for path in ("", "a", "/a/", "//a", "/.", "/a/..", "/\x01", "/😀")],
+        (create("/größe"), 0),
+        (create("/"), -110),
+        (create("/b/c"), -101),
+        (create("/a/e/c"), -108),
+        (create("/b", flags=7), -8),
+        (create("/b", flags=5), -8),
+        (create_ttl("/b", 0), -8),
+        (create_ttl("/b", 5, flags=0), -8),
+        *[
+            (create("/b", acl=acl), -114)
+            for acl in ([], [(1, "auth", "")], [(1, "ip", "x")], [(1, "digest", "a")])
+        ],
+        (delete("/a"), -111),
+        (delete("/a/e", 1), -103),
+        (delete("/zookeeper"), -8),
+        (put("/a/"), -8),
+        (put("/zookeeper/config"), -102),
+        (set_acl("/a", [(1, "world", "anyone")], 3), -103),
+        ((5, fields("/a", 100)), -5),
+    ],
+)
+def test_a_write_gets_zookeepers_error(request_: Request, error: int) -> None:
+    assert Writer()(create("/a"), create("/a/e", flags=EPHEMERAL), request_) == [0, 0, error]
+
+
+def test_a_multi_that_fails_leaves_nothing() -> None:
+    write = Writer()
+    write(create("/a", flags=CONTAINER), create("/a/e", flags=EPHEMERAL), create_ttl("/t", 50))
+    before = repr(derived(write.machine)), [*write.machine.tree.chunks()]
+    changes: list[Any] = []
+    write.machine.follow(changes.append)
+    steps = delete("/a/e"), put("/t", bytes(5000)), create("/n", flags=EPHEMERAL), check("/a", 9)
+    (reply,) = write.machine.apply([write.command(multi(*steps, delete("/t")))])
+    results = [(-1, False, code, code) for code in (0, 0, 0, -103, -2)]
+    assert reply[8:] == fields(0, *results, -1, True, -1)
+    assert (repr(derived(write.machine)), [*write.machine.tree.chunks()]) == before
+    assert changes == []
+
+
+def test_a_container_goes_some_time_after_its_last_child() -> None:
+    write = Writer()
+    for path in ("/unused", "/c", "/c/d"):
+        write(create(path, flags=CONTAINER, operation=19))
+    write(create("/c/d/x"))
+    write.wait(10 * CONTAINER_MS)
+    write(delete("/c/d/x"))
+    for left in (["/c", "/c/d", "/unused"], ["/c", "/unused"], ["/unused"]):
+        write.wait(CONTAINER_MS)
+        assert write.paths() == left
+        write.wait(1)
+
+
+def test_a_time_to_live_counts_from_the_last_change_and_spares_a_parent() -> None:
+    write = Writer()
+    write(create_ttl("/changed", 100), create_ttl("/parent", 100), create_ttl("/still", 100))
+    write.wait(60)
+    write(put("/changed"), create("/parent/child"))
+    write.wait(60)
+    assert write.paths() == ["/changed", "/parent", "/parent/child"]
+    write(delete("/parent/child"))
+    write.wait(60)
+    assert write.paths() == []
+
+
+def test_the_end_of_a_session_yields_to_a_renewal_before_it() -> None:
+    write = Writer()
+    write(create("/e", flags=EPHEMERAL))
+    machine = write.machine
+    ((name, renewal, timeout_ms),) = machine.renewed()
+    late = machine.expire(name, renewal)
+    machine.apply([[b"ALIVE", bytes(8) + name], late])
+    assert (write.paths(), timeout_ms) == (["/e"], 9000)
+    assert machine.renewed() == [(name, renewal + 1, 9000)]
+    machine.apply([machine.expire(name, renewal + 1)])
+    assert (write.paths(), write(create("/f"))) == ([], [-112])
+
+
+def test_a_write_of_an_earlier_connection_is_refused() -> None:
+    write = Writer()
+    write.machine.apply([[b"ATTACH", write.name, fields(9000), LONG.pack(0), b"secret", b"et"]])
+    assert write(create("/late")) == [-118]
+
+
+@pytest.mark.parametrize("command", [[], [b"NEW"], [b"CREATE"], [b"OPEN", b"", b""], [b"CLOSE", b""]])
+def test_a_command_that_no_front_door_makes_gets_an_error(command: list[bytes]) -> None:
+    assert ZooKeeper().apply([command]) == [RESULT.pack(0, -5)]
+
+
+def test_a_read_is_a_command_too() -> None:
+    found, missing = ZooKeeper().read([[b"READ", b"8", path, b""] for path in (b"/", b"/none")])
+    assert (found, missing) == (RESULT.pack(0, 0) + fields(["zookeeper"]), RESULT.pack(0, -101))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_snapshot_shows_its_moment_and_a_copy_made_from_it_stays_equal(seed: int) -> None:
+    dice, write = random.Random(seed), Writer()
+
+    def batch() -> list[list[bytes]]:
+        write.time_ms += dice.randrange(CONTAINER_MS // 4)
+        requests = [request_by(dice, "", timed=True) for _ in range(30)]
+        return [write.command(each) for each in requests if each[0] in WORDS]
+
+    for _ in range(20):
+        write.machine.apply(batch(), write.time_ms)
+    digest, chunks, later = write.machine.digest(), [], []
+    for chunk in write.machine.snapshot():
+        chunks.append(chunk)
+        commands = batch()
+        later.append((commands, write.time_ms, write.machine.apply(commands, write.time_ms)))
+    copy = ZooKeeper()
+    copy.restore(chunks)
+    assert copy.digest() == digest
+    for commands, time_ms, replies in later:
+        assert copy.apply(commands, time_ms, told=lambda replies: None) == replies
+    assert copy.digest() == write.machine.digest() != digest
+    copy.restore(copy.snapshot())
+    assert derived(copy) == derived(write.machine)
+
+
+@pytest.mark.parametrize("chunks", [[], [b"\x92\x01\x00"], [b"\x92\x01\x01", b"junk"]])
+def test_chunks_that_are_no_snapshot_are_refused(chunks: list[bytes]) -> None:
+    with pytest.raises(DecodeError):
+        ZooKeeper().restore(chunks)

@@ -1,0 +1,55 @@
+"""A cluster of one member with a ZooKeeper port, in a thread of the test."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from comitia.net.config import Config
+from comitia.net.ports import free_ports
+from comitia.protocols.raft import PROTOCOL
+from comitia.serve.fronts import front_of
+from comitia.service.process import Member
+
+
+class Alone:
+    def __init__(self, data: Path, **settings: Any) -> None:
+        self.port, *others = free_ports(4)
+        addresses = zip(("zookeeper", "redis", "peer", "http"), (self.port, *others), strict=True)
+        settings |= {name: f"127.0.0.1:{port}" for name, port in addresses}
+        self.config = Config(data=str(data), options={"election_timeout_ms": 50}, **settings)
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
+        self._thread.start()
+        self.start()
+
+    def _wait(self, work: Any) -> Any:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result(60)
+
+    def inside(self, act: Callable[[], Any]) -> Any:
+        """Return the result of `act`, called between two turns of the member."""
+
+        async def call() -> Any:
+            return act()
+
+        return self._wait(call())
+
+    def start(self) -> None:
+        self.member = self.inside(lambda: Member(self.config, *front_of(PROTOCOL)))
+        self._wait(self.member.open())
+        self.door: Any = self.member.front.doors["zookeeper"]
+
+    def stop(self) -> None:
+        self._wait(self.member.close())
+
+    def __enter__(self) -> Alone:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
