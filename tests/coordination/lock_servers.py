@@ -151,6 +151,17 @@ class EtcdDoor(Comitia):
         self.ports = [first, first + 1, first + 2]
 
 
+class ZooKeeperDoor(Comitia):
+    """The same cluster, by its ports for ZooKeeper's clients."""
+
+    scheme = "zookeeper"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.cluster.doors = {"zookeeper": free_block(range(3))}
+        self.ports = [self.cluster.door("zookeeper", id) for id in self.cluster.ids]
+
+
 class Redis(Servers):
     """With `appendfsync always`, as Redlock needs it."""
 
@@ -272,6 +283,7 @@ KINDS: dict[str, tuple[Callable[[Path], Servers], str]] = {
     "etcd": (Etcd, "etcd"),
     "etcd-door": (EtcdDoor, "python3"),
     "zookeeper": (ZooKeeper, "java"),
+    "zookeeper-door": (ZooKeeperDoor, "python3"),
 }
 """How they are made, and the program they need."""
 

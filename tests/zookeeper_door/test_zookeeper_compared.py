@@ -43,7 +43,9 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     options = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-Dzookeeper.forceSync=no", "-cp", JAR]
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
     with (folder / "log").open("w") as log:
-        server = subprocess.Popen(["java", *options, main, folder / "zoo.cfg"], stdout=log, stderr=log)
+        server = subprocess.Popen(
+            ["java", *options, main, folder / "zoo.cfg"], stdout=log, stderr=log
+        )
     try:
         until(lambda: serves(port))
         yield port

@@ -77,7 +77,7 @@ def test_a_client_stops_believing_in_its_session_before_it_ends() -> None:
     "mutant", ["answers every ping", "counts from the decision", "speaks twice as long"]
 )
 def test_a_member_that_speaks_too_long_is_caught(mutant: str) -> None:
-    assert breadth_first(SystemSpace(times(mutant))).outcome == "violated"
+    assert breadth_first(SystemSpace(times(mutant))).outcome == "broken"
 
 
 WRITES, LOSSES = 2, 2
@@ -175,4 +175,4 @@ def test_a_session_that_breaks_a_rule_is_caught(
     mutant: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(*mutant)
-    assert breadth_first(SystemSpace(wires())).outcome == "violated"
+    assert breadth_first(SystemSpace(wires())).outcome == "broken"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import random
 import socket
@@ -42,7 +43,7 @@ from comitia.net.peers.authority import Authority
 from comitia.serve.zookeeper.connection import PIECE, Client
 from comitia.service.backend import nobody
 from comitia.service.outcome import GivenUp
-from comitia.service.replicated import BEHIND, UNKNOWN
+from comitia.service.replicated import BEHIND, NO_LEADER, UNKNOWN
 
 
 def served(alone: Alone, client: Raw) -> Any:
@@ -190,6 +191,26 @@ def test_a_write_of_unknown_outcome_ends_the_connection_and_those_behind_it_are_
         client.send(create(f"{top}/first"), get(top), create(f"{top}/second"))
         assert client.is_closed()
     assert other.do(put(top), children(top))[1].names == []
+
+
+def test_reads_and_renewals_wait_for_an_election(
+    alone: Alone, client: Raw, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend, refused = alone.door.backend, []
+
+    def refuse_once(name: str) -> None:
+        def refuse(*args: Any) -> None:
+            monkeypatch.setattr(backend, name, getattr(type(backend), name).__get__(backend))
+            refused.append(name)
+            asyncio.get_running_loop().call_soon(args[-1], GivenUp([], NO_LEADER))
+
+        monkeypatch.setattr(backend, name, refuse)
+
+    served(alone, client)._speaks_until_s = 0
+    refuse_once("sync")
+    refuse_once("write")
+    client.do(get("/"))
+    assert refused == ["sync", "write"]
 
 
 def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:

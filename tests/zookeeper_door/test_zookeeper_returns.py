@@ -47,7 +47,12 @@ def test_fifty_creates_whose_replies_are_lost_make_fifty_nodes(client: Raw, top:
 def test_writes_that_were_sent_together_are_each_repeated_once(client: Raw, top: str) -> None:
     one = create(f"{top}/", bytes(500), SEQUENTIAL)
     client.do(create(f"{top}/acl"))
-    requests = [one, one, multi(one, put(top, version=0)), set_acl(f"{top}/acl", [(1, "ip", "::1")])]
+    requests = [
+        one,
+        one,
+        multi(one, put(top, version=0)),
+        set_acl(f"{top}/acl", [(1, "ip", "::1")]),
+    ]
     client.lose_reply(*requests)
     back = client.again()
     replies = back.do(*requests, one)

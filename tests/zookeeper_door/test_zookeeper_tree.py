@@ -150,7 +150,9 @@ def test_a_write_of_an_earlier_connection_is_refused() -> None:
     assert write(create("/late")) == [-118]
 
 
-@pytest.mark.parametrize("command", [[], [b"NEW"], [b"CREATE"], [b"OPEN", b"", b""], [b"CLOSE", b""]])
+@pytest.mark.parametrize(
+    "command", [[], [b"NEW"], [b"CREATE"], [b"OPEN", b"", b""], [b"CLOSE", b""]]
+)
 def test_a_command_that_no_front_door_makes_gets_an_error(command: list[bytes]) -> None:
     assert ZooKeeper().apply([command]) == [RESULT.pack(0, -5)]
 

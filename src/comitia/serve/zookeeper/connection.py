@@ -47,12 +47,13 @@ from comitia.serve.zookeeper import watches, words
 from comitia.serve.zookeeper.renewals import (
     LEAST_TIMEOUT_MS,
     MOST_TIMEOUT_MS,
+    PATIENCE,
     RENEW_AFTER,
     SPEAK_FOR,
 )
 from comitia.serve.zookeeper.requests import LOCAL, unknown
 from comitia.service.connection import UNREAD, Connection
-from comitia.service.outcome import GivenUp, NotExecuted
+from comitia.service.outcome import GivenUp
 from comitia.wire import jute
 from comitia.wire.jute import BEFORE_RESULT, REPLY
 
@@ -104,6 +105,7 @@ class Client(Connection):
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
         self._awaited = 0  # calls to the backend that have not answered yet
+        self._asked_s = 0.0  # when the reads that wait for confirmation arrived
         self._out: list[bytes] = []
         self._size = 0  # of `_out`
         self._owed = False  # `_out` contains a reply
@@ -251,7 +253,7 @@ class Client(Connection):
             elif self._confirmed or operation in (PING, AUTH):
                 self._answer()
             else:
-                self._awaited = 1
+                self._awaited, self._asked_s = 1, self.last_s
                 self.door.backend.sync(self._synced)
                 break
         self._settle()
@@ -267,17 +269,22 @@ class Client(Connection):
         """
         self._awaited -= 1
         if type(replies) is GivenUp:
-            if isinstance(why := replies[0] if replies else replies.behind, NotExecuted):
-                self.door.refused(why)
+            self.door.refused(replies.behind)
             self.close()
         return self._transport is not None and not self._transport.is_closing()
 
     def _synced(self, replies: Sequence[Reply] | GivenUp) -> None:
-        if self._answered(replies):
+        if type(replies) is GivenUp and replies.behind.reason.passes and self._is_patient():
+            self.door.backend.sync(self._synced)
+        elif self._answered(replies):
             self._confirmed = True
             self._advance()
             if not self.busy and (self._backlog or self._ended):
                 self.proceed()
+
+    def _is_patient(self) -> bool:
+        """Return whether the client had better wait for an election than lose its connection."""
+        return not self.closing and monotonic() < self._asked_s + self.timeout_s * PATIENCE
 
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""

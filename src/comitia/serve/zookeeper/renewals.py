@@ -77,13 +77,19 @@ class Renewals:
     def _ask(self) -> None:
         asked, self._wanted, self._timer = self._wanted, {}, None
         self._under_way.update(asked)
-        names, asked_s = b"".join([each.session for each in asked]), monotonic()
-        self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
+        self._send(asked, asked_s := monotonic())
         asyncio.get_running_loop().call_later(LEAST_PATIENCE_S, self._look, asked, asked_s)
+
+    def _send(self, asked: dict[Renewed, None], asked_s: float) -> None:
+        names = b"".join([each.session for each in asked])
+        self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
 
     def _done(
         self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | GivenUp
     ) -> None:
+        if type(replies) is GivenUp and replies.behind.reason.passes and asked:
+            self._send(asked, asked_s)
+            return
         connections = [*asked]
         asked.clear()
         self._under_way.difference_update(connections)
@@ -94,8 +100,10 @@ class Renewals:
                 connection.renewed(asked_s)
 
     def _look(self, asked: dict[Renewed, None], asked_s: float) -> None:
-        for connection in asked:
-            if monotonic() - asked_s > connection.timeout_s * PATIENCE:
-                connection.close()
+        waited_s = monotonic() - asked_s
+        for connection in [each for each in asked if waited_s > each.timeout_s * PATIENCE]:
+            del asked[connection]
+            self._under_way.remove(connection)
+            connection.close()
         if asked:
             asyncio.get_running_loop().call_later(0.25, self._look, asked, asked_s)
