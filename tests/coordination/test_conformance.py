@@ -33,7 +33,11 @@ TTL_S = 6.0
 LONG_S = 60.0
 """Longer than anything takes on a busy machine."""
 
-PARAMETERS = [pytest.param(name, marks=pytest.mark.peer(KINDS[name][1])) for name in KINDS]
+LONG = {"comitia-zookeeper": [pytest.mark.campaign]}  # a second cluster through all of these
+PARAMETERS = [
+    pytest.param(name, marks=[pytest.mark.peer(KINDS[name][1]), *LONG.get(name, [])])
+    for name in KINDS
+]
 
 
 @pytest.fixture(scope="module", params=PARAMETERS)

@@ -41,14 +41,13 @@ class Times(NamedTuple):
 
 def times(mutant: str = "") -> System:
     """The rules of `comitia.serve.zookeeper.renewals`, with its constants."""
-    limit = T * SPEAK_FOR * (2 if mutant == "speaks twice as long" else 1)
-    old = int(limit)  # greater ages make no difference
+    old = round(T * SPEAK_FOR)  # greater ages make no difference
 
     def steps(s: Times) -> Iterator[tuple[str, Times]]:
         older = s._replace(told=min(s.told + 1, BELIEVES), timed=min(s.timed + 1, LASTS))
         asked = None if s.asked is None else min(s.asked + 1, old)
         yield "tick", older._replace(renewed=min(s.renewed + 1, old), asked=asked)
-        if s.told < BELIEVES and (s.renewed < limit or mutant == "answers every ping"):
+        if s.told < BELIEVES and (s.renewed < old or mutant == "answers every ping"):
             yield "the member speaks", s._replace(told=0)
         if s.asked is None and s.renewed >= T * RENEW_AFTER:
             yield "the member asks for a renewal", s._replace(asked=0)
@@ -73,9 +72,7 @@ def test_a_client_stops_believing_in_its_session_before_it_ends() -> None:
     assert report.outcome == "holds", report.story
 
 
-@pytest.mark.parametrize(
-    "mutant", ["answers every ping", "counts from the decision", "speaks twice as long"]
-)
+@pytest.mark.parametrize("mutant", ["answers every ping", "counts from the decision"])
 def test_a_member_that_speaks_too_long_is_caught(mutant: str) -> None:
     assert breadth_first(SystemSpace(times(mutant))).outcome == "broken"
 

@@ -39,6 +39,7 @@ from zookeeper_raw import (
     until,
 )
 
+import comitia
 from comitia.net.peers.authority import Authority
 from comitia.serve.zookeeper.connection import PIECE, Client
 from comitia.service.backend import nobody
@@ -229,6 +230,15 @@ def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:
             gc.enable()
         assert left == []
         assert not alone.door.watches.held
+
+
+def test_comitias_own_locks_work_through_this_port(alone: Alone) -> None:
+    url = f"zookeeper://127.0.0.1:{alone.port}"
+    with comitia.connect(url, ttl=60) as one, comitia.connect(url, ttl=60) as another:
+        with one.lock("job") as first, pytest.raises(comitia.NotAcquired):
+            another.lock("job", wait=0).acquire()
+        with another.lock("job") as second:
+            assert second.token > first.token
 
 
 def test_the_words_of_four_letters(alone: Alone, client: Raw, top: str) -> None:

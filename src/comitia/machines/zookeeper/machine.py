@@ -118,7 +118,8 @@ class ZooKeeper:
 
     def _next_zxid(self) -> int:
         tree = self.tree
-        tree.zxid = zxid = max(tree.zxid + 1, tree.time_ms << TIME_BITS)
+        least = tree.time_ms << TIME_BITS
+        tree.zxid = zxid = tree.zxid + 1 if tree.zxid >= least else least
         return zxid
 
     def _remove_overdue(self) -> None:
@@ -150,8 +151,7 @@ class ZooKeeper:
                 return reply
             session.seen = 0
         zxid, first, tree.client = self._next_zxid(), len(tree.changes), client
-        step = WRITES[word](request, 0)[0]
-        reply = RESULT.pack(zxid, 0) + step(tree, LONG.unpack(name)[0])
+        reply = RESULT.pack(zxid, 0) + WRITES[word](request, 0)[0](tree, name)
         if changes := tree.changes[first:]:
             session.remember(zxid, word, request, reply, changes)
         return reply

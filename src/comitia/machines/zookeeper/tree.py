@@ -12,6 +12,7 @@ error.
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterator
 from typing import Final
 from zlib import crc32
@@ -28,10 +29,8 @@ from comitia.machines.zookeeper.records import (
     CHILDREN,
     CVERSION,
     EPHEMERAL_PARENT,
-    LENGTH,
     LONG,
     MTIME,
-    MZXID,
     NO_AUTH,
     NO_NODE,
     NODE_EXISTS,
@@ -67,6 +66,10 @@ Change = tuple[int, int, bytes, bytes]
 session takes the place of the path: its connection no longer counts.
 """
 
+_HIGHEST: Final = 0x7FFF_FFFF
+# Views of a Stat that pass on, as bytes, the fields that a change of the data or children keeps.
+_OF_DATA: Final = struct.Struct(">8sq8sqi16si12s")
+_OF_CHILDREN: Final = struct.Struct(">36si16siq")
 _NO_OWNER: Final = bytes(8)
 _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
@@ -137,6 +140,13 @@ def _size(path: bytes, node: Node) -> int:
     return len(path) + (len(node) - 72 if isinstance(node, bytes) else len(node.data) - 4)
 
 
+def _leave(index: dict[bytes, dict[bytes, None]], key: bytes, path: bytes) -> None:
+    paths = index[key]
+    del paths[path]
+    if not paths:
+        del index[key]
+
+
 def _check_version(wanted: int, version: int) -> None:
     if wanted not in (-1, version):
         raise Refused(BAD_VERSION)
@@ -160,6 +170,7 @@ class Tree:
         self._shards: list[Shard] = [{} for _ in range(SHARDS)]
         self._frozen: dict[int, Shard] = {}  # the shards that a snapshot has yet to read
         self._undo: list[tuple[bytes, Node | None]] | None = None
+        self._old_size = 0
         self._ends: dict[bytes, int] = {}  # of containers and nodes with a time to live
         self._queue: SortedList = SortedList()
 
@@ -226,7 +237,7 @@ class Tree:
         made = STAT.pack(zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, len(data) - 4, 0, zxid)
         self._put(path, node_of(data, made, acl, life), None)
         self.changes.append((zxid, CREATED, path, acl))
-        self._count_child(above or b"/", parent, stat, 1, wraps=number == 0x7FFF_FFFF)
+        self._count_child(above or b"/", parent, 1, number == _HIGHEST)
         return path, made
 
     def delete(self, path: bytes, version: int) -> None:
@@ -236,7 +247,8 @@ class Tree:
         self.find(parent_of(path), self.client, access.DELETE)
         if (node := self.get(path)) is None:
             raise Refused(NO_NODE)
-        _check_version(version, STAT.unpack(stat_of(node))[VERSION])
+        if version != -1:
+            _check_version(version, STAT.unpack(stat_of(node))[VERSION])
         if path in self.children:
             raise Refused(NOT_EMPTY)
         self.remove(path)
@@ -248,21 +260,25 @@ class Tree:
         assert node is not None and parent is not None, path
         self._put(path, None, node)
         self.changes.append((self.zxid, DELETED, path, acl_of(node)))
-        self._count_child(above, parent, STAT.unpack(stat_of(parent)), -1)
+        self._count_child(above, parent, -1)
 
     def set_data(self, path: bytes, data: bytes, version: int) -> bytes:
         """Replace the data of a node; return its Stat."""
         node = self._existing(path, access.WRITE)
-        stat = [*STAT.unpack(stat_of(node))]
-        _check_version(version, stat[VERSION])
-        stat[MZXID], stat[MTIME], stat[LENGTH] = self.zxid, self.time_ms, len(data) - 4
-        stat[VERSION] = wrapped(stat[VERSION] + 1)
-        made = STAT.pack(*stat)
-        if isinstance(node, bytes):
-            self._put(path, node_of(data, made), node)
+        czxid, _, ctime, _, was, others, length, rest = _OF_DATA.unpack(stat_of(node))
+        if version != -1:
+            _check_version(version, was)
+        zxid, size = self.zxid, len(data) - 4
+        now = was + 1 if was < _HIGHEST else wrapped(was + 1)
+        made = _OF_DATA.pack(czxid, zxid, ctime, self.time_ms, now, others, size, rest)
+        self.size += size - length
+        if isinstance(node, bytes) and size < APART:
+            self._put(path, data + made, node)
+            self.changes.append((zxid, DATA_CHANGED, path, OPEN))
         else:
-            self._put(path, node_of(data, made, node.acl, node.life, node.negative), node)
-        self.changes.append((self.zxid, DATA_CHANGED, path, acl_of(node)))
+            old = parts_of(node)
+            self._put(path, node_of(data, made, old.acl, old.life, old.negative), node)
+            self.changes.append((zxid, DATA_CHANGED, path, old.acl))
         return made
 
     def set_acl(self, path: bytes, acl: bytes, version: int) -> bytes:
@@ -292,27 +308,24 @@ class Tree:
                 raise
             raise Refused(BAD_ARGUMENTS) from None
 
-    def _count_child(
-        self, path: bytes, node: Node, before: tuple[int, ...], more: int, wraps: bool = False
-    ) -> None:
-        """The node at `path`, whose Stat was `before`, has gained or lost a child."""
-        stat = [*before]
-        stat[CVERSION] = wrapped(stat[CVERSION] + 1)
-        stat[CHILDREN] += more
-        stat[PZXID] = self.zxid
-        made = STAT.pack(*stat)
+    def _count_child(self, path: bytes, node: Node, more: int, wraps: bool = False) -> None:
+        """The node at `path` has gained or lost a child."""
+        first, was, others, children, _ = _OF_CHILDREN.unpack(stat_of(node))
+        now = was + 1 if was < _HIGHEST else wrapped(was + 1)
+        made = _OF_CHILDREN.pack(first, now, others, children + more, self.zxid)
         if isinstance(node, bytes) and not wraps:
             self._put(path, node[:-68] + made, node)
+            self.changes.append((self.zxid, CHILDREN_CHANGED, path, OPEN))
         else:
-            was = parts_of(node)
-            self._put(path, node_of(was.data, made, was.acl, was.life, was.negative ^ wraps), node)
-        self.changes.append((self.zxid, CHILDREN_CHANGED, path, acl_of(node)))
+            old = parts_of(node)
+            self._put(path, node_of(old.data, made, old.acl, old.life, old.negative ^ wraps), node)
+            self.changes.append((self.zxid, CHILDREN_CHANGED, path, old.acl))
 
     # -- all or nothing --
 
     def begin(self) -> int:
         """Remember the old nodes from now on; return the mark for `roll_back`."""
-        self._undo = []
+        self._undo, self._old_size = [], self.size
         return len(self.changes)
 
     def commit(self) -> None:
@@ -324,6 +337,7 @@ class Tree:
         undo, self._undo = self._undo or [], None
         for path, node in reversed(undo):
             self._put(path, node, self.get(path))
+        self.size = self._old_size
         del self.changes[mark:]
 
     # -- the only place that changes a shard, and all that follows from the nodes --
@@ -344,8 +358,6 @@ class Tree:
             shard[path] = node
             if old is None:
                 self._link(path, node)
-            else:
-                self.size += _size(path, node) - _size(path, old)
         if self._ends and path in self._ends:
             self._queue.remove((self._ends.pop(path), path))
         if isinstance(node, Special) and node.life:
@@ -360,11 +372,9 @@ class Tree:
 
     def _unlink(self, path: bytes, node: Node) -> None:
         self.size -= _size(path, node)
-        for index, key in (self.children, parent_of(path)), (self.ephemerals, stat_of(node)[44:52]):
-            if (paths := index.get(key)) is not None:
-                del paths[path]
-                if not paths:
-                    del index[key]
+        _leave(self.children, parent_of(path), path)
+        if (owner := stat_of(node)[44:52]) != _NO_OWNER:
+            _leave(self.ephemerals, owner, path)
 
     def _time(self, path: bytes, node: Special) -> None:
         """Note when a container, or a node with a time to live, is removed unless it changes."""

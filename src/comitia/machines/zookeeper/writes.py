@@ -36,8 +36,8 @@ from comitia.machines.zookeeper.records import (
 )
 from comitia.machines.zookeeper.tree import CONTAINER, Tree
 
-Step = Callable[[Tree, int], bytes]
-"""Executes a request for the session of this number; returns the reply or raises Refused."""
+Step = Callable[[Tree, bytes], bytes]
+"""Executes a request for the session of this name; returns the reply or raises Refused."""
 Decoder = Callable[[bytes, int], tuple[Step, int]]
 
 MAX_TTL_MS: Final = (1 << 40) - 1
@@ -56,11 +56,11 @@ def _create(operation: int, request: bytes, at: int) -> tuple[Step, int]:
         flags, ttl_ms = INT.unpack_from(request, at)[0], -1
         at += 4
 
-    def step(tree: Tree, session: int) -> bytes:
+    def step(tree: Tree, session: bytes) -> bytes:
         if not (0 < ttl_ms <= MAX_TTL_MS if flags in _TIMED else 0 <= flags <= 4 and ttl_ms < 0):
             raise Refused(BAD_ARGUMENTS)
         life = CONTAINER if flags == _CONTAINER else ttl_ms if flags in _TIMED else 0
-        owner = session if flags in _EPHEMERAL else 0
+        owner = int.from_bytes(session) if flags in _EPHEMERAL else 0
         made, stat = tree.create(path, data, acl, flags in _SEQUENTIAL, owner, life)
         return string(made) if operation == CREATE else string(made) + stat
 
@@ -73,7 +73,7 @@ def _versioned(
     path, at = read_string(request, at)
     (version,) = INT.unpack_from(request, at)
 
-    def step(tree: Tree, session: int) -> bytes:
+    def step(tree: Tree, session: bytes) -> bytes:
         rule(tree, path, version)
         return b""
 
@@ -116,7 +116,7 @@ def _multi(request: bytes, at: int) -> tuple[Step, int]:
         steps.append((CREATE2 if operation in _CREATES[1:] else operation, step))
 
 
-def _all_or_none(steps: list[tuple[int, Step]], tree: Tree, session: int) -> bytes:
+def _all_or_none(steps: list[tuple[int, Step]], tree: Tree, session: bytes) -> bytes:
     """Execute the steps of a multi.  Its reply has no error of its own: each step has one."""
     results: list[bytes] = []
     mark = tree.begin()
