@@ -18,6 +18,8 @@ from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.serve.zookeeper.renewals import RENEW_AFTER, SPEAK_FOR
 from comitia.service.leases import SPARE
 
+pytestmark = pytest.mark.slow
+
 T = 24
 """The session's timeout, in ticks."""
 BELIEVES, LASTS = 2 * T // 3, T + T // SPARE

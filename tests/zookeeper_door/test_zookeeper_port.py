@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import random
+import re
 import socket
 import ssl
 import struct
@@ -241,6 +242,13 @@ def test_comitias_own_locks_work_through_this_port(alone: Alone) -> None:
             assert second.token > first.token
 
 
+def test_the_example_of_the_page(alone: Alone, capsys: pytest.CaptureFixture[str]) -> None:
+    page = (Path(__file__).parents[2] / "docs" / "zookeeper.md").read_text()
+    (example,) = re.findall(r"```python\n(.*?)```", page, re.S)
+    exec(re.sub(r"127[^\"]+\"", f'127.0.0.1:{alone.port}", timeout=120', example), {})
+    assert "b'green'" in capsys.readouterr().out
+
+
 def test_the_words_of_four_letters(alone: Alone, client: Raw, top: str) -> None:
     client.do(create(f"{top}/e", flags=EPHEMERAL), get(top, watch=True))
     assert (said(alone.port, b"ruok\n"), said(alone.port, b"isro")) == (b"imok", b"rw")
@@ -269,6 +277,7 @@ def test_a_cluster_with_a_password_serves_only_clients_that_give_it(tmp_path: Pa
                 stranger = Raw(alone.port)
                 assert stranger.all(*first, request)[-1].error == -124
                 assert stranger.is_closed()
+        until(lambda: not alone.door.machine.sessions)
         user, plain, supreme = (Raw(alone.port) for _ in range(3))
         user.do(auth("ann:own"), auth("default:open sesame"))
         user.do(create("/made", acl=[(31, "digest", "nobody:x")]))

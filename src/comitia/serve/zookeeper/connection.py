@@ -22,8 +22,6 @@ from collections.abc import Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-import structlog
-
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
 from comitia.machines.zookeeper import access, records
@@ -43,6 +41,7 @@ from comitia.machines.zookeeper.records import (
     read_string,
 )
 from comitia.machines.zookeeper.writes import WORDS
+from comitia.net.journal import Journal
 from comitia.serve.zookeeper import watches, words
 from comitia.serve.zookeeper.renewals import (
     LEAST_TIMEOUT_MS,
@@ -52,6 +51,7 @@ from comitia.serve.zookeeper.renewals import (
     SPEAK_FOR,
 )
 from comitia.serve.zookeeper.requests import LOCAL, unknown
+from comitia.service.backend import nobody
 from comitia.service.connection import UNREAD, Connection
 from comitia.service.outcome import GivenUp
 from comitia.wire import jute
@@ -82,7 +82,7 @@ _SILENT: Final = frozenset((PING, AUTH, records.SYNC, records.SET_WATCHES, recor
 _LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 """The connection ends with these errors."""
 
-log = structlog.get_logger("comitia")
+log = Journal("comitia")
 
 
 class Client(Connection):
@@ -125,6 +125,10 @@ class Client(Connection):
         super().connection_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
+        if not self.admitted and self.session == LONG.pack(self._attachment):
+            # Clients without the password must leave no new sessions behind.
+            sender = SENDER.pack(self.session, self._attachment, self._serial, False)
+            self.door.backend.write([[b"CLOSE", sender]], 64, nobody)
         self._requests.clear()
         self._out.clear()
 
@@ -174,7 +178,7 @@ class Client(Connection):
     ) -> None:
         if not self._answered(replies):
             return
-        assert isinstance(replies[0], bytes)
+        assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
         session, self._attachment, has_open_writes = ATTACHED.unpack(replies[0])
         if session == NO_SESSION:
             self.write(jute.connected(0, session, bytes(16), connect.modern))

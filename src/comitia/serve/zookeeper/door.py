@@ -9,12 +9,11 @@ from hashlib import blake2b
 from time import monotonic
 from typing import Final
 
-import structlog
-
 from comitia.machines.zookeeper.access import OPEN, READ, SUPER, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.tree import ACL_CHANGED, DETACHED, Change
 from comitia.net.application import Hosting
+from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
 from comitia.serve.zookeeper.connection import Client
 from comitia.serve.zookeeper.missed import History
@@ -30,7 +29,7 @@ from comitia.wire import jute
 COMPLAIN_S: Final = 10.0
 """The least time between two lines of the log about a lasting refusal."""
 
-log = structlog.get_logger("comitia")
+log = Journal("comitia")
 
 
 class Door(Port[Client]):
