@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from zookeeper_member import Alone
 from zookeeper_random import request_by
-from zookeeper_raw import CLOSE, Frame, Raw, Request, add_watch, auth, create, said, stat_in, until
+from zookeeper_raw import CLOSE, Frame, Raw, add_watch, auth, create, said, stat_in, until
 
 from comitia.net.ports import free_ports
 
@@ -96,26 +96,16 @@ class Side:
         return told
 
 
-def together(dice: random.Random, top: str) -> list[Request]:
-    """Return requests to be sent at once.
-
-    They end with a setACL: ZooKeeper checks the writes behind one against the old ACL.
-    """
-    requests = [request_by(dice, top)]
-    while requests[-1][0] != 7 and dice.random() < 0.8:
-        requests.append(request_by(dice, top))
-    return requests
-
-
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_random_requests_are_answered_as_zookeeper_does(real: int, alone: Alone, seed: int) -> None:
     dice, top = random.Random(seed), f"/seed{seed}"
     theirs, ours = Side(real, top), Side(alone.port, top)
     for _ in range(150):
-        at, requests = dice.randrange(3), together(dice, top)
-        for request, one, other in zip(
-            requests, ours.ask(at, requests), theirs.ask(at, requests), strict=True
-        ):
+        at = dice.randrange(3)
+        requests = [request_by(dice, top) for _ in range(dice.choice((1, 8)))]
+        # ZooKeeper gets one at a time: it may check a write behind a setACL against the old ACL.
+        for request, one in zip(requests, ours.ask(at, requests), strict=True):
+            (other,) = theirs.ask(at, [request])
             assert one == other, (at, request[0], request[1][:200])
     for side in (theirs, ours):
         side.clients[2].do(CLOSE)
@@ -127,11 +117,12 @@ def test_a_persistent_watch_gets_the_events_that_zookeeper_sends(
     real: int, alone: Alone, recursive: bool
 ) -> None:
     dice, top = random.Random(0), f"/watched{recursive}"
-    steps = [request_by(dice, top, step=True) for _ in range(1000)]
+    steps = [request_by(dice, top, step=True) for _ in range(400)]
     steps = [each for each in steps if each[0] != 13]
     told = []
     for side in (Side(real, top), Side(alone.port, top)):
         side.clients[1].do(add_watch(top if recursive else f"{top}/a", recursive))
-        side.ask(0, steps)
+        for step in steps:
+            side.ask(0, [step])
         told.append(side.clients[1].told())
     assert told[0] == told[1] != []

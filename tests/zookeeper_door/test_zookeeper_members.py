@@ -5,20 +5,20 @@ from __future__ import annotations
 import contextlib
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 from zookeeper_raw import (
     CLOSE,
     DELETED,
     EPHEMERAL,
-    PATIENCE_S,
     SEQUENTIAL,
     Raw,
     children,
     create,
     exists,
     get,
+    patiently,
     put,
     said,
     set_watches,
@@ -42,17 +42,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield made
     finally:
         made.stop()
-
-
-def patiently(connect: Callable[[], Raw]) -> Raw:
-    """Connect as clients do: again and again while the member has no leader."""
-    deadline_s = time.monotonic() + PATIENCE_S
-    while True:
-        try:
-            return connect()
-        except ConnectionError:
-            assert time.monotonic() < deadline_s
-            time.sleep(0.1)
 
 
 def at(cluster: LocalCluster, id: int, timeout_ms: int = 600_000) -> Raw:

@@ -30,11 +30,13 @@ from zookeeper_raw import (
     get,
     get_acl,
     multi,
+    patiently,
     put,
     remove_watches,
     set_watches,
     stat_in,
     sync,
+    until,
 )
 
 from comitia.machines.zookeeper.records import STAT
@@ -97,7 +99,7 @@ def test_a_restarted_program_need_not_wait_long_for_its_old_node(
     closing = Raw(alone.port)
     closing.do(create(f"{top}/active", flags=EPHEMERAL), CLOSE)
     assert other(exists(f"{top}/active")).error == -101
-    assert Raw(alone.port, timeout_ms=1).timeout_ms == 1000
+    assert patiently(lambda: Raw(alone.port, timeout_ms=1)).timeout_ms == 1000
 
 
 def test_a_session_is_called_expired_only_when_its_nodes_are_gone(
@@ -106,9 +108,10 @@ def test_a_session_is_called_expired_only_when_its_nodes_are_gone(
     """Curator 1121, Helix 1118."""
     client.do(create(f"{top}/lock", flags=EPHEMERAL))
     other.do(exists(f"{top}/lock", watch=True))
-    silent = Raw(alone.port, 1000, client.session, client.password)
+    silent = patiently(lambda: Raw(alone.port, 1000, client.session, client.password))
     assert silent.is_closed()
-    assert silent.again().session == 0
+    until(lambda: client.session.to_bytes(8) not in alone.door.machine.sessions)
+    assert client.again().session == 0
     assert other(children(top)).names == []
     assert other.events == [(DELETED, f"{top}/lock")]
 
@@ -156,7 +159,7 @@ def test_watches_may_take_four_mebibytes_and_other_requests_one(client: Raw, top
     client.do(set_watches(client(sync()).zxid, exist=paths), put(top, bytes(1_000_000)))
     client.do(create(paths[-1]))
     assert client.events == [(CREATED, paths[-1])]
-    client.send(get(top + "/none"), put(top, bytes(1 << 20)))
+    client.socket.sendall(client.frames([get(top + "/none"), put(top, bytes(1 << 20))])[:1000])
     assert client.reply().error == -101
     assert client.is_closed()
 

@@ -20,6 +20,7 @@ class Alone:
         self.port, *others = free_ports(4)
         addresses = zip(("zookeeper", "redis", "peer", "http"), (self.port, *others), strict=True)
         settings |= {name: f"127.0.0.1:{port}" for name, port in addresses}
+        settings["timeout_ms"] = 60_000
         self.config = Config(data=str(data), options={"election_timeout_ms": 50}, **settings)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)

@@ -261,6 +261,17 @@ class Raw:
         self.socket.close()
 
 
+def patiently(connect: Callable[[], Raw]) -> Raw:
+    """Connect as clients do: again and again until a member gives an answer."""
+    deadline_s = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return connect()
+        except ConnectionError:
+            assert time.monotonic() < deadline_s
+            time.sleep(0.1)
+
+
 def said(port: int, data: bytes, patience_s: float = PATIENCE_S) -> bytes:
     """Return all that a server sends for `data` before it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), patience_s) as sock:

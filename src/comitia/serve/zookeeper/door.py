@@ -7,7 +7,7 @@ import socket
 from collections.abc import Sequence
 from hashlib import blake2b
 from time import monotonic
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from comitia.machines.zookeeper.access import OPEN, READ, SUPER, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
@@ -15,7 +15,6 @@ from comitia.machines.zookeeper.tree import ACL_CHANGED, DETACHED, Change
 from comitia.net.application import Hosting
 from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
-from comitia.serve.zookeeper.connection import Client
 from comitia.serve.zookeeper.missed import History
 from comitia.serve.zookeeper.renewals import Renewals
 from comitia.serve.zookeeper.watches import Watches
@@ -26,13 +25,16 @@ from comitia.service.outcome import NotExecuted
 from comitia.service.port import Port
 from comitia.wire import jute
 
+if TYPE_CHECKING:
+    from comitia.serve.zookeeper.connection import Client
+
 COMPLAIN_S: Final = 10.0
 """The least time between two lines of the log about a lasting refusal."""
 
 log = Journal("comitia")
 
 
-class Door(Port[Client]):
+class Door(Port["Client"]):
     """All ZooKeeper clients of one member."""
 
     def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
@@ -67,6 +69,8 @@ class Door(Port[Client]):
         self.renewals.stop()
 
     def connection(self) -> Client:
+        from comitia.serve.zookeeper.connection import Client  # most nodes never need it
+
         return Client(self)
 
     def welcome(self, connection: Client, transport: asyncio.Transport) -> None:

@@ -1,0 +1,115 @@
+"""The cost of idle ZooKeeper sessions, and the memory of a large tree, at each member.
+
+    python benchmarks/zookeeper_scale.py [--members 3] [--sessions 10000] [--nodes 1000000]
+
+The sessions are spread over the members.  Each has a timeout of 30 s, as is usual, and so sends a
+ping every 10 s.  The nodes have 100 bytes of data, and lie in directories of a thousand.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import resource
+import socket
+import struct
+import tempfile
+import time
+from pathlib import Path
+
+from comitia.machines.zookeeper import access, records
+from comitia.machines.zookeeper.records import INT, NO_MORE_STEPS, STEP, string
+from comitia.net.local import LocalCluster, Ports
+from comitia.net.ports import free_block
+
+TIMEOUT_S = 30
+OPEN = access.encoded([(access.ALL, *access.ANYONE)])
+
+
+def request(operation: int, fields: bytes = b"") -> bytes:
+    return string(struct.pack(">ii", 1, operation) + fields)
+
+
+def answer(sock: socket.socket) -> bytes:
+    size = int.from_bytes(sock.recv(4, socket.MSG_WAITALL))
+    if not size:
+        raise ConnectionError("a member has disconnected a client")
+    return sock.recv(size, socket.MSG_WAITALL)
+
+
+def ask_for_session(port: int, timeout_s: int) -> socket.socket:
+    sock = socket.create_connection(("127.0.0.1", port))
+    sock.sendall(string(struct.pack(">iqiq", 0, 0, timeout_s * 1000, 0) + string(bytes(16))))
+    return sock
+
+
+def processor_s(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def resident_mb(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize() // 10**6
+
+
+def idle(ports: list[int], pids: list[int], count: int) -> None:
+    clients: list[socket.socket] = []
+    for first in range(0, count, 500):
+        numbers = range(first, min(first + 500, count))
+        clients += [ask_for_session(ports[at % len(ports)], TIMEOUT_S) for at in numbers]
+        for sock in clients[first:]:
+            answer(sock)
+    for again in (False, True):  # the first round spreads the pings evenly
+        began_s, before = time.monotonic(), [*map(processor_s, pids)]
+        for at, sock in enumerate(clients):
+            time.sleep(max(0, began_s + TIMEOUT_S / 3 * at / count - time.monotonic()))
+            if again:
+                answer(sock)
+            sock.sendall(request(records.PING))
+    took_s = time.monotonic() - began_s
+    shares = [(processor_s(pid) - old) / took_s for pid, old in zip(pids, before, strict=True)]
+    print(f"{count:,} idle sessions: {', '.join(f'{each:.1%}' for each in shares)} of a core")
+    for sock in clients:
+        sock.sendall(request(records.CLOSE))
+        sock.close()
+
+
+def large(port: int, pids: list[int], count: int) -> None:
+    sock, rest = ask_for_session(port, 600), string(b"x" * 100) + OPEN + INT.pack(0)
+    answer(sock)
+    for directory in (b"/directory-%04d" % number for number in range(count // 1000)):
+        paths = [directory, *(b"%b/node-%04d" % (directory, number) for number in range(999))]
+        steps = (STEP.pack(records.CREATE, False, -1) + string(path) + rest for path in paths)
+        sock.sendall(request(records.MULTI, b"".join(steps) + NO_MORE_STEPS))
+        if STEP.unpack_from(answer(sock), 16)[0] != records.CREATE:
+            raise RuntimeError(f"{directory!r} was not created")
+    time.sleep(10)  # for the last snapshot
+    print(f"{count:,} nodes: {', '.join(str(resident_mb(pid)) for pid in pids)} MB")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--members", type=int, default=3)
+    parser.add_argument("--sessions", type=int, default=10_000)
+    parser.add_argument("--nodes", type=int, default=1_000_000)
+    args = parser.parse_args()
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, args.sessions + 1000), most))
+    with tempfile.TemporaryDirectory() as data:
+        cluster = LocalCluster(Path(data), Ports.free(args.members), {"timeout_ms": "30000"})
+        cluster.doors = {"zookeeper": free_block(range(args.members))}
+        try:
+            cluster.start_all()
+            list(cluster.wait_until_served())
+            ports = [cluster.door("zookeeper", id) for id in cluster.ids]
+            pids = [each.pid for each in cluster.processes.values()]
+            if args.nodes:
+                large(ports[0], pids, args.nodes)
+            if args.sessions:
+                idle(ports, pids, args.sessions)
+        finally:
+            cluster.stop()
+
+
+if __name__ == "__main__":
+    main()
