@@ -33,7 +33,7 @@ TTL_S = 6.0
 LONG_S = 60.0
 """Longer than anything takes on a busy machine."""
 
-LONG = {"comitia-zookeeper": [pytest.mark.campaign]}  # a second cluster through all of these
+LONG = {"zookeeper-door": [pytest.mark.campaign]}  # a second cluster through all of these
 PARAMETERS = [
     pytest.param(name, marks=[pytest.mark.peer(KINDS[name][1]), *LONG.get(name, [])])
     for name in KINDS
