@@ -5,7 +5,7 @@
 
 The clusters are local and have two workers.  The clock starts when an engine is ready, and includes
 the start of the children.  `--large` searches until it has that many states, and prints the memory
-of the largest process as the search grows.
+that the driver and the largest child took.
 """
 
 from __future__ import annotations
@@ -23,11 +23,14 @@ from typing import Any
 
 from comitia import campaigns, protocols
 from comitia.campaigns.engines import connected
-from comitia.check import Limits, Progress
-from comitia.cli.check import _space
+from comitia.check import Limits, Progress, World
+from comitia.protocols.paxos import PROTOCOL
+from comitia.protocols.paxos.models import agreement
 
-MODEL = partial(_space, "paxos", ["agreement", "--ballots", "2"], None)
-LARGE = partial(_space, "paxos", ["agreement", "--acceptors", "5", "--ballots", "3"], None)
+
+def paxos(ballots: int) -> World:
+    """Return Paxos without reductions: like a large model, it has few local states for its size."""
+    return World(agreement(ballots=ballots), PROTOCOL.promises, drop_stale=False, symmetric=False)
 
 
 def local_dask() -> Any:
@@ -63,7 +66,9 @@ def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
     assert results.tally.seeds == seeds
     seeds_per_s = seeds / (time.monotonic() - began)
     with tempfile.TemporaryDirectory() as folder:
-        report = campaigns.search(MODEL, folder, Limits(states=states), on=on, jobs=jobs)
+        report = campaigns.search(
+            partial(paxos, 2), folder, Limits(states=states), on=on, jobs=jobs
+        )
     return seeds_per_s, report.states / report.seconds
 
 
@@ -89,7 +94,7 @@ def compare(engines: list[str], seeds: int, states: int) -> None:
 
 
 def large(states: int, folder: str) -> None:
-    """Print the memory of the driver and its children at each level."""
+    """Print the size of the search at each level, and in the end the memory that it took."""
     depths = set[int]()
 
     def show(progress: Progress) -> None:
@@ -98,7 +103,7 @@ def large(states: int, folder: str) -> None:
             size = sum(path.stat().st_size for path in Path(folder).glob("pass-*/*/*"))
             print(f"{progress.states:,} states, {progress.seconds:.0f} s, {size >> 20} MiB on disk")
 
-    report = campaigns.search(LARGE, folder, Limits(states=states), show)
+    report = campaigns.search(partial(paxos, 3), folder, Limits(states=states), show)
     driver, child = (
         resource.getrusage(who).ru_maxrss >> 10
         for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
@@ -106,7 +111,7 @@ def large(states: int, folder: str) -> None:
     print(f"{report}; the driver took at most {driver} MiB, and a child {child} MiB")
 
 
-if __name__ == "__main__":
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=600)
     parser.add_argument("--states", type=int, default=1_500_000)
@@ -119,3 +124,9 @@ if __name__ == "__main__":
             large(options.large, temporary)
     else:
         compare(list(filter(None, options.engines.split(","))), options.seeds, options.states)
+
+
+if __name__ == "__main__":
+    import engines  # workers cannot import a script, so it imports itself as a module
+
+    engines.main()

@@ -148,6 +148,16 @@ def test_an_interrupted_check_repeats_no_finished_task(tmp_path, monkeypatch):
     assert engines[1].tasks == engines[0].tasks - 7
 
 
+def test_the_command_says_how_to_go_on_after_ctrl_c(tmp_path, monkeypatch):
+    def interrupted(*arguments):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(judging, "_split", interrupted)
+    path = write_history(tmp_path / "h", registers(5, 5))
+    result = CliRunner().invoke(command, ["verify", str(path), "--folder", str(tmp_path / "f")])
+    assert (result.exit_code, "the same command goes on" in result.output) == (130, True)
+
+
 def test_a_task_that_lacks_memory_is_halved_and_a_hopeless_one_is_no_yes(tmp_path):
     def short(most):
         def loses(number, given):

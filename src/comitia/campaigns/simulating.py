@@ -28,6 +28,8 @@ TASK_S = {True: 0.5, False: 15.0}
 """The duration of a task, by whether the engine is local; a cluster takes longer to deliver one."""
 FIRST_TASK = 4
 """The seeds in a task while the driver does not know how long a seed takes."""
+LAST_TASKS = 30
+"""The last tasks are this many times smaller than the usual ones; no task is smaller."""
 SEED_S = 60.0
 """The time that a seed of the usual number of steps may take: a thousand times the usual time."""
 HOPELESS = 10
@@ -135,8 +137,9 @@ class _Dealer:
         """Return the seeds of the next task; the last tasks are small, so that all end together."""
         slots = self._crew.slots
         per_second = self._ended / slots / (time.monotonic() - self._began)
+        usual = max(FIRST_TASK, int(per_second * TASK_S[self._crew.local]))
         fair = sum(map(len, self._waiting)) // (2 * PER_SLOT * slots)
-        size = max(1, min(fair, max(FIRST_TASK, int(per_second * TASK_S[self._crew.local]))))
+        size = max(1, usual // LAST_TASKS, min(fair, usual))
         first = self._waiting.popleft()
         self._again(first[size:])
         return first[:size]

@@ -14,6 +14,7 @@ import click
 from comitia.cli._allowed import processors
 from comitia.cli._engines import PROCESSES, on_option
 from comitia.cli._judging import LEVELS, How, Judged, judge, own_model
+from comitia.cli._signals import stopping_like_ctrl_c
 from comitia.cli._splitting import judge_in_parts, judge_large, too_large, why_whole
 from comitia.cli._stored import histories, make_room
 
@@ -220,8 +221,13 @@ def _split(
     files: Sequence[str], how: How, folder: Path, on: str, jobs: int | None
 ) -> Iterator[Judged]:
     """Judge one file after the other, each in parts and with a folder of its own."""
-    for number, file in enumerate(files, 1):
-        yield judge_in_parts(file, how, folder / f"history-{number}", on, jobs)
+    try:
+        with stopping_like_ctrl_c():
+            for number, file in enumerate(files, 1):
+                yield judge_in_parts(file, how, folder / f"history-{number}", on, jobs)
+    except KeyboardInterrupt:
+        click.echo(f"interrupted: the same command goes on with the work in {folder}", err=True)
+        sys.exit(130)
 
 
 def _all(files: Sequence[str], how: How, jobs: int | None) -> Iterator[Judged]:
