@@ -400,7 +400,9 @@ class Client(Connection):
             if self._owed:
                 self._owed = False
                 self.door.latency.add(now_s - self.last_s)
-            self.push(b"".join(frames))
+            # With TLS, kazoo overlooks a frame that shares a record with the one before it.
+            for piece in frames if self.door.tls else (b"".join(frames),):
+                self.push(piece)
         elif self._size > 2 * UNREAD:
             self.abort()
         elif self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
