@@ -56,6 +56,9 @@ class Client:
     def __init__(self, port: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Unlike `settimeout`, this costs no system call before each request.
+        patience = struct.pack("ll", PATIENCE_S, 0)
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, patience)
         self.rest = b""
         self.began_s = 0.0
 

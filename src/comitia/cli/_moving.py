@@ -12,6 +12,7 @@ from typing import Any, Final
 import hiredis
 
 from comitia.cli._redis_files import Item, shown
+from comitia.cli._tally import PATIENCE_S, Stopped
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.building import counting, last_step, steps
 from comitia.machines.redis.databases import COUNT
@@ -30,8 +31,6 @@ STEPS: Final = 4
 """This many steps are sent at a time."""
 CLIENTS: Final = 4
 ANSWER_S: Final = 20.0
-PATIENCE_S: Final = 60.0
-"""How long to keep trying while nothing succeeds."""
 AGAIN_S: Final = 0.3
 AGAIN: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MASTERDOWN")
 """Temporary errors."""
@@ -39,10 +38,6 @@ FATAL: Final = ("OOM", "NOAUTH", "NOPERM", "WRONGPASS")
 """Errors that would affect every other key as well."""
 
 Command = Sequence[bytes]
-
-
-class Stopped(Exception):
-    """The move cannot continue; the text names the reason."""
 
 
 class Again(Exception):

@@ -15,6 +15,7 @@ from comitia.cli._loop import run
 from comitia.cli._migrating import SCHEME, copy_tree, import_snapshot, ports_of, tree_options
 from comitia.cli._nodes import address, entry_options, output_option
 from comitia.cli._signals import stopping_like_ctrl_c
+from comitia.cli._tally import Stopped
 from comitia.wire.bolt import is_bolt
 
 if TYPE_CHECKING:
@@ -108,7 +109,7 @@ def _is_of_etcd(file: Path) -> bool:
 
 def _import_redis(file: Path, targets: Sequence[str], replace: bool, output: str) -> None:
     """Copy the keys in a file of Redis; each appears at once and whole.  Raises OSError."""
-    from comitia.cli._moving import Moving, Stopped
+    from comitia.cli._moving import Moving
     from comitia.cli._redis_files import Source, Unreadable
     from comitia.net.peers.book import Address
 

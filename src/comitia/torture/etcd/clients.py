@@ -240,7 +240,7 @@ class Watcher(Clerk):
 
     async def step(self) -> None:
         await self.open_ledger()
-        start = self.earlier() if self.random.random() < 0.3 else self.ledger.seen + 1
+        start = 1 + (self.earlier() if self.random.random() < 0.3 else self.ledger.seen)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.random.uniform(0.5, 5)):
                 await self.watch(start)
