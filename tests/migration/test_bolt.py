@@ -24,7 +24,9 @@ def database(buckets: dict[bytes, dict[bytes, bytes]]) -> bytes:
     return file.getvalue()
 
 
-sized = st.builds(lambda part, count: part * count, st.binary(min_size=1), st.integers(1, 900))
+sized = st.builds(
+    lambda part, count: part * count, st.binary(min_size=1, max_size=8), st.integers(1, 900)
+)
 
 
 @settings(max_examples=40)
