@@ -32,6 +32,9 @@ def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.Monk
         behind.write([OPEN], 1, told.append)
         await asyncio.sleep(0)
         assert told == [[OUTDATED]]
+        behind.read([OPEN], 1, told.append)
+        await asyncio.sleep(0)
+        assert told.pop() == [OUTDATED] and told
         service.write([[b"SET", b"k", b"v"]], 1, told.append)  # this batch has begun before
         cluster.knows = dict.fromkeys(cluster.members, LEVEL)
         behind.write([OPEN], 1, told.append)

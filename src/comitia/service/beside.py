@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from comitia.machines.machine import Command
@@ -36,7 +36,8 @@ class Beside:
     def __init__(self, service: Service, name: bytes, needs: int, guard: Guard) -> None:
         """The log knows the machine by `name`; only members with the features `needs` have it.
 
-        Until all members have them, as during an upgrade, writes are refused.
+        Until all members have them, as during an upgrade, commands are refused: reads too, because
+        they go through the log when keys of another machine have expired.
         """
         self._service, self._name, self._needs = service, name, needs
         self.guard = guard
@@ -44,17 +45,21 @@ class Beside:
 
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""
+        self._execute(self._service.write, commands, size, done)
+
+    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Execute `commands`, all of which only read."""
+        self._execute(self._service.read, commands, size, done)
+
+    def _execute(
+        self, act: Callable[..., None], commands: Sequence[Command], size: int, done: Done
+    ) -> None:
         if self._service.usable < self._needs:
             refused = GivenUp([OUTDATED] * len(commands), OUTDATED)
             asyncio.get_running_loop().call_soon(done, refused)
             return
         name = self._name
-        self._service.write([[name, *each] for each in commands], size, done)
-
-    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
-        """Execute `commands`, all of which only read."""
-        name = self._name
-        self._service.read([[name, *each] for each in commands], size, done)
+        act([[name, *each] for each in commands], size, done)
 
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, at once, however old it is.
