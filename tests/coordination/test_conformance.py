@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import random
 import signal
@@ -14,8 +15,10 @@ import subprocess
 import sys
 import threading
 import time
+from base64 import b64decode
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
@@ -33,7 +36,8 @@ TTL_S = 6.0
 LONG_S = 60.0
 """Longer than anything takes on a busy machine."""
 
-LONG = {"zookeeper-door": [pytest.mark.campaign]}  # a second cluster through all of these
+# A further cluster through all of these takes minutes.
+LONG = {door: [pytest.mark.campaign] for door in ("zookeeper-door", "etcd-door")}
 PARAMETERS = [
     pytest.param(name, marks=[pytest.mark.peer(KINDS[name][1]), *LONG.get(name, [])])
     for name in KINDS
@@ -261,6 +265,18 @@ def come(session: comitia.Session, count: int) -> None:
         time.sleep(0.01)
 
 
+def come_to_etcd(servers: Servers, lock: bytes, count: int) -> None:
+    """Wait until so many keys belong to `lock`."""
+    url, until_s = f"http://127.0.0.1:{servers.ports[0]}/v3/kv/range", time.monotonic() + LONG_S
+    while time.monotonic() < until_s:
+        with contextlib.suppress(OSError):  # during an election
+            with urlopen(url, b'{"key": "AA==", "range_end": "AA=="}', LONG_S) as answer:
+                keys = [b64decode(each["key"]) for each in json.load(answer).get("kvs", ())]
+            if sum(lock + b"\0" in key for key in keys) >= count:
+                return
+        time.sleep(0.05)
+
+
 def test_many_wait_and_are_served(servers: Servers, connect: Connect) -> None:
     session, order, threads = connect(servers.url, 30), [], []
     served: list[int] = []
@@ -276,7 +292,10 @@ def test_many_wait_and_are_served(servers: Servers, connect: Connect) -> None:
             threads.append(threading.Thread(target=work, args=(number,)))
             threads[-1].start()
             order.append(number)
-            come(session, number + 1)
+            if servers.scheme == "etcd":  # the holder has a key, too
+                come_to_etcd(servers, b"many", number + 2)
+            else:
+                come(session, number + 1)
     for thread in threads:
         thread.join(4 * LONG_S)
     assert sorted(served) == order
