@@ -183,6 +183,20 @@ def test_a_contender_that_gives_up_leaves_the_queue_and_observers_see_each_leade
     assert observer.receive()["kv"]["value"] == b"three"
 
 
+def test_a_contender_that_gives_up_while_its_key_is_written_leaves_no_key(stage, client):
+    client.call("LeaseGrant", ID=1, TTL=600)
+    stream, backend = client.watch(b"l/1"), stage.door().backend
+    write, held = backend.write, []
+    backend.write = lambda *args: held.append(args)
+    contender = client.start("Lock", name=b"l", lease=1)
+    until(lambda: held)
+    contender.cancel()
+    client.call("Status")
+    backend.write = write
+    stage.inside(lambda: write(*held[0]))
+    assert [event.get("type", 0) for event in stream.events(2)] == [0, 1]
+
+
 def test_a_token_ends_with_its_password_and_gives_only_the_rights_of_its_user(stage, client):
     for name in ("root", "ann"):
         client.call("UserAdd", name=name, password="one")

@@ -7,7 +7,9 @@ only answered after a linearizable read has found its key first.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any
 
 from comitia.machines.etcd import errors
@@ -71,21 +73,30 @@ class Locks:
             await services.ask(b"GRANT", call.credentials, grant, True)
         key = prefix + b"%x" % lease
         put = {"key": key, "value": request.get("value", b""), "lease": lease, "prev_kv": True}
-        revision, response = await services.ask(b"PUT", call.credentials, put, True)
-        before = MESSAGES["PutResponse"].decode(response).get("prev_kv")
-        created = before["create_revision"] if before else revision
+        queueing = services.spawn(self._enqueue(call, put))
         try:
+            _, created = await asyncio.shield(queueing)
             return await self._wait(call, prefix, key, created), key, created, lease
         except BaseException:
-            # A repeated call, perhaps at another member, has put the key again and keeps it.
-            if before is None:
-                unchanged = {"target": MOD, "key": key, "mod_revision": revision}
-                services.spawn(self._withdraw(call, unchanged))
+            services.spawn(self._withdraw(call, key, queueing))
             raise
 
-    async def _withdraw(self, call: Call, unchanged: Values) -> None:
+    async def _enqueue(self, call: Call, put: Values) -> tuple[int, int]:
+        """Put a contender's key; return its mod_revision and its create_revision."""
+        revision, response = await self._services.ask(b"PUT", call.credentials, put, True)
+        before = MESSAGES["PutResponse"].decode(response).get("prev_kv")
+        return revision, before["create_revision"] if before else revision
+
+    async def _withdraw(self, call: Call, key: bytes, queueing: Awaitable[tuple[int, int]]) -> None:
+        """Delete the key of a contender that has given up, if this call has created it.
+
+        A repeated call, perhaps at another member, puts the key again, and so keeps it.
+        """
         with contextlib.suppress(Refused):  # then the key ends with its lease
-            await self._if(call, unchanged, {"request_delete_range": {"key": unchanged["key"]}})
+            revision, created = await queueing
+            if revision == created:
+                unchanged = {"target": MOD, "key": key, "mod_revision": revision}
+                await self._if(call, unchanged, {"request_delete_range": {"key": key}})
 
     async def _wait(self, call: Call, prefix: bytes, key: bytes, created: int) -> int:
         """Return the revision of a read that has found `key` first below `prefix`."""

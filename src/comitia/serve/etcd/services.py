@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
@@ -58,6 +58,7 @@ _WRITES = {
 }
 """The methods that are one command of the machine, with its name."""
 
+T = TypeVar("T")
 Work = Callable[[Call, Values], Coroutine[Any, Any, Any]]
 """Serves a call in a task; it returns revision and response, or None if it has sent them."""
 
@@ -81,7 +82,7 @@ class Services:
             "LeaseKeepAlive": self._keep_alive,
             "Alarm": self._alarm,
         }
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         self._flushing = self._looks = False
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._led_s = time.monotonic()  # when this member last knew of a leader
@@ -172,7 +173,7 @@ class Services:
         task = self.spawn(self._serve(call, work))
         call.last(task.cancel)
 
-    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `coroutine` in a task that ends with the door at the latest."""
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)
