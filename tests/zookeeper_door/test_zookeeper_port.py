@@ -165,7 +165,7 @@ def test_a_member_says_nothing_until_the_session_is_renewed(
         held.append((commands, *rest)) if commands[0][0] == b"ALIVE" else write(commands, *rest)
 
     monkeypatch.setattr(backend, "write", slow)
-    connection._speaks_until_s = 0  # as a third of the timeout later
+    connection._speaks_until_s = 0  # as if the last renewal were old
     sent = connection.sent
     other.do(put(top))
     client.send(PING)

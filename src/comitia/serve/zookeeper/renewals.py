@@ -6,9 +6,10 @@ for 2/3 T.  Two rules connect these times:
 
 - A member renews a session when it hears from the client and the last renewal is T/8 old.  So the
   session lasts for T after the client's last word.
-- A member sends a client nothing unless it asked for a renewal less than T/3 ago, and the cluster
-  has decided that renewal.  So the client stops believing T/8 before another can take its locks,
-  even if the member is cut off and knows of nothing.
+- A member sends a client nothing unless it asked for a renewal less than 3/8 T ago, and the cluster
+  has decided that renewal.  So the client stops believing T/12 before another can take its locks,
+  even if the member is cut off and knows of nothing.  Idle clients send a ping every T/3, which
+  therefore waits for no renewal.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from comitia.service.outcome import GivenUp
 
 LEAST_TIMEOUT_MS, MOST_TIMEOUT_MS = 1000, 600_000
 RENEW_AFTER: Final = 1 / SPARE
-SPEAK_FOR: Final = 1 / 3
-GATHER: Final = 1 / 64
+SPEAK_FOR: Final = 3 / 8
+GATHER: Final = 1 / 32
 """A renewal that nothing waits for may wait for others, for this part of the timeout."""
 PATIENCE, LEAST_PATIENCE_S = 1 / 4, 2.0
 """If a renewal takes longer, the member disconnects the client, which can still try another."""
