@@ -35,8 +35,11 @@ def paxos(ballots: int) -> World:
 
 def local_dask() -> Any:
     """Return a Dask cluster with two workers, without dashboards, that listens only on loopback."""
+    import dask
     from distributed import Nanny, Scheduler, SpecCluster
 
+    # Otherwise the cluster gives up a killed worker that is not back within 15 s.
+    dask.config.set({"distributed.deploy.lost-worker-timeout": "1h"})
     # Without an address, Dask serves its health checks on all interfaces.
     closed = {"host": "127.0.0.1", "dashboard": False, "dashboard_address": "127.0.0.1:0"}
     worker = {"cls": Nanny, "options": {**closed, "nthreads": 1, "silence_logs": 50}}
@@ -87,7 +90,7 @@ def compare(engines: list[str], seeds: int, states: int) -> None:
         known.setdefault(jobs, found)
         against, word = (known[1], "one") if name == "processes" else (known[2], "two")
         cells = [
-            f"{rate / jobs:,.0f} | {rate / other:.2f} of {word}"
+            f"{rate / jobs:,.1f} | {rate / other:.2f} of {word}"
             for rate, other in zip(found, against, strict=True)
         ]
         print(f"| {name}, {jobs} | {' | '.join(cells)} |", flush=True)

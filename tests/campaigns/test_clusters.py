@@ -140,11 +140,14 @@ def test_full_a_seed_that_kills_its_worker_is_isolated(on, tokens):
 def test_full_100_000_seeds_of_raft_pass_through_dask_while_workers_are_killed(dask, tmp_path):
     """Takes one to two hours of a processor."""
     out, count = tmp_path / "out", int(os.environ.get("COMITIA_SEEDS", 100_000))
+    killed = set()
     with start(tmp_path, f"sim raft --seeds {count} --on {dask.scheduler_address} --out out") as it:
         for share in range(1, 10):
             while len(seeds_in(out)) < count * share // 10 and it.poll() is None:
                 time.sleep(1)
-            os.kill(dask.workers[share % 2].pid, signal.SIGKILL)
+            if (pid := dask.workers[share % 2].pid) and pid not in killed:  # it is back
+                killed.add(pid)
+                os.kill(pid, signal.SIGKILL)
         said = it.communicate()[0]
     assert f"✔ {count:,} of {count:,} seeds clean" in said
-    assert seeds_in(out) == list(range(count))
+    assert (seeds_in(out), len(killed) >= 2) == (list(range(count)), True)
