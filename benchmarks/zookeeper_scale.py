@@ -23,6 +23,8 @@ from comitia.net.local import LocalCluster, Ports
 from comitia.net.ports import free_block
 
 TIMEOUT_S = 30
+REST_S = 40
+"""In this time, a member without clients makes a snapshot and drops its log."""
 OPEN = access.encoded([(access.ALL, *access.ANYONE)])
 
 
@@ -83,8 +85,9 @@ def large(port: int, pids: list[int], count: int) -> None:
         sock.sendall(request(records.MULTI, b"".join(steps) + NO_MORE_STEPS))
         if STEP.unpack_from(answer(sock), 16)[0] != records.CREATE:
             raise RuntimeError(f"{directory!r} was not created")
-    time.sleep(10)  # for the last snapshot
-    print(f"{count:,} nodes: {', '.join(str(resident_mb(pid)) for pid in pids)} MB")
+    for moment, wait_s in ("just written", 0), ("at rest", REST_S):
+        time.sleep(wait_s)
+        print(f"{count:,} nodes, {moment}: {', '.join(str(resident_mb(p)) for p in pids)} MB")
 
 
 def main() -> None:

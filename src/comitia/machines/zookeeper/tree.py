@@ -1,9 +1,10 @@
 """The nodes of the tree, and the rules for creating, changing and deleting them.
 
 Most nodes are stored as nothing but the reply to getData: the length of the data, the data, and the
-Stat.  A read copies these bytes, and the garbage collector has no object to examine.  The children
-of a node, the nodes of a session and the ends of containers follow from the nodes, so snapshots
-leave them out.
+Stat.  A read copies these bytes, and the garbage collector has no object to examine.  A node that
+never changed is shorter still, because its whole Stat follows from its zxid.  The children of a
+node, the nodes of a session and the ends of containers follow from the nodes, so snapshots leave
+them out.
 
 Each rule makes its checks in ZooKeeper's order, so that a request with two faults gets the same
 error.
@@ -70,6 +71,9 @@ _HIGHEST: Final = 0x7FFF_FFFF
 # Views of a Stat that pass on, as bytes, the fields that a change of the data or children keeps.
 _OF_DATA: Final = struct.Struct(">8sq8sqi16si12s")
 _OF_CHILDREN: Final = struct.Struct(">36si16siq")
+_NO_VERSIONS: Final = bytes(12)
+_SHORT: Final = 0x80
+"""Begins the short form of a node; no length of data begins with this byte."""
 _NO_OWNER: Final = bytes(8)
 _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
@@ -136,6 +140,21 @@ def is_path(path: bytes) -> bool:
     return path == b"/" or (path[:1] == b"/" and all(map(is_name, path[1:].split(b"/"))))
 
 
+def _shortened(node: Node) -> Node:
+    """Return a node as its shard keeps it.  Equal nodes get equal forms, as digests need."""
+    if not isinstance(node, bytes) or node[-36:-24] != _NO_VERSIONS:
+        return node
+    short = b"%c%b%b" % (_SHORT, node[-68:-60], node[4:-68])
+    return short if _whole(short) == node else node
+
+
+def _whole(short: bytes) -> bytes:
+    """Return the node that has this short form."""
+    zxid, data = LONG.unpack_from(short, 1)[0], short[9:]
+    time_ms = zxid >> TIME_BITS
+    return string(data) + STAT.pack(zxid, zxid, time_ms, time_ms, 0, 0, 0, 0, len(data), 0, zxid)
+
+
 def _size(path: bytes, node: Node) -> int:
     return len(path) + (len(node) - 72 if isinstance(node, bytes) else len(node.data) - 4)
 
@@ -189,14 +208,17 @@ class Tree:
 
     def get(self, path: bytes) -> Node | None:
         """Return the node at `path`, if there is one."""
-        return self._shards[crc32(path) & _MASK].get(path)
+        node = self._shards[crc32(path) & _MASK].get(path)
+        return _whole(node) if isinstance(node, bytes) and node[0] == _SHORT else node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
         """Return the node at `path` if `client` has the permission for it; raises Refused."""
         node = self._shards[crc32(path) & _MASK].get(path)
         if node is None:
             raise Refused(NO_NODE)
-        if not (isinstance(node, bytes) or permissions(node.acl, client) & permission):
+        if isinstance(node, bytes):
+            return _whole(node) if node[0] == _SHORT else node
+        if not permissions(node.acl, client) & permission:
             raise Refused(NO_AUTH)
         return node
 
@@ -355,7 +377,7 @@ class Tree:
             del shard[path]
             self._unlink(path, old)
         else:
-            shard[path] = node
+            shard[path] = _shortened(node)
             if old is None:
                 self._link(path, node)
         if self._ends and path in self._ends:
@@ -412,6 +434,8 @@ class Tree:
         for path, node in _decode(chunk).items():
             if isinstance(node, Special):
                 node = msgspec.structs.replace(node, acl=acls.setdefault(node.acl, node.acl))
+            elif node[:1] == bytes((_SHORT,)):
+                node = _whole(node)
             self._put(path, node, None)
 
 
