@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import selectors
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -156,6 +157,27 @@ def test_who_was_silent_once_is_not_waited_for_each_time_that_it_is_to_send_a_re
     asyncio.run(play())
 
 
+class Idling(selectors.DefaultSelector):
+    """Counts the time for which its loop would wait, instead of waiting."""
+
+    now_s = 0.0
+
+    def select(self, timeout: float | None = None) -> Any:
+        self.now_s += timeout or 0
+        return super().select(0)
+
+
+class Unhurried(asyncio.SelectorEventLoop):
+    """A loop on which computing takes no time, however busy the machine is."""
+
+    def __init__(self) -> None:
+        self.idling = Idling()
+        super().__init__(self.idling)
+
+    def time(self) -> float:
+        return self.idling.now_s
+
+
 def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
     async def play() -> None:
         replicas = Replicas()
@@ -170,7 +192,8 @@ def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
         assert replicas.gateway.repeated == 0
         assert replicas.gateway.facts()["reads_answered_without_order"] == 1
 
-    asyncio.run(play())
+    with asyncio.Runner(loop_factory=Unhurried) as runner:
+        runner.run(play())
 
 
 def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
