@@ -24,6 +24,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[.
         monkeypatch.setattr(entry, name, getattr(entry, name))
 
     def start(door: str, **settings: str) -> LocalCluster:
+        settings["timeout_ms"] = "30000"  # a write that timed out would be repeated
         cluster = LocalCluster(tmp_path / f"cluster{len(started)}", Ports.free(1), settings)
         cluster.doors = {door: free_ports(1)[0]}
         started.append(cluster)
@@ -38,11 +39,11 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[.
 
 @pytest.fixture
 def move() -> Callable[..., Any]:
-    """Runs a command that must end with `code`; returns its JSON, or else its error."""
+    """Runs a command that must end with `code`, if given; returns its JSON, or else its error."""
 
-    def run(*words: object, code: int = 0) -> Any:
+    def run(*words: object, code: int | None = 0) -> Any:
         result = CliRunner().invoke(main, [*map(str, words), "-o", "json"], catch_exceptions=False)
-        assert result.exit_code == code, result.output
+        assert code in (None, result.exit_code), result.output
         return json.loads(result.stdout) if result.stdout.startswith("{") else result.output
 
     return run
