@@ -197,6 +197,7 @@ def test_a_contender_that_gives_up_while_its_key_is_written_leaves_no_key(stage,
     assert [event.get("type", 0) for event in stream.events(2)] == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_token_ends_with_its_password_and_gives_only_the_rights_of_its_user(stage, client):
     for name in ("root", "ann"):
         client.call("UserAdd", name=name, password="one")

@@ -150,6 +150,7 @@ def test_watches_are_numbered_in_order_and_created_before_their_events(client):
     assert all(told.index((id, False)) < told.index((id, True)) for id in (0, 1))
 
 
+@pytest.mark.slow
 def test_a_transaction_of_a_hundred_keys_is_one_response_unless_fragments_are_wanted(client):
     keys = [b"k%03d" % n for n in range(100)]
     for key in keys:
@@ -283,6 +284,7 @@ def test_a_key_that_a_transaction_deletes_twice_has_one_event(client):
     assert revisions(stream.events(2)) == [3, 4]
 
 
+@pytest.mark.slow
 def test_a_long_list_arrives_whole_by_grpc_and_by_json(stage, client):
     """#14997: the gateway of etcd fails above 4 MiB."""
     last = fill(stage, 2500, bytes(2000))

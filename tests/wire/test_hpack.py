@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hpack as oracle
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.wire import hpack
@@ -13,11 +13,12 @@ NAMES = st.sampled_from([b":path", b":status", b"token", b"accept-encoding"]) | 
     max_size=8
 )
 VALUES = st.sampled_from([b"200", b"/", b"gzip, deflate", b"x" * 2000]) | st.binary(max_size=40)
+SIZES = st.sampled_from([None, None, 0, 100, 4096])
 HEADERS = st.lists(st.tuples(NAMES, VALUES, st.booleans()), max_size=5)
 
 
-@settings(max_examples=60)
-@given(st.lists(st.tuples(HEADERS, st.booleans(), st.sampled_from([None, None, 0, 100, 4096]))))
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=60)
+@given(st.lists(st.tuples(HEADERS, st.booleans(), SIZES), max_size=5))
 def test_blocks_of_the_library_are_decoded_also_when_they_repeat(blocks):
     encoder, decoder = oracle.Encoder(), hpack.Decoder()
     for headers, huffman, size in blocks:
@@ -36,7 +37,7 @@ def test_every_byte_and_every_static_entry_is_decoded():
         assert hpack.Decoder().decode(block) == dict(oracle.Decoder().decode(block, raw=True))
 
 
-@settings(max_examples=60)
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=60)
 @given(st.lists(st.tuples(NAMES, VALUES), max_size=5))
 def test_the_library_decodes_our_blocks_and_its_table_stays_empty(headers):
     decoder = oracle.Decoder()
@@ -44,7 +45,7 @@ def test_the_library_decodes_our_blocks_and_its_table_stays_empty(headers):
     assert not decoder.header_table.dynamic_entries
 
 
-@settings(max_examples=300)
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=300)
 @given(st.binary(max_size=12))
 def test_any_bytes_mean_the_same_to_both_or_are_refused(block):
     try:

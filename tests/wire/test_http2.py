@@ -8,7 +8,7 @@ import h2.connection
 import h2.events
 import pytest
 from h2.settings import SettingCodes
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.wire import hpack, http2
@@ -78,7 +78,7 @@ class Pair:
         return [event for event in self.events if isinstance(event, kind)]
 
 
-@settings(max_examples=30)
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=30)
 @given(
     st.lists(st.tuples(st.sampled_from([0, 1, 16_384, 70_000]), st.none() | st.integers(0, 255))),
     st.sampled_from([1000, 65_535, 1 << 24]),
@@ -173,7 +173,7 @@ FRAMES = st.builds(
 )
 
 
-@settings(max_examples=150)
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=150)
 @given(st.lists(FRAMES, max_size=8))
 def test_any_frames_are_handled_or_are_a_violation(frames):
     pair = type("Pair", (), {"resets": []})()

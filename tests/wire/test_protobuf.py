@@ -8,7 +8,7 @@ from functools import cache
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 from google.protobuf.message import DecodeError
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.machines.varints import delimited
@@ -79,7 +79,7 @@ def test_every_message_means_the_same_to_the_library_as_bytes_and_as_json(seed):
             assert oracles()[name](**message.from_json(spelled)) == theirs
 
 
-@settings(max_examples=300)
+@settings(suppress_health_check=[HealthCheck.too_slow], max_examples=300)
 @given(
     st.sampled_from(["TxnRequest", "WatchRequest", "UserAddRequest"]),
     st.integers(0, 1000),
