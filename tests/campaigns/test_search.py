@@ -88,7 +88,7 @@ def test_a_model_gives_the_report_of_one_process(line, jobs, divided, tmp_path):
 @slow
 def test_a_search_that_is_interrupted_again_and_again_ends_with_the_same_counts(divided, tmp_path):
     def interrupt(number, given):
-        if number == 30:
+        if number == 12:
             raise KeyboardInterrupt
         return ""
 
