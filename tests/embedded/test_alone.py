@@ -136,7 +136,7 @@ def test_wrong_arguments_are_refused_as_python_does(stock):
 
 
 def test_a_result_that_cannot_be_told_is_named(stock):
-    with pytest.raises(TypeError, match="listen was executed, but its result cannot be returned"):
+    with pytest.raises(TypeError, match="listen was executed, but its result cannot be told"):
         stock.listen()
 
 

@@ -356,7 +356,7 @@ class ObjectMachine:
         error.__traceback__ = error.__cause__ = error.__context__ = None
         if isinstance(error, Unkept):
             name = mark.function.__qualname__
-            error = TypeError(f"{name} was executed, but its result cannot be returned: {error}")
+            error = TypeError(f"{name} was executed, but its result cannot be told: {error}")
         try:
             return self.values.pack(error)
         except Unkept:  # an exception's traceback belongs to this process alone

@@ -64,8 +64,8 @@ COMPILED = 2000
 
 NO_ARGUMENTS = b"ERR Please specify at least one argument for this redis lib call", REFUSED
 NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers", REFUSED
-TOO_LONG = b"ERR the script was ended: it takes too long; its earlier writes remain"
-TOO_LARGE = b"ERR the script was ended: it needs too much memory; its earlier writes remain"
+TOO_LONG = b"ERR the script was ended: it takes too long; what it has written stays"
+TOO_LARGE = b"ERR the script was ended: it needs too much memory; what it has written stays"
 
 VERSION, VERSION_NUMBER = "7.0.15", 0x7000F
 """The Redis version that scripts see."""
