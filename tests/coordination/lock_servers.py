@@ -18,7 +18,7 @@ import redis
 
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.ports import free_block, free_ports
-from comitia.torture.faults import faketime
+from comitia.torture.faults import wrong_wall_clock
 
 HOUR_MS = 3_600_000
 
@@ -55,10 +55,9 @@ class Servers:
     @property
     def environment(self) -> dict[str, str]:
         return os.environ | {
-            "LD_PRELOAD": faketime() or "",
+            **wrong_wall_clock(),
             "FAKETIME_TIMESTAMP_FILE": str(self.folder / "clock"),
             "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         }
 
     @property

@@ -8,16 +8,14 @@ from pathlib import Path
 import pytest
 from processes import Cluster, comitia, wait
 
-from comitia.torture.faults import faketime
+from comitia.torture.faults import faketime, wrong_wall_clock
 
 
 def lie(monkeypatch: pytest.MonkeyPatch, ahead: str) -> None:
     """Have processes that start from now on take the time for another."""
-    library = faketime()
-    assert library is not None
-    monkeypatch.setenv("LD_PRELOAD", library)
-    monkeypatch.setenv("FAKETIME", ahead)
-    monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+    assert faketime() is not None
+    for name, value in (wrong_wall_clock() | {"FAKETIME": ahead}).items():
+        monkeypatch.setenv(name, value)
 
 
 @pytest.mark.peer("faketime")

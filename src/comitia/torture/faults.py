@@ -42,6 +42,17 @@ def faketime() -> str | None:
     return found[0] if found else None
 
 
+def wrong_wall_clock() -> dict[str, str]:
+    """Return the variables with which a process takes its wall clock from libfaketime."""
+    return {
+        "LD_PRELOAD": faketime() or "",
+        "DONT_FAKE_MONOTONIC": "1",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        # Otherwise timed waits end at once, and Python's threads spin for the interpreter lock.
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+    }
+
+
 class Faults:
     """Injects one fault after the other, never more than the protocol tolerates at a time."""
 
@@ -212,17 +223,11 @@ class Faults:
 
     async def wrong_clock(self) -> None:
         """Run a node with a clock that is wrong by an hour, while clients use locks."""
-        id, library = self.victim(), faketime()
-        assert library is not None
+        id = self.victim()
+        assert faketime() is not None
         await self.end(id, signal.SIGTERM)
         sign = self.random.choice("+-")
-        await self.start(
-            id,
-            LD_PRELOAD=library,
-            FAKETIME=f"{sign}{HOUR}",
-            DONT_FAKE_MONOTONIC="1",
-            FAKETIME_DONT_FAKE_MONOTONIC="1",
-        )
+        await self.start(id, FAKETIME=f"{sign}{HOUR}", **wrong_wall_clock())
         await self.whole(f"n{id} came back with a clock that is {sign}{HOUR} s off")
         await asyncio.sleep(self.random.uniform(1, 8))
         await self.end(id, signal.SIGTERM)
