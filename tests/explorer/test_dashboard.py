@@ -73,7 +73,7 @@ def test_all_is_not_well_while_a_member_does_not_answer(tab: Any) -> None:
     """The others take a paused member for well until they miss it."""
     tab.goto(painted({3: "timed out"}), wait_until="domcontentloaded")
     playwright.expect(tab.locator(".verdict.care")).to_contain_text("not every member answers here")
-    playwright.expect(tab.locator(".verdict")).to_contain_text("n3: takes part, and is not reached")
+    playwright.expect(tab.locator(".verdict")).to_contain_text("n3: is in the cluster, but cannot")
 
 
 def test_only_a_process_that_does_not_answer_can_be_let_go_on(tab: Any) -> None:

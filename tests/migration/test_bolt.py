@@ -106,4 +106,4 @@ def test_other_sources_are_refused_with_the_right_way(tmp_path: Path) -> None:
 def test_an_export_overwrites_nothing_unasked(saved: Path) -> None:
     assert "exists already" in refusal("export", saved)
     assert "way back to Redis" in refusal("export", saved.with_name("dump.rdb"))
-    assert "is no directory" in refusal("export", saved.with_name("missing") / "etcd.db")
+    assert "is not a directory" in refusal("export", saved.with_name("missing") / "etcd.db")

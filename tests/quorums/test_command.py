@@ -89,7 +89,7 @@ def test_a_property_that_does_not_hold_exits_with_1_and_says_why(
     ("arguments", "why"),
     [
         (("analyze", "a +"), "a member is missing here"),
-        (("analyze", "a", "-r", "x"), "'x' is no number"),
+        (("analyze", "a", "-r", "x"), "'x' is not a number"),
         (("analyze", "a", "-r", "2"), "read fractions lie in 0..1"),
         (("analyze", "a", "--capacity", "b=1"), "'b' is not among the members a"),
         (("analyze", "a", "--capacity", "a"), "write NAME=NUMBER"),

@@ -240,7 +240,7 @@ def test_members_come_and_go_by_command_under_load_and_every_increment_counts_on
                 )
             assert len(operate(cluster, "list").splitlines()) == 5
             for id in (1, 2):  # and 5 to 4 to 3: none of the founders but one is left
-                assert "no member any more" in operate(cluster, "remove", f"n{id}", "--yes")
+                assert "no longer a member" in operate(cluster, "remove", f"n{id}", "--yes")
                 cluster.signal(id, SIGKILL)
             assert "is a member already" in operate(cluster, "add", "n4", code=1)
             assert "is no learner" in operate(cluster, "promote", "n4", code=1)

@@ -31,7 +31,7 @@ def test_a_mistyped_address_changes_nothing_and_a_foreign_node_is_refused(tmp_pa
         wait(lambda: cluster.status(2), "n2")
         right = ("members", "add", "n2", "--address", f"127.0.0.1:{cluster.peer[2]}", *node)
         assert "n2 is a voter" in comitia(*right)
-        assert "n2 is no member any more" in comitia("members", "remove", "n2", "--yes", *node)
+        assert "n2 is no longer a member" in comitia("members", "remove", "n2", "--yes", *node)
         said = wait(lambda: (s := cluster.status(2)) and s.outside, "n2 to hear of it")
         assert "n2 was removed from the cluster" in said
         assert cluster.client(1).get("a") == b"1"
@@ -55,9 +55,9 @@ def test_who_is_needed_for_a_majority_is_not_removed(tmp_path: Path, protocol: s
         assert "n3 is in trouble" in said
         assert "the cluster would stop" in said
         assert cluster.status(1).voters == (1, 2, 3)
-        assert "n3 is no member any more" in comitia("members", "remove", "n3", "--yes", *node)
+        assert "n3 is no longer a member" in comitia("members", "remove", "n3", "--yes", *node)
         assert redis.Redis(port=cluster.ports[1].redis).set("a", 1)
-        assert "n2 is no member any more" in comitia("members", "remove", "n2", "--yes", *node)
+        assert "n2 is no longer a member" in comitia("members", "remove", "n2", "--yes", *node)
     finally:
         cluster.stop()
 

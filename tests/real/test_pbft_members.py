@@ -28,7 +28,7 @@ def test_a_replica_takes_the_place_of_another_while_clients_are_served(tmp_path:
             assert "of the 5 voters that there are then, 1 may fail" in said
             clients.more()
             cluster.signal(1, signal.SIGKILL)
-            assert "n1 is no member any more" in comitia("members", "remove", "n1", *at, "--yes")
+            assert "n1 is no longer a member" in comitia("members", "remove", "n1", *at, "--yes")
             clients.more()
             wait(lambda: (s := cluster.status(5)) and s.voters == (2, 3, 4, 5), "the members")
             gateway = tmp_path / "gateway.log"
@@ -103,7 +103,7 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
             place = ("--address", f"127.0.0.1:{cluster.peer[5]}")
             change("n5 is a voter", "add", "n5", *place)
             clients.more(20)
-            change("n1 is no member any more", "remove", "n1")
+            change("n1 is no longer a member", "remove", "n1")
             end(1, 2, 3, 4, 5)
             clients.more(20)
             begin(6, 2, 3, 4, 5)

@@ -112,7 +112,7 @@ def test_a_fourth_node_is_added_and_removed_as_the_page_says(shell: Shell) -> No
     (start,), (add,), (remove,) = map(blocks, ("add n4: start", "add n4: add", "remove n4"))
     shell.type(start)
     wait(lambda: "n4 is a voter" in shell.type(add, code=None), "a node that is reached")
-    assert "n4 is no member any more" in shell.type(remove)
+    assert "n4 is no longer a member" in shell.type(remove)
 
 
 @pytest.mark.slow

@@ -156,7 +156,7 @@ def test_the_place_of_the_damage_is_named(port: int, client: redis.Redis, tmp_pa
     assert client.dbsize() > 0
     file.write_bytes(b"something else")
     result = imported(port, file)
-    assert result.exit_code == 1 and "is no file of Redis" in result.output
+    assert result.exit_code == 1 and "is not a file of Redis" in result.output
 
 
 def test_whoever_cannot_be_reached_is_named_at_once() -> None:

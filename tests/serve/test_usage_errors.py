@@ -53,8 +53,8 @@ def test_every_command_shows_how_it_is_used_with_an_example(words: tuple[str, ..
         (["bench", "--target", "nonsense"], "'nonsense' is no address"),
         (["bench", "--against", "70000"], "'70000' is no address"),
         (["members", "add", "n4", "--address", "here"], "'here' is no address"),
-        (["members", "remove", "four"], "'four' is no node: n1, n2"),
-        (["leader", "transfer", "n0"], "'n0' is no node"),
+        (["members", "remove", "four"], "'four' is not the name of a node: n1, n2"),
+        (["leader", "transfer", "n0"], "'n0' is not the name of a node"),
         (["check", "nonsense"], "no protocol 'nonsense'; there are: abd"),
         (["sim", "nonsense"], "no protocol 'nonsense'; there are: abd"),
         (["up", "--protocol", "nonsense"], "no protocol 'nonsense'; there are: abd"),
@@ -97,7 +97,7 @@ def test_what_does_not_speak_redis_is_not_measured_for_long(tmp_path: Path) -> N
         threading.Thread(target=answer, daemon=True).start()
         at = f"127.0.0.1:{server.getsockname()[1]}"
         said = comitia("bench", "--target", at, "--clients", "1", code=1)
-    assert "does not speak as Redis does" in said
+    assert "does not speak Redis' protocol" in said
 
 
 @pytest.fixture
@@ -146,13 +146,13 @@ def test_data_of_another_size_or_with_a_node_lost_are_not_filled_up_with_empty_n
     for id in (1, 2):
         shutil.rmtree(tmp_path / f"n{id}")
     said = comitia("up", "--data", str(tmp_path), code=1)
-    assert "lacks n1, n2, and the others are no majority" in said
+    assert "lacks n1, n2, and the rest is not a majority" in said
     assert f"comitia rescue {tmp_path}" in said
 
 
 def test_a_backup_needs_a_directory_that_is_there(tmp_path: Path) -> None:
     said = comitia("backup", str(tmp_path / "nowhere" / "x"), code=1)
-    assert "nowhere is no directory: make it first" in said
+    assert "nowhere is not a directory: make it first" in said
 
 
 def test_a_history_that_cannot_be_kept_is_not_recorded(tmp_path: Path) -> None:

@@ -408,7 +408,7 @@ def test_a_member_that_was_removed_sends_everybody_away(
 
     hasty_stage.set(remove)
     for one in some:
-        assert one.reply().startswith(b"-CLUSTERDOWN not executed: this node is no member")
+        assert one.reply().startswith(b"-CLUSTERDOWN not executed: this node is not a member")
 
 
 def test_where_nobody_tells_what_was_filled_all_are_tried(

@@ -109,7 +109,7 @@ class _Client(asyncio.Protocol):
                 if isinstance(reply, hiredis.ReplyError):
                     self._run.error(str(reply))
         except hiredis.ProtocolError:
-            self._run.give_up("what answers does not speak as Redis does")
+            self._run.give_up("the server does not speak Redis' protocol")
             return
         if self._missing == 0:
             now_ns = time.perf_counter_ns()

@@ -208,5 +208,5 @@ def number(text: str) -> int:
     """Return the number of the node called `text`: n4 or 4."""
     digits = text.removeprefix("n")
     if not digits.isdecimal() or int(digits) < 1:
-        raise click.BadParameter(f"{text!r} is no node: n1, n2, ...")
+        raise click.BadParameter(f"{text!r} is not the name of a node: n1, n2, ...")
     return int(digits)

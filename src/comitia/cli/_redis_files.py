@@ -96,7 +96,7 @@ class Source:
 
     def _damaged(self, file: Path, damaged: Damaged) -> None:
         if not damaged.at:
-            raise Unreadable(f"{file} is no file of Redis: {damaged}")
+            raise Unreadable(f"{file} is not a file of Redis: {damaged}")
         self.damage = f"{file} is damaged or cut off at byte {damaged.at:,}: {damaged}"
 
 

@@ -58,7 +58,7 @@ class Tally:
         """
         from rich.console import Console
 
-        again = "run the same command again to go on"
+        again = "run the same command again to continue"
         try:
             with stopping_like_ctrl_c(), Console(stderr=True).status("") as status:
                 yield lambda: status.update("; ".join(self._lines()))

@@ -50,7 +50,7 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
     from comitia.net.operators.backups import Backup, BackupError
 
     if not file.absolute().parent.is_dir():
-        raise click.ClickException(f"{file.absolute().parent} is no directory: make it first")
+        raise click.ClickException(f"{file.absolute().parent} is not a directory: make it first")
     if file.exists():
         raise click.ClickException(f"{file} exists already: choose another name, or move it away")
     part = file.with_name(f".{file.name}.{os.getpid()}.part")

@@ -99,7 +99,7 @@ class Target:
 @click.option(
     "--trace",
     type=click.Path(dir_okay=False),
-    help="Write what is broken to this file.  [default: one in a temporary folder]",
+    help="Write the counterexample to this file.  [default: one in a temporary folder]",
 )
 @click.option(
     "-o",

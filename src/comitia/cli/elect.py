@@ -22,7 +22,9 @@ def command() -> None:
 )
 @click.argument("name")
 @click.option(
-    "--value", default="", help="What others see when they ask who leads. Default: the host's name."
+    "--value",
+    default="",
+    help="The value that others see for the leader. Default: the host's name.",
 )
 @running_options
 def run_(

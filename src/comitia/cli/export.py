@@ -53,7 +53,7 @@ def command(
             "docs/migrating-redis.md shows the way back to Redis"
         )
     if not file.absolute().parent.is_dir():
-        raise click.ClickException(f"{file.absolute().parent} is no directory: make it first")
+        raise click.ClickException(f"{file.absolute().parent} is not a directory: make it first")
     if file.exists() and not (replace and file.is_file()):
         raise click.ClickException(f"{file} exists already: choose another name, or add --replace")
     export_snapshot(file, sources, output)

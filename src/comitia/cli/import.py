@@ -122,11 +122,11 @@ def _import_redis(file: Path, targets: Sequence[str], replace: bool, output: str
         raise click.ClickException(str(error)) from error
     except Stopped as error:
         raise click.ClickException(
-            f"{error}\n{moving.moved:,} keys were copied; run the same command again to go on"
+            f"{error}\n{moving.moved:,} keys were copied; run the same command again to continue"
         ) from error
     except KeyboardInterrupt:
         click.echo(
-            f"stopped: {moving.moved:,} keys were copied; run the same command again to go on",
+            f"stopped: {moving.moved:,} keys were copied; run the same command again to continue",
             err=True,
         )
         sys.exit(130)

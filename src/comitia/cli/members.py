@@ -177,4 +177,4 @@ def remove(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
         click.echo(f"  n{other} is in trouble: {chief.troubles[f'n{other}']}")
     go_on(yes)
     change(nodes, voters, learners, leaving=id)
-    click.echo(f"n{id} is no member any more; stop it")
+    click.echo(f"n{id} is no longer a member; stop it")

@@ -56,7 +56,7 @@ def _fraction(text: str) -> Fraction:
         exponent = int(text.lower().partition("e")[2] or 0)
         value = Fraction(text) if abs(exponent) <= 15 else None
     except (ValueError, ZeroDivisionError):
-        raise click.BadParameter(f"{text!r} is no number; write 0.25 or 1/4") from None
+        raise click.BadParameter(f"{text!r} is not a number; write 0.25 or 1/4") from None
     if value is None or (value and not 1 <= abs(value) * 10**15 <= 10**30):
         raise click.BadParameter(f"{text} is too large or too small; choose another unit")
     return value

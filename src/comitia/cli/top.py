@@ -106,7 +106,7 @@ def told(change: Change) -> str:
         "leads": f"n{change.who} leads, term {change.epoch}",
         "nobody": "nobody leads",
         "joined": f"n{change.who} is a member",
-        "left": f"n{change.who} is no member any more",
+        "left": f"n{change.who} is no longer a member",
         "over": f"no more: {change.text}",
     }
     at = time.strftime("%H:%M:%S", time.localtime(change.at_ms / 1000))

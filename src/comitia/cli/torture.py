@@ -131,7 +131,7 @@ def check_faults(names: tuple[str, ...], door: str) -> None:
 
     for name in names:
         if name not in FAULTS:
-            raise click.UsageError(f"{name!r} is no fault; those that are: {', '.join(FAULTS)}")
+            raise click.UsageError(f"{name!r} is not a fault; choose from: {', '.join(FAULTS)}")
     if "wrong-clock" in names and faketime() is None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
     if "restore" in names and door == "redis":

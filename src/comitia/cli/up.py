@@ -238,7 +238,7 @@ def check_size(data: Path, nodes: int | None, held: dict[int, Identity]) -> int:
     lost = [f"n{id}" for id in range(1, size + 1) if id not in held]
     if 2 * len(lost) >= size:
         raise click.ClickException(
-            f"{data} lacks {', '.join(lost)}, and the others are no majority; make a new cluster "
+            f"{data} lacks {', '.join(lost)}, and the rest is not a majority; make a new cluster "
             f"of what they hold: comitia rescue {data} --data NEW"
         )
     if nodes not in (None, size):

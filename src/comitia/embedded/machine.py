@@ -43,7 +43,7 @@ from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
 from comitia.machines.coordination import Coordination
 from comitia.machines.machine import Command as Words
-from comitia.machines.machine import Told
+from comitia.machines.machine import OnReplies
 from comitia.machines.reply import Reply
 from comitia.net.journal import Journal
 
@@ -154,7 +154,7 @@ class ObjectMachine:
         commands: Sequence[Words],
         time_ms: int = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
         self.time_ms = max(self.time_ms, time_ms)
@@ -363,7 +363,7 @@ class ObjectMachine:
             return self.values.pack(RuntimeError(f"{type(error).__qualname__}: {error}"))
 
     def read(
-        self, commands: Sequence[Words], now_ms: int = 0, told: Told | None = None
+        self, commands: Sequence[Words], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Answer questions."""
         now_ms = max(now_ms, self.time_ms)

@@ -70,7 +70,7 @@ def _check(function: Callable[..., Any]) -> None:
     """Raise TypeError if `function` cannot be replicated."""
     name = getattr(function, "__qualname__", repr(function))
     if not inspect.isfunction(function):
-        raise TypeError(f"{name} is no method: put the mark next to `def`, below the others")
+        raise TypeError(f"{name} is not a method: put the mark next to `def`, below the others")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
             f"{name} is async: a replicated method waits for nothing; write `def`, and call it "

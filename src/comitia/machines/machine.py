@@ -14,10 +14,11 @@ from comitia.machines.reply import Reply
 Command = Sequence[bytes]
 """A command's name and arguments; never empty."""
 
-Told = Callable[[Sequence[Reply]], None]
+OnReplies = Callable[[Sequence[Reply]], None]
 """Called with replies as soon as they are ready, in order, several at a time, so that clients need
 not wait for the whole batch.
 """
+Told = OnReplies  # its name in released versions
 
 Millis = int
 """Milliseconds since 1970, by cluster time: see `comitia.kernel.clock`."""
@@ -41,7 +42,7 @@ class Machine(Protocol):
         commands: Sequence[Command],
         time_ms: Millis = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order and return a reply for each; never raises for their content.
 
@@ -50,7 +51,7 @@ class Machine(Protocol):
         """
 
     def read(
-        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Return the replies to `commands`, all of which only read; this changes nothing.
 

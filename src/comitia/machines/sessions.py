@@ -24,7 +24,7 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
-from comitia.machines.machine import Machine, Told
+from comitia.machines.machine import Machine, OnReplies
 from comitia.machines.reply import Failure, Reply, Shaped, pack_replies, unpack_replies
 
 _Command = Annotated[Sequence[bytes], msgspec.Meta(min_length=1)]
@@ -235,7 +235,7 @@ class Sessions:
             return batch, Fate.EARLY, ()
         return batch, Fate.NEXT, ()
 
-    def execute(self, batch: Batch, told: Told | None = None) -> Sequence[Reply]:
+    def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
         """Execute a batch that is the next one; `told` receives the replies as soon as
         they are ready.
         """

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
-from comitia.machines.machine import Command, Leasing, Machine, Millis, Resuming, Told
+from comitia.machines.machine import Command, Leasing, Machine, Millis, OnReplies, Resuming
 from comitia.machines.reply import Reply
 
 MARK = b"\xc1"
@@ -79,7 +79,7 @@ class Together:
         commands: Sequence[Command],
         time_ms: Millis = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order, each by its machine."""
         if self._all_for_first(commands):
@@ -97,7 +97,7 @@ class Together:
         return replies
 
     def read(
-        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read, each by its machine."""
         if self._all_for_first(commands):

@@ -192,7 +192,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def check(self) -> None:
         """Raise ConfigError if the settings cannot work together."""
         if self.node < 1:
-            raise ConfigError(f"node: {self.node} is no number of a node: 1, 2, 3, ...")
+            raise ConfigError(f"node: {self.node} is not the number of a node: 1, 2, 3, ...")
         if not 0 < len(self.cluster) <= 64:
             raise ConfigError("cluster: want a name of 1 to 64 characters")
         if self.timeout_ms < SHORTEST_TIMEOUT_MS:
@@ -297,5 +297,5 @@ def pairs(text: str) -> dict[str, str]:
 def _number(name: str) -> int:
     digits = name.removeprefix("n")
     if not digits.isdecimal() or int(digits) < 1:
-        raise ConfigError(f"members: {name!r} is no number of a node")
+        raise ConfigError(f"members: {name!r} is not the number of a node")
     return int(digits)

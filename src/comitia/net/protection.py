@@ -31,7 +31,7 @@ def check_protected(config: Config, password: str | None, signed: bool = False) 
         return
     open_ = ", ".join(f"{name} ({doors[name]})" for name in doors if name in beyond)
     raise Unprotected(
-        f"other machines reach {open_}, and whoever is there could read and change everything.\n"
+        f"other machines reach {open_}, and anybody on them could read and change everything.\n"
         + "".join(f"  It lacks {each}\n" for each in lacking)
         + "  In a network where everybody is trusted: --unprotected (unprotected = true, or "
         "COMITIA_UNPROTECTED=1)"

@@ -40,7 +40,7 @@ class PortClient:
                 try:
                     reply = self._parser.gets()
                 except hiredis.ProtocolError as error:
-                    raise ConnectionError("what answers does not speak as Redis does") from error
+                    raise ConnectionError("the server does not speak Redis' protocol") from error
                 if reply is not False:
                     replies.append(reply)
                 elif data := await self._reader.read(1 << 16):

@@ -25,7 +25,7 @@ def nobody(replies: Sequence[Reply] | GivenUp) -> None:
 
 NO_MEMBER = NotExecuted(
     Reason.NOT_A_MEMBER,
-    "this node is no member of its cluster: it was removed, or not added yet; ask another",
+    "this node is not a member of its cluster: it was removed, or not added yet; ask another",
 )
 
 

@@ -15,7 +15,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from comitia.extension import Packed
-from comitia.machines.machine import Command, Told
+from comitia.machines.machine import Command, OnReplies
 from comitia.machines.reply import Failure, Reply
 
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ class Timed:
 
     __slots__ = ("gathered", "sizes", "tell", "times")
 
-    def __init__(self, gathered: Gathered, tell: Told) -> None:
+    def __init__(self, gathered: Gathered, tell: OnReplies) -> None:
         self.gathered = gathered
         self.times = [perf_counter()]
         """The times when each piece began and when it was executed, in turn."""
@@ -169,7 +169,7 @@ class Measures:
         self.total = self.reads = self.misses = 0
         self._samples: deque[tuple[float, int]] = deque([(monotonic(), 0)], maxlen=16)
 
-    def timed(self, gathered: Gathered, tell: Told) -> Timed:
+    def timed(self, gathered: Gathered, tell: OnReplies) -> Timed:
         """`gathered` is about to be executed: return what passes its replies to `tell`."""
         return Timed(gathered, tell)
 

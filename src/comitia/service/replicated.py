@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
-from comitia.machines.machine import Command, Machine, Told
+from comitia.machines.machine import Command, Machine, OnReplies
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, Fate, Sessions
 from comitia.net.application import Hosting
@@ -211,7 +211,7 @@ class Service(Served):
         """Return the answer of this member's copy to a read, between two batches, however old."""
         return self.machine.read([command], self.host.now_ms())[0]
 
-    def _answering(self, gathered: Gathered) -> Told:
+    def _answering(self, gathered: Gathered) -> OnReplies:
         """Return the callback that gives clients their replies; they no longer count as waiting."""
         self.intake.answered(len(gathered.commands), gathered.size)
         return gathered.answer

@@ -33,7 +33,7 @@ import msgspec
 
 from comitia.kernel import DecodeError
 from comitia.machines.coordination.state import Claim, Kind, Place, Refused, Session, State
-from comitia.machines.machine import Command, Told
+from comitia.machines.machine import Command, OnReplies
 from comitia.machines.reply import Failure, Reply
 
 FORMAT = "comitia coordination 1"
@@ -198,7 +198,7 @@ class Coordination:
         commands: Sequence[Command],
         time_ms: int = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
         state = self._state
@@ -212,7 +212,7 @@ class Coordination:
         return replies
 
     def read(
-        self, commands: Sequence[Command], now_ms: int = 0, told: Told | None = None
+        self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
         replies = self._run(commands, READS)

@@ -25,7 +25,7 @@ from comitia.machines.etcd.records import Record, listed
 from comitia.machines.etcd.retention import Retention
 from comitia.machines.etcd.store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
-from comitia.machines.machine import Command, Millis, Told
+from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
 from comitia.machines.varints import number, varint
 
@@ -88,7 +88,7 @@ class Etcd:
         commands: Sequence[Command],
         time_ms: Millis = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
         replies = [self._execute(each, True) for each in commands]
@@ -102,7 +102,7 @@ class Etcd:
         return replies
 
     def read(
-        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
         replies = [self._execute(each, False) for each in commands]

@@ -7,7 +7,7 @@ from functools import partial
 from operator import itemgetter
 
 from comitia.extension import Packed
-from comitia.machines.machine import Told
+from comitia.machines.machine import OnReplies
 from comitia.machines.redis.arguments import Refusal
 from comitia.machines.redis.command import LEVEL, Command, Function
 from comitia.machines.redis.commands import DATA, run
@@ -92,7 +92,7 @@ class Redis:
         commands: Sequence[Sequence[bytes]],
         time_ms: int = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order; an unknown one gets an error as its reply."""
         databases = self._databases
@@ -121,7 +121,7 @@ class Redis:
         return replies
 
     def read(
-        self, commands: Sequence[Sequence[bytes]], now_ms: int = 0, told: Told | None = None
+        self, commands: Sequence[Sequence[bytes]], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
         self._databases.count_from(now_ms)
@@ -152,7 +152,7 @@ class Redis:
             found.setdefault(number, [b"USED"]).append(key)
         return [addressing(number, command) for number, command in found.items()]
 
-    def _run(self, commands: Sequence[Sequence[bytes]], told: Told | None) -> list[Reply]:
+    def _run(self, commands: Sequence[Sequence[bytes]], told: OnReplies | None) -> list[Reply]:
         if type(commands) is Packed:
             return self._run_packed(commands, told)
         execute = self._quickest(commands)
@@ -166,7 +166,7 @@ class Redis:
             replies += piece
         return replies
 
-    def _run_packed(self, commands: Packed, told: Told | None) -> list[Reply]:
+    def _run_packed(self, commands: Packed, told: OnReplies | None) -> list[Reply]:
         count, execute = len(commands), self._db.execute
         if told is None:
             return execute(commands, 0, count, self._execute)

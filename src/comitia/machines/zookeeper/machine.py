@@ -28,7 +28,7 @@ from typing import Any, Final
 import msgspec
 
 from comitia.kernel import DecodeError
-from comitia.machines.machine import Command, Millis, Told
+from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import (
@@ -84,7 +84,7 @@ class ZooKeeper:
         commands: Sequence[Command],
         time_ms: Millis = 0,
         origin: int = 0,
-        told: Told | None = None,
+        told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order; `told` receives each reply before the next one begins."""
         tree = self.tree
@@ -224,7 +224,7 @@ class ZooKeeper:
     # -- the rest of a machine --
 
     def read(
-        self, commands: Sequence[Command], now_ms: Millis = 0, told: Told | None = None
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Answer commands `READ operation path identities`, as the writes are answered."""
         replies: list[Reply] = []

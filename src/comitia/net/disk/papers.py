@@ -178,8 +178,8 @@ class Gate:
             )
         missing = _named(self.admission.missing) or "the others"
         return (
-            f"a new cluster is founded when all its founders have met: {missing} did not yet; "
-            "leave out of --members who is to come later, and add it then"
+            f"waiting for the founding members {missing}. If one of them will join later, "
+            "remove it from --members and add it afterwards"
         )
 
     def heard(

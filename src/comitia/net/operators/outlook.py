@@ -89,7 +89,7 @@ def _unreached(
     """Yield the members that serve, but do not answer here."""
     for id, reason in sorted(failed.items()):
         if id in members and id not in troubles:
-            yield f"n{id}: takes part, and is not reached from here: {reason}"
+            yield f"n{id}: is in the cluster, but cannot be reached from this machine: {reason}"
 
 
 def _lookout(found: Mapping[int, Status]) -> Status:

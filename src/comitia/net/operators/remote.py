@@ -169,4 +169,4 @@ def status_of(at: str, patience_s: float = PATIENCE_S) -> Status:
     try:
         return msgspec.convert(answer, Status)
     except msgspec.ValidationError as error:
-        raise ConnectionError(f"{at} is no node of this version: {error}") from error
+        raise ConnectionError(f"{at} is not a node of this version: {error}") from error

@@ -161,7 +161,7 @@ def _hosts(names: Iterable[str]) -> list[x509.GeneralName]:
         try:
             found.append(x509.DNSName(host.encode("idna").decode()))
         except (ValueError, TypeError) as error:
-            raise CertificateError(f"{name!r} is no name of a host: {error}") from error
+            raise CertificateError(f"{name!r} is not a host name: {error}") from error
     return found
 
 

@@ -312,7 +312,7 @@ class Links:
     def unproved(self, said: Greeting, transport: asyncio.Transport) -> str | None:
         peer = said.identity.node
         if self.keyring is None:
-            return f"{peer} is no number of a node" if peer < 1 else None
+            return f"{peer} is not the number of a node" if peer < 1 else None
         tls = transport.get_extra_info("ssl_object")
         if tls is None and self.keyring.optional:
             return None

@@ -223,7 +223,7 @@ def client_setname(connection: Connection, args: Args) -> Answer:
 
 @commands.command(
     "CLIENT|SETINFO", 4, "noscript loading stale", since="7.2.0", group="connection",
-    summary="Takes note of nothing: libraries introduce themselves with it",
+    summary="Accepted and ignored; client libraries send it on connect",
 )  # fmt: skip
 def client_setinfo(connection: Connection, args: Args) -> Answer:
     """CLIENT SETINFO attribute value"""
