@@ -165,6 +165,22 @@ def test_a_program_whose_session_ends_while_it_waits_waits_in_another(wait: floa
         assert held.token == 7 and not held.lost
 
 
+class Silent(Backend):
+    """Its servers do not answer, and have ended the session when the program gives up."""
+
+    async def hold(self, claim: Claim, now: bool) -> bool:
+        claim.lease = Lease(60, elapsed_s())
+        return await asyncio.Event().wait()
+
+    async def drop(self, claim: Claim) -> None:
+        raise Lost("the servers have ended this session")
+
+
+def test_a_program_that_gives_up_in_an_ended_session_has_not_lost_anything() -> None:
+    with Session(Silent) as session, pytest.raises(NotAcquired):
+        session.lock("x").acquire(wait=0.05)
+
+
 def test_a_lease_counts_from_before_the_renewal_was_sent_and_never_stands_again() -> None:
     lease = Lease(10, elapsed_s() - 10)
     assert lease.over

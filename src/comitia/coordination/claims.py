@@ -355,7 +355,8 @@ class Block:
             if not holding.done():
                 silent = "others hold it" if claim.taken else "the servers did not answer"
                 why = backend.problem or silent
-                with contextlib.suppress(TimeoutError):  # the release continues in the background
+                # A slow release continues in the background, and an ended session needs none.
+                with contextlib.suppress(Lost, TimeoutError):
                     await limited(self._let_go(claim), GIVE_UP_S)
                 raise NotAcquired(f"{claim} was not acquired within {wait_s:g} s: {why}")
             try:
