@@ -47,7 +47,8 @@ def refused(
         with mutant.at_work():
             failure = simulate(infected, seed, settings).failure
         if failure is not None and failure.promise == REFINEMENT:
-            assert simulate(sane, seed, settings).failure is None
+            control = simulate(sane, seed, settings).failure
+            assert control is None, control
             return failure
     raise AssertionError(f"{mutant}: the specification allows it")
 

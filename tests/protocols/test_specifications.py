@@ -24,8 +24,8 @@ FILES = {
     for protocol in SPECIFIED.values()
     for specification in protocol.specifications
 }
-FROM_THE_MIDDLE = {"zab recovery", "zab relapse"}
-"""Models that begin when transactions are delivered already; no specification begins there."""
+UNDESCRIBED = {"zab recovery", "zab relapse", "pbft succession"}
+"""Models that begin when transactions are delivered already, or whose liar changes the members."""
 
 
 def is_described(model: Model) -> bool:
@@ -38,7 +38,7 @@ MODELS = {
     name: (protocol, model)
     for protocol in SPECIFIED.values()
     for model in protocol.models
-    if (name := f"{protocol.name} {model.__name__}") not in FROM_THE_MIDDLE
+    if (name := f"{protocol.name} {model.__name__}") not in UNDESCRIBED
     and is_described(model())
 }
 

@@ -10,13 +10,14 @@ from comitia.kernel import Node
 from comitia.kernel.specification import Specification, one_by_one
 from comitia.protocols.pbft.liars import Liar
 from comitia.protocols.pbft.messages import Batch, PrePrepare, digest
+from comitia.protocols.pbft.models import Traitor
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.quorums.expression import choose, members_of
 from comitia.quorums.table import minimal_quorums
 
 
 def is_correct(node: Node) -> bool:
-    return isinstance(node, PbftReplica) and not isinstance(node, Liar)
+    return isinstance(node, PbftReplica) and not isinstance(node, Liar | Traitor)
 
 
 def constants(nodes: Mapping[int, Node]) -> dict[str, Any]:
@@ -42,7 +43,7 @@ def triples(chosen: Iterable[PrePrepare]) -> set[tuple[int, int, str]]:
 
 
 def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
-    if not isinstance(replica, PbftReplica) or not is_correct(replica) or replica.forgotten:
+    if not isinstance(replica, PbftReplica) or not is_correct(replica):
         return {}
     accepted = triples(proposal.pre_prepare for _, proposal in replica.accepted.items())
     prepared = triples(proof.pre_prepare for _, proof in replica.prepared.items())
@@ -52,7 +53,8 @@ def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
         executed = former["decided"][: archive.first - 1]
         executed += tuple(text_of(done.batch) for done in (*archive, *replica.unwritten))
     return {
-        "view": replica.view,
+        # A replica that has lost its disk takes part again only in a later view.
+        "view": max(replica.view, former["view"]) if replica.forgotten else replica.view,
         "accepted": one_by_one(former["accepted"], former["accepted"] | accepted),
         "prepared": one_by_one(former["prepared"], former["prepared"] | prepared),
         "executed": one_by_one(former["executed"], executed),
