@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from zlib import crc32
 
 import pytest
 from hypothesis import settings
@@ -18,11 +19,28 @@ settings.load_profile("comitia")
 
 pytest_plugins = ["comitia.testing", "pytester"]
 
+COMPUTATIONS = tuple(f"tests/{name}/" for name in ("check", "history", "protocols", "sim", "tla"))
+"""Searches and simulations: they start no server, and give the same result on every machine."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--regenerate", action="store_true", help="write scenarios and diagrams down as they go now"
     )
+    parser.addoption(
+        "--part", default="0/1", metavar="K/N", help="run one in N of the searches and simulations"
+    )
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    part, parts = map(int, config.getoption("--part").split("/"))
+    left_out = {
+        item
+        for item in items
+        if item.nodeid.startswith(COMPUTATIONS) and (crc32(item.nodeid.encode()) - part) % parts
+    }
+    items[:] = [item for item in items if item not in left_out]
+    config.hook.pytest_deselected(items=list(left_out))
 
 
 @pytest.hookimpl(optionalhook=True)

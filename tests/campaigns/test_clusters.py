@@ -1,6 +1,6 @@
 """The three kinds of campaigns on real Dask and Spark clusters, each with two workers on loopback.
 
-`.ci/run` runs these tests in a step of their own, except the long ones named `test_full_...`.
+`.ci/run` runs these tests every second day, except the long ones named `test_full_...`.
 """
 
 from __future__ import annotations

@@ -27,13 +27,14 @@ CASES = [
     pytest.param(m.COMMITS_OLDER_TERMS, figure_8(), marks=slow),
     pytest.param(m.KEEPS_CONFLICTS, figure_8(), marks=slow),
     pytest.param(m.SKIPS_THE_CONSISTENCY_CHECK, figure_8(), marks=slow),
-    pytest.param(m.COMMITS_BEYOND_THE_PROOF, figure_8(), marks=slow),
     pytest.param(m.TRUNCATES_ON_DUPLICATES, DUPLICATED, marks=slow),
     pytest.param(m.ACKNOWLEDGES_EARLY, replication(crashes=1), marks=slow),
     pytest.param(m.COUNTS_ANY_TERMS_ANSWERS, AN_OLD_ANSWER, marks=slow),
 ]
 """The others of `raft_mutants.py` concern reads, leases, members, answers to clients or progress,
-of which the specification does not speak, or an assertion of the class finds them first."""
+of which the specification does not speak, or an assertion of the class finds them first.
+COMMITS_BEYOND_THE_PROOF goes wrong in none of the first 100,000 states of `figure_8`; its rule's
+test and the simulator catch it."""
 
 
 @pytest.mark.parametrize(
