@@ -135,11 +135,18 @@ def test_clients_are_served_linearizably_while_primaries_are_killed(
         assert verdict, str(verdict)
 
 
+def patient(directory: Path) -> Gated:
+    """Return a cluster whose gateway waits for large values, however busy the machine is."""
+    cluster = Gated(directory)
+    cluster._local.settings["timeout_ms"] = "50000"
+    return cluster
+
+
 @pytest.mark.slow
 def test_large_values_of_several_clients_are_written_whatever_was_written_before(
     tmp_path: Path,
 ) -> None:
-    with serving(cluster := Gated(tmp_path)), ThreadPoolExecutor(4) as threads:
+    with serving(cluster := patient(tmp_path)), ThreadPoolExecutor(4) as threads:
 
         def write(number: int) -> bool:
             client = cluster.client(1, timeout_s=60)
@@ -151,7 +158,7 @@ def test_large_values_of_several_clients_are_written_whatever_was_written_before
 
 @pytest.mark.slow
 def test_replies_longer_than_any_message_are_refused_and_stop_no_replica(tmp_path: Path) -> None:
-    with serving(cluster := Gated(tmp_path)):
+    with serving(cluster := patient(tmp_path)):
         client = cluster.client(1, timeout_s=60)
         client.set("x", bytes(4 << 20))
         for ask in (

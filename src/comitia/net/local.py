@@ -226,8 +226,8 @@ class LocalGateway:
         }
         if "tls" in cluster.settings:
             settings["tls"] = str(Path(cluster.settings["tls"]) / "c1")
-        if "password_file" in cluster.settings:
-            settings["password_file"] = cluster.settings["password_file"]
+        for name in ("password_file", "timeout_ms"):
+            settings[name] = cluster.settings.get(name, "")
         self.process = _started("gateway", settings, self.log)
 
     def wait_until_served(self, within_s: float = START_S) -> None:
