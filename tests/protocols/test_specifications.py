@@ -38,8 +38,7 @@ MODELS = {
     name: (protocol, model)
     for protocol in SPECIFIED.values()
     for model in protocol.models
-    if (name := f"{protocol.name} {model.__name__}") not in UNDESCRIBED
-    and is_described(model())
+    if (name := f"{protocol.name} {model.__name__}") not in UNDESCRIBED and is_described(model())
 }
 
 SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name != "commit"}
