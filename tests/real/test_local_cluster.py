@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli import main
+from comitia.cli import main, up
 from comitia.net.local import LocalCluster, Ports
 from comitia.serve.local import fresh
 
@@ -50,3 +50,15 @@ def test_up_reads_the_variable_too_where_it_adds_options_of_its_own(tmp_path: Pa
     found = CliRunner().invoke(main, words, env={"COMITIA_OPTIONS": "authenticator=mac"})
     assert found.exit_code == 1
     assert "want signatures or macs" in found.output
+
+
+def test_up_stops_although_the_exception_of_its_signal_was_dropped(tmp_path: Path) -> None:
+    before = {number: signal.getsignal(number) for number in up.STOPPING}
+    try:
+        with pytest.raises(up.Stop):
+            up._stop(signal.SIGINT, None)
+        with pytest.raises(up.Stop):
+            up.Keeper(LocalCluster(tmp_path, {})).watch()
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)

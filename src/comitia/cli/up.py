@@ -376,9 +376,11 @@ class Keeper:
 
     def watch(self) -> None:
         """Watch the nodes until Stop."""
-        while True:
+        # Python drops an exception that a signal raises in a finalizer, but `_stop` leaves a trace.
+        while signal.getsignal(signal.SIGTERM) is not signal.SIG_IGN:
             self.look()
             time.sleep(0.2)
+        raise Stop
 
     def look(self) -> None:
         """Take note of ended nodes, and start those whose pause is over."""
