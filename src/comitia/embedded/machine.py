@@ -16,11 +16,10 @@ stops that member; a member that is alone cannot differ from others, and answers
 
 from __future__ import annotations
 
-import gc
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from inspect import signature
@@ -45,6 +44,7 @@ from comitia.machines.coordination import Coordination
 from comitia.machines.machine import Command as Words
 from comitia.machines.machine import OnReplies
 from comitia.machines.reply import Reply
+from comitia.net import collector
 from comitia.net.journal import Journal
 
 log = Journal("comitia.embedded")
@@ -66,18 +66,6 @@ SMALL = 10_000
 """An object with no more entries is saved at once, a larger one by a copy of the process."""
 MAX_BYTES = 4 << 20
 """The largest command: while members copy it, they do nothing else."""
-
-
-@contextmanager
-def collector_resting() -> Iterator[None]:
-    """Pause Python's garbage collector while many lasting objects are made."""
-    enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if enabled:
-            gc.enable()
 
 
 class _Head(Record):
@@ -445,7 +433,7 @@ class ObjectMachine:
             if max(head.level, head.shape) > self.knows:
                 raise DecodeError(self._newer(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
-            with collector_resting():  # the collector would examine all objects again and again
+            with collector.resting():  # the collector would examine all objects again and again
                 made = self.values.unpack(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error

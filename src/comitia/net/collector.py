@@ -23,7 +23,7 @@ NEVER = 1 << 30
 
 @contextmanager
 def resting() -> Iterator[None]:
-    """Collect nothing while modules are imported: it would take a tenth of their time."""
+    """Pause Python's garbage collector while many lasting objects are made, as by imports."""
     enabled = gc.isenabled()
     gc.disable()
     try:
