@@ -76,7 +76,7 @@ class Cluster:
         return self._local.status(id)
 
     def leader(self, among: list[int] | None = None) -> int:
-        """Wait until a majority of `among` agrees on a leader within it."""
+        """Wait until a majority of `among` agrees on a leader within it, which serves."""
         members = among or self.ids
 
         def agreed() -> int | None:
@@ -84,7 +84,7 @@ class Cluster:
             for status in found:
                 votes = sum(other.leader == status.node for other in found)
                 if status.leader == status.node and votes > len(self.ids) // 2:
-                    return status.node
+                    return None if self._loads(status.node) else status.node
             return None
 
         return wait(agreed, "a leader")
@@ -153,7 +153,7 @@ def serving(cluster: Cluster) -> Iterator[None]:
     """Run `cluster`; its logs are shown when the test fails."""
     cluster.start_all()
     try:
-        cluster.leader()
+        cluster.settle()
         yield
     except BaseException:
         print(cluster.logs())

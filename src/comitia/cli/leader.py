@@ -4,12 +4,23 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
 
 import click
 
-from comitia.cli._nodes import Unreachable, leader_of, node_option, number, operate, output_option
+from comitia.cli._nodes import (
+    NotDone,
+    Unreachable,
+    leader_of,
+    node_option,
+    number,
+    operate,
+    output_option,
+)
 
-WAIT_S = 5.0
+WAIT_S = 2.0
+ATTEMPTS = 4
+"""The successor must win an election, which it loses if its disk is slow at that moment."""
 
 
 @click.group(epilog="Example: comitia leader transfer n3")
@@ -40,14 +51,23 @@ def transfer(node: str, nodes: tuple[str, ...]) -> None:
         click.echo(f"n{id} leads already")
         return
     operate(at, "/leader", {"to": id})
+    for attempts_left in reversed(range(ATTEMPTS)):
+        if (epoch := _epoch_led_by(id, nodes)) is not None:
+            click.echo(f"n{id} leads, term {epoch}")
+            return
+        if attempts_left:
+            with suppress(Unreachable, NotDone):  # an election is still under way
+                operate(leader_of(nodes)[1], "/leader", {"to": id})
+    raise click.ClickException(f"n{id} was asked to take over and has not: see `comitia status`")
+
+
+def _epoch_led_by(id: int, nodes: tuple[str, ...]) -> int | None:
+    """Wait until node `id` leads; return its epoch, or None if the time is over."""
     deadline_s = time.monotonic() + WAIT_S
     while time.monotonic() < deadline_s:
-        try:
-            now, _ = leader_of(nodes)
-        except Unreachable:
-            continue
-        if now.node == id:
-            click.echo(f"n{id} leads, term {now.epoch}")
-            return
+        with suppress(Unreachable):
+            leader, _ = leader_of(nodes)
+            if leader.node == id:
+                return leader.epoch
         time.sleep(0.05)
-    raise click.ClickException(f"n{id} was asked to take over and has not: see `comitia status`")
+    return None
