@@ -183,6 +183,22 @@ Ends == <>(done = P)
     assert any("SYMMETRY is not used" in note for note in report.cautions)
 
 
+@pytest.mark.parametrize(("nodes", "graphs"), [("a, b", 10), ("a, b, c", 104)])
+def test_symmetry_leaves_one_state_of_each_shape_across_several_variables(spec, nodes, graphs):
+    """The numbers of relations on unnamed points are 2, 10, 104, 3044 (OEIS A000595)."""
+    body = """
+CONSTANT P
+VARIABLES edges, loops
+Init == edges = {} /\\ loops = [p \\in P |-> FALSE]
+Next == \\E p, q \\in P :
+  IF p = q THEN loops' = [loops EXCEPT ![p] = TRUE] /\\ UNCHANGED edges
+           ELSE edges' = edges \\cup {<<p, q>>} /\\ UNCHANGED loops
+Turns == Permutations(P)
+"""
+    config = f"CONSTANT P = {{{nodes}}} INIT Init NEXT Next SYMMETRY Turns"
+    assert spec(body, config).check().states == graphs
+
+
 def test_a_specification_is_checked_to_refine_another(write, spec):
     write(
         "VARIABLE h\nInit == h = 0\nNext == h' = (h + 1) % 3\n"

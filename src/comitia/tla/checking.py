@@ -116,7 +116,7 @@ class SpecSpace(SystemSpace):
         self._bounded = bool(self._within or self._between)
         self._after = questions.steps()
         self.symmetric = bool(config.symmetry) and not self.asks_of_runs
-        self._least = representative(spec, self) if self.symmetric else None
+        self._least = representative(spec, self, first[0]) if self.symmetric else None
         self.view = questions.view(spec.named(config.view)) if config.view else None
         self._tag = 0
         """Where packed states hold their level, if equal states are to count once a level."""

@@ -3,35 +3,54 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import compress
 from typing import Any
 
 from comitia.check.packing import MASK
 from comitia.check.system import SystemSpace
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec
+from comitia.tla.spec import Spec, State
 from comitia.tla.values import Function, ModelValue, Truth, ordered
 
 
-def representative(spec: Spec, space: SystemSpace) -> Callable[[int], int]:
-    """Return what maps a packed state to the least of those that look like it."""
+class Choice(dict[int, tuple[int, "Choice"]]):
+    """The permutations that make the earlier variables least.  For a value of the next variable it
+    holds the least field that they make of it, and the permutations that do so."""
+
+    __slots__ = ("turns",)
+
+    def __init__(self, turns: tuple[int, ...]) -> None:
+        self.turns = turns
+
+
+def representative(spec: Spec, space: SystemSpace, first: State) -> Callable[[int], int]:
+    """Return what maps a packed state to the least of those that look like it.
+
+    States are compared variable by variable, so each variable leaves fewer permutations to try.
+    Those that are sets in the `first` state come last: they tend to grow large, like messages.
+    """
     turns: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
     turns = [(turn, {}) for turn in permutations(spec)]
-    columns = [
-        (shift, dict[int, tuple[int, ...]](), values, number)
-        for (_, number, shift), (values, _) in zip(space.columns, space.rows, strict=True)
-    ]
+    order = sorted(range(len(first)), key=lambda at: type(first[at]) is frozenset)
+    shifts = [(at, space.columns[at][2]) for at in order]
+    every = Choice(tuple(range(len(turns))))
+    choices: dict[tuple[int, tuple[int, ...]], Choice] = {}
+
+    def choose(choice: Choice, at: int, place: int) -> tuple[int, Choice]:
+        (_, number, shift), value = space.columns[at], space.rows[at][0][place]
+        images = [number(replaced(value, *turns[turn])) for turn in choice.turns]
+        smallest = min(images)
+        left = tuple(compress(choice.turns, [image == smallest for image in images]))
+        choice[place] = smallest << shift, choices.setdefault((at, left), Choice(left))
+        return choice[place]
 
     def least(state: int) -> int:
-        fields = []
-        for shift, known, values, number in columns:
+        found, choice = 0, every
+        for at, shift in shifts:
             place = state >> shift & MASK
-            images = known.get(place)
-            if images is None:
-                value = values[place]
-                images = tuple([number(replaced(value, *turn)) << shift for turn in turns])
-                known[place] = images
-            fields.append(images)
-        return min(map(sum, zip(*fields, strict=True)))
+            field, choice = choice.get(place) or choose(choice, at, place)
+            found |= field
+        return found
 
     return least
 

@@ -11,7 +11,7 @@ plain.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import combinations, product
 from typing import Any, ClassVar, NoReturn
 
@@ -65,17 +65,14 @@ class Function(dict[Any, Any]):
 
     __slots__ = ("_hash",)
 
+    _hash: int
+    """A sum over the items, so that `with_item` need not look at all of them."""
+
     def __hash__(self) -> int:  # type: ignore[override]
-        """A sum over the items, so that `with_item` need not look at all of them."""
-        try:
-            return self._hash
-        except AttributeError:
-            self._hash: int = sum(map(hash, self.items()))
-            return self._hash
+        return self._hash
 
     def with_item(self, key: Any, item: Any) -> Function:
         """Return the function that has another value at `key`, which is in its domain."""
-        hash(self)
         copy = Function(self)
         copy[key] = item
         # The exact sum: Python shortens it in different ways, depending on its size.
@@ -84,6 +81,9 @@ class Function(dict[Any, Any]):
 
     def __getattr__(self, name: str) -> Any:
         """Fields of a record read as attributes, for Python's readers."""
+        if name == "_hash":  # it is computed when it is first needed
+            self._hash = sum(map(hash, self.items()))
+            return self._hash
         try:
             return self[name]
         except KeyError:
@@ -469,9 +469,14 @@ def rank(value: Any) -> tuple[Any, ...]:
     if kind is tuple:
         return 4, len(value), tuple(map(rank, value))
     if kind is Function:
-        pairs = sorted((rank(key), rank(item)) for key, item in value.items())
-        return 5, len(value), tuple(pairs)
+        return _rank_of_function(value)
     return 6, size(value), tuple(sorted(map(rank, elements(value))))
+
+
+@lru_cache(maxsize=1 << 12)
+def _rank_of_function(value: Function) -> tuple[Any, ...]:
+    """Many states share the same few records, such as their messages."""
+    return 5, len(value), tuple(sorted([(rank(key), rank(item)) for key, item in value.items()]))
 
 
 def same(one: Any, other: Any) -> bool:
