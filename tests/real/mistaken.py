@@ -1,4 +1,4 @@
-"""A member whose front doors have one deliberate mistake, for the judges of `comitia torture`.
+"""A member with one deliberate mistake, for `comitia torture` and `comitia trace check` to find.
 
 python mistaken.py MISTAKE serve ...
 """
@@ -10,12 +10,14 @@ import sys
 from comitia.cli import main
 from comitia.machines.etcd import transactions
 from comitia.machines.zookeeper.sessions import Session
+from comitia.protocols.raft.configuration import Configuration
 from comitia.serve.etcd.watches import Index
 from comitia.serve.zookeeper.connection import Client
 from comitia.service.leases import Deadlines
 
 find = Index.find
 MISTAKES = {
+    "one-copy-commits": (Configuration, "reached", lambda self, of: max(map(of, self.voters))),
     "sessions-end-early": (Deadlines, "_end", lambda self, ttl_ms: self._running_ms + ttl_ms // 50),
     "repetitions-count": (Session, "repeated", lambda *_: None),
     "watches-are-silent": (Client, "notify", lambda *_: None),

@@ -97,6 +97,9 @@ class Cluster:
             return len(leaders) == len(self.ids) and {*leaders} <= {leaders[0]} - {None}
 
         wait(settled, "one leader of all nodes")
+        self.wait_until_loaded()
+
+    def wait_until_loaded(self) -> None:
         wait(lambda: not any(map(self._loads, self.ids)), "nodes that have caught up")
 
     def _loads(self, id: int) -> bool:
@@ -153,7 +156,8 @@ def serving(cluster: Cluster) -> Iterator[None]:
     """Run `cluster`; its logs are shown when the test fails."""
     cluster.start_all()
     try:
-        cluster.settle()
+        cluster.leader()
+        cluster.wait_until_loaded()
         yield
     except BaseException:
         print(cluster.logs())

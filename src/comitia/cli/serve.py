@@ -76,6 +76,9 @@ from comitia.net.protection import Unprotected, check_protected
     help="Accept other machines without encryption or password; only where all are trusted.",
 )  # fmt: skip
 @click.option("--options", metavar="NAME=VALUE,...", help="Options of the protocol.")
+@click.option(
+    "--trace", metavar="FOLDER", help="Record the node's steps here, for `comitia trace check`."
+)
 @click.option("--log", type=click.Choice(["text", "json"]), help="How log lines are written.")
 @click.option(
     "--log-level",

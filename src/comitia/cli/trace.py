@@ -5,11 +5,16 @@ from __future__ import annotations
 import json
 import sys
 from contextlib import redirect_stdout
-from typing import TextIO
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
+from comitia.cli._named import protocol_named
 from comitia.cli._specifications import loaded, recording
+
+if TYPE_CHECKING:
+    from comitia.tla.processes import Compared
 
 
 @click.group()
@@ -21,13 +26,16 @@ def command() -> None:
 
 
 @command.command(epilog="Example: comitia trace check run.jsonl --spec Outbox.tla")
-@click.argument("trace", type=click.File(encoding="utf-8"))
+@click.argument("trace", type=click.Path(exists=True, allow_dash=True))
 @click.option(
     "--spec",
     "path",
-    required=True,
     metavar="FILE",
-    help="The TLA+ specification that the program should follow.",
+    help="The TLA+ specification that the program should follow.  [default for nodes: their "
+    "protocol's]",
+)
+@click.option(
+    "--protocol", metavar="MODULE:NAME", help="The protocol of the nodes, if it is your own."
 )
 @click.option(
     "--config",
@@ -49,8 +57,9 @@ def command() -> None:
     help="Text for people, or JSON for programs.",
 )
 def check(
-    trace: TextIO,
-    path: str,
+    trace: str,
+    path: str | None,
+    protocol: str | None,
     config: str | None,
     constants: tuple[str, ...],
     output: str,
@@ -61,15 +70,30 @@ def check(
     "event" names the action, and the other fields its arguments; "state" holds some or all
     variables after the step.  Each of these may be missing.
 
+    TRACE may also be the folder in which the nodes of a cluster have recorded their steps:
+    see `comitia serve --trace`.
+
     Exit status: 0 all steps are allowed; 1 one is not; 2 wrong usage.
     """
     from comitia.tla import SpecError
     from comitia.tla.traces import follow, read_trace
 
+    if Path(trace).is_dir():
+        if config or constants:
+            raise click.UsageError("the nodes give the constants: omit --config and --constant")
+        compared = _of_nodes(Path(trace), protocol, path)
+        if output == "json":
+            print(json.dumps(compared.as_json()))
+        else:
+            print(f"{'✔' if compared.refusal is None else '✘'} {compared}")
+        sys.exit(0 if compared.refusal is None else 1)
+    if path is None or protocol is not None:
+        raise click.UsageError(f"{trace} is a file of a program's steps: give only --spec FILE")
     spec = loaded(recording(path, config, constants, (), ()))
     try:
-        with redirect_stdout(sys.stderr):  # what the specification prints
-            found = follow(spec, read_trace(trace))
+        # The specification may print.
+        with click.open_file(trace, encoding="utf-8") as lines, redirect_stdout(sys.stderr):
+            found = follow(spec, read_trace(lines))
     except SpecError as error:
         raise click.UsageError(str(error)) from error
     if output == "json":
@@ -79,3 +103,19 @@ def check(
         for name in found.unknown:
             print(f"note: {name} was not compared: it is an argument of no such action")
     sys.exit(0 if found.refused is None else 1)
+
+
+def _of_nodes(folder: Path, protocol: str | None, path: str | None) -> Compared:
+    from comitia import protocols
+    from comitia.net.steps import Recording, TraceError
+    from comitia.tla import SpecError
+    from comitia.tla.processes import compare
+
+    try:
+        recorded = Recording(folder)
+        if protocol is None and recorded.protocol not in protocols.names():  # files run no code
+            raise click.UsageError(f"name the protocol of the nodes in {folder} with --protocol")
+        with redirect_stdout(sys.stderr):
+            return compare(recorded, protocol_named(protocol or recorded.protocol), path)
+    except (TraceError, SpecError, OSError) as error:
+        raise click.UsageError(str(error)) from error

@@ -44,6 +44,10 @@ class Specification:
     """The variables that are no functions of the nodes; their values are given whole."""
     spared: frozenset[str] = frozenset()
     """The faults of the simulator that the specification does not describe."""
+    watch: tuple[str, ...] = ()
+    """The attributes of a node that `constants` and `variables` read; a real node records only
+    these.  If it is empty, the node records all of them.
+    """
 
 
 class Through(tuple[Any, ...]):

@@ -100,6 +100,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """
     options: dict[str, int | bool | str] = {}
     """Options of the protocol, by name."""
+    trace: str = ""
+    """A folder in which this node records its steps, for `comitia trace check`; only for tests."""
     log: Literal["text", "json"] = "text"
     """The format of log lines: text for people, or JSON for programs."""
     log_level: Literal["debug", "info", "warning", "error"] = "info"

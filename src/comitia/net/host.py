@@ -52,6 +52,7 @@ from comitia.net.peers.keyring import Keyring
 from comitia.net.peers.links import Links
 from comitia.net.peers.report import Report
 from comitia.net.peers.snapshot_transfer import Transfers
+from comitia.net.steps import Recorder
 from comitia.net.timers import Timers
 from comitia.net.turn import Turn
 
@@ -117,6 +118,7 @@ class Host(Delivery):
         self.applied: Slot = 0
         self.turns = self.leader_changes = self.shed = 0
         self.certificates: Certificates | None = None
+        self.recorder: Recorder | None = None
         self.served: dict[str, Address | None] = {}
         self.passwords: Callable[[], tuple[bytes, ...]] = tuple
         self.on_settled: Callable[[], None] = lambda: None
@@ -158,6 +160,8 @@ class Host(Delivery):
             await gate.admitted.wait()
             if gate.rejoins and self.storage.values is None and isinstance(self.node, Replica):
                 self.node.forgotten = True
+        if self.recorder is not None:
+            self.recorder.start(self.node, self.storage.values is None)
         self._begun = True
         self.compaction.start()
         self.handover.start()
@@ -413,14 +417,15 @@ class Host(Delivery):
         inbox, self._inbox, self._pressing = self._inbox, [], False
         if len(inbox) >= INBOX:
             self.links.pause(False)
+        self._open = not ends
+        if ends:
+            inbox.append((self.node.on_turn, ()))
         turn = Turn(self)
         for step, arguments in inbox:
             turn.step()
             step(*arguments, turn)
-        self._open = not ends
-        if ends:
-            turn.step()
-            self.node.on_turn(turn)
+            if self.recorder is not None:
+                self.recorder.stepped(self.node)
         if (slot := self.snapshot_slot) != self._snapshot_slot:
             self._snapshot_slot = slot
             turn.hold(self.compaction.done, slot)
@@ -430,12 +435,16 @@ class Host(Delivery):
         self._commit(turn)
 
     def _commit(self, turn: Turn) -> None:
+        if self.recorder is not None:
+            self.recorder.taken()
         self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
 
     def _release(self, turn: Turn) -> None:
         if self.failure.done() or self.outgrown.is_set():
             return  # it is on disk, and will be delivered again
         try:
+            if self.recorder is not None:
+                self.recorder.released()
             turn.release()
         except Exception as error:
             self.fail(error)

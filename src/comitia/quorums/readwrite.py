@@ -42,6 +42,12 @@ class ReadWrite:
         system._set(reads, writes)
         return system
 
+    def __getstate__(self) -> tuple[Expression, Expression]:
+        return self.reads, self.writes
+
+    def __setstate__(self, state: tuple[Expression, Expression]) -> None:
+        self._set(*state)
+
     def _set(self, reads: Expression, writes: Expression) -> None:
         self.reads, self.writes = reads, writes
         self.members = tuple(sorted({*reads.members, *writes.members}))

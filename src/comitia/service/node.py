@@ -18,6 +18,7 @@ from comitia.net.host import Host
 from comitia.net.listening import announce, places
 from comitia.net.peers.certificates import Certificates
 from comitia.net.peers.keyring import keyring
+from comitia.net.steps import Recorder
 
 
 def host_of(
@@ -63,6 +64,8 @@ def host_of(
         segment_bytes,
     )
     host.certificates = certificates
+    if config.trace:
+        host.recorder = Recorder(Path(config.trace), protocol, tuple(config.founders()))
     announce(host.links.book, known[-1], wall_ms())
     return host
 

@@ -27,6 +27,13 @@ from comitia.tla.values import Function, apply, changed, function, plain, show
 def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
     """Return `protocol` with the invariant that its steps are allowed by the specification in
     `file`, by default its own.  Raises SpecError."""
+    spared = protocol.spared.union(*(each.spared for each in protocol.specifications))
+    invariant = refinement(protocol, file)
+    return replace(protocol, promises=(*protocol.promises, invariant), spared=spared)
+
+
+def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:
+    """Return that invariant alone.  Raises SpecError."""
     found = protocol.specifications
     if not found:
         raise SpecError(
@@ -41,8 +48,7 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
         invariant.comparison(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
     elif path is not None:
         read(path)  # only the nodes of a run will tell which constants it has
-    spared = protocol.spared.union(*(each.spared for each in found))
-    return replace(protocol, promises=(*protocol.promises, invariant), spared=spared)
+    return invariant
 
 
 def path_of(specification: Specification) -> Path:
@@ -72,12 +78,15 @@ class Refinement(Invariant):
         """None before the first step."""
         self.state: State = ()
 
+    def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
+        """Take the initial state of the specification for these nodes.  Raises ValueError."""
+        self.group = self.group_of(nodes)
+        self.state = self.comparison(self.group).first
+        return self.group
+
     def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
         try:
-            if self.group is None:
-                self.group = self.group_of({**nodes, node.id: node})
-                self.state = self.comparison(self.group).first
-            comparison = self.comparison(self.group)
+            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
             self.state = comparison.judge(node.id, comparison.ways(self.state, node))
         except ValueError as error:  # also one of the mapping, which may not know the node
             raise Broken(str(error)) from error

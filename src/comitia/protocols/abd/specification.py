@@ -51,5 +51,10 @@ def variables(member: Abd, former: Mapping[str, Any]) -> dict[str, Any]:
 
 
 SPECIFICATION = Specification(
-    __package__, "Abd.tla", constants, variables, shared=frozenset({"writes", "complete"})
+    __package__,
+    "Abd.tla",
+    constants,
+    variables,
+    shared=frozenset({"writes", "complete"}),
+    watch=("system", "life", "registers", "operations"),
 )

@@ -51,4 +51,5 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"proposed"}),
     spared=frozenset({"membership", "replace"}),
+    watch=("initial", "registers", "operations"),
 )

@@ -50,4 +50,5 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"decisions"}),
     spared=frozenset({"membership", "replace"}),
+    watch=("configurations", "ballot_num", "accepted", "slot_out"),
 )

@@ -69,4 +69,14 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"decided"}),
     spared=frozenset({"membership"}),
+    watch=(
+        "members",
+        "forgotten",
+        "view",
+        "accepted",
+        "prepared",
+        "executed",
+        "archive",
+        "unwritten",
+    ),
 )

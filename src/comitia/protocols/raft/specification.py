@@ -57,4 +57,5 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"requests", "entries", "committed"}),
     spared=frozenset({"membership", "replace"}),
+    watch=("configuration", "current_term", "voted_for", "role", "log", "commit_index"),
 )

@@ -61,4 +61,5 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"left", "started", "prepared", "committed"}),
     spared=frozenset({"membership", "replace"}),
+    watch=("groups", "status", "view", "last_normal_view", "log", "commit_number"),
 )

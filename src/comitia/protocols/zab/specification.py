@@ -63,4 +63,12 @@ SPECIFICATION = Specification(
     variables,
     shared=frozenset({"reports", "begun", "proposed", "committed"}),
     spared=frozenset({"membership", "replace"}),
+    watch=(
+        "configuration",
+        "accepted_epoch",
+        "accepted_leader",
+        "current_epoch",
+        "history",
+        "committed",
+    ),
 )

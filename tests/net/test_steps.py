@@ -1,0 +1,120 @@
+"""The file of a node's steps: what a reader finds in it, also after kills and damage."""
+
+from __future__ import annotations
+
+import os
+import pickle
+from dataclasses import replace
+
+import pytest
+
+from comitia import protocols
+from comitia.kernel import Log, Node, Table
+from comitia.net.steps import Recorder, Recording, TraceError
+from comitia.quorums import ReadWrite
+from comitia.quorums.expression import choose, members_of
+
+
+class Diary(Node):
+    stable = ("pages",)
+
+    def __init__(self, id, members=()):
+        super().__init__(id)
+        self.pages, self.index, self.system = Log(), Table(), None
+
+
+DIARY = replace(protocols.load("raft"), name="diary", make=Diary, specification=())
+
+
+def started(folder, pages=(), founders=(1,)):
+    node, recorder = Diary(1), Recorder(folder, DIARY, founders)
+    node.pages = Log(pages)
+    recorder.start(node, new=not pages)
+    return node, recorder
+
+
+def write(node, recorder, page, released=True):
+    node.pages = node.pages.append([page])
+    recorder.stepped(node)
+    recorder.taken()
+    if released:
+        recorder.released()
+
+
+def read(folder):
+    recording = Recording(folder)
+    return [step.node for step in recording.steps(recording.nodes(DIARY)[1])]
+
+
+def test_a_reader_finds_the_node_as_it_was_after_each_step(tmp_path):
+    node, recorder = started(tmp_path)
+    expected = []
+    for name, change in [
+        ("pages", lambda pages: pages.append("abcd")),
+        ("pages", lambda pages: pages.cut_after(2).append("x")),
+        ("pages", lambda pages: pages.cut_before(3)),
+        ("pages", lambda pages: Log("yz", first=9)),
+        ("pages", lambda pages: Log("wxyz", first=7)),
+        ("index", lambda index: index.set("a", 1).set("b", 2)),
+        ("index", lambda index: index.delete("a").set("b", 3)),
+        ("system", lambda _: ReadWrite(choose(2, members_of((1, 2, 3, 4))))),
+    ]:
+        setattr(node, name, change(getattr(node, name)))
+        recorder.stepped(node)
+        expected.append(dict(vars(node)))
+    recorder.taken()
+    recorder.released()
+    assert [vars(each) for each in read(tmp_path)] == expected
+
+
+@pytest.mark.parametrize("on_disk", ["a", "ab", "abc"])
+def test_turns_that_a_kill_interrupts_count_if_they_have_reached_the_disk(tmp_path, on_disk):
+    node, recorder = started(tmp_path)
+    for page in "abc":
+        write(node, recorder, page, released=page == "a")
+    write(*started(tmp_path, on_disk), "z")
+    before = [on_disk[: count + 1] for count in range(len(on_disk))]
+    assert ["".join(each.pages) for each in read(tmp_path)] == [*before, on_disk + "z"]
+
+
+def test_a_released_turn_counts_although_the_disk_has_lost_it(tmp_path):
+    node, recorder = started(tmp_path)
+    for page in "ab":
+        write(node, recorder, page)
+    write(*started(tmp_path, "a"), "z")
+    assert ["".join(each.pages) for each in read(tmp_path)] == ["a", "ab", "az"]
+
+
+def test_half_a_record_ends_a_file(tmp_path):
+    node, recorder = started(tmp_path)
+    for page in "ab":
+        write(node, recorder, page)
+    (path,) = tmp_path.iterdir()
+    os.truncate(path, path.stat().st_size - 5)
+    assert ["".join(each.pages) for each in read(tmp_path)] == ["a"]
+
+
+def test_a_file_cannot_run_code(tmp_path):
+    class Folder:
+        def __reduce__(self):
+            return os.mkdir, (str(tmp_path / "made"),)
+
+    (tmp_path / "n1-0001.steps").write_bytes(pickle.dumps("diary") + pickle.dumps(Folder()))
+    with pytest.raises(TraceError, match="mkdir is no value of a known protocol"):
+        read(tmp_path)
+    assert not (tmp_path / "made").exists()
+
+
+@pytest.mark.parametrize(
+    ("prepare", "reason"),
+    [
+        (lambda folder: None, "holds no steps: start the nodes with --trace"),
+        (lambda folder: started(folder, "a"), "begins when n1 had data already"),
+        (lambda folder: started(folder, founders=(1, 2)), "was founded by n1, n2"),
+        (lambda folder: (folder / "n1-0001.steps").write_text("hello\n" * 9), "cannot be read"),
+    ],
+)
+def test_an_incomplete_record_is_refused_with_the_reason(tmp_path, prepare, reason):
+    prepare(tmp_path)
+    with pytest.raises(TraceError, match=reason):
+        read(tmp_path)
