@@ -4,8 +4,8 @@
     python benchmarks/engines.py --large 200000000 --folder FOLDER
 
 The clusters are local and have two workers.  The clock starts when an engine is ready, and includes
-the start of the children.  `--large` searches until it has that many states, and prints the memory
-that the driver and the largest child took.
+the start of the children.  `--large` searches a model with that many states and cheap steps, and
+prints the memory that the driver and the largest child took.
 """
 
 from __future__ import annotations
@@ -23,14 +23,29 @@ from typing import Any
 
 from comitia import campaigns, protocols
 from comitia.campaigns.engines import connected
-from comitia.check import Limits, Progress, World
+from comitia.check import Limits, Progress, System, SystemSpace, World
 from comitia.protocols.paxos import PROTOCOL
 from comitia.protocols.paxos.models import agreement
 
 
-def paxos(ballots: int) -> World:
+def paxos() -> World:
     """Return Paxos without reductions: like a large model, it has few local states for its size."""
-    return World(agreement(ballots=ballots), PROTOCOL.promises, drop_stale=False, symmetric=False)
+    return World(agreement(ballots=2), PROTOCOL.promises, drop_stale=False, symmetric=False)
+
+
+class Tree(SystemSpace):
+    """A binary tree of `size` states, as wide as those of three nodes; every eighth leads back."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(System([1], lambda _: ()))
+        self.size, self.width = size, 14
+
+    def initial(self) -> list[int]:
+        return [1]
+
+    def expand(self, state: int) -> list[int]:
+        children = [*range(2 * state, min(2 * state + 1, self.size) + 1)]
+        return children if state % 8 else [*children, state // 3]
 
 
 def local_dask() -> Any:
@@ -70,7 +85,7 @@ def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
     seeds_per_s = seeds / (time.monotonic() - began)
     with tempfile.TemporaryDirectory() as folder:
         report = campaigns.search(
-            partial(paxos, 2), folder, Limits(states=states), on=on, jobs=jobs
+            paxos, folder, Limits(states=states), on=on, jobs=jobs
         )
     return seeds_per_s, report.states / report.seconds
 
@@ -106,7 +121,8 @@ def large(states: int, folder: str) -> None:
             size = sum(path.stat().st_size for path in Path(folder).glob("pass-*/*/*"))
             print(f"{progress.states:,} states, {progress.seconds:.0f} s, {size >> 20} MiB on disk")
 
-    report = campaigns.search(partial(paxos, 3), folder, Limits(states=states), show)
+    report = campaigns.search(partial(Tree, states), folder, on_progress=show)
+    assert report.states == states, report
     driver, child = (
         resource.getrusage(who).ru_maxrss >> 10
         for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)
