@@ -24,7 +24,7 @@ from comitia.cli.sim import command
 from comitia.sim.campaign import Tally
 from comitia.sim.twice import certain
 
-from .own import CALM, alone, at_the_gate, run, seeds_in, start, until
+from .own import CALM, Inline, alone, at_the_gate, run, seeds_in, start, until
 
 slow = pytest.mark.slow
 
@@ -74,6 +74,42 @@ def test_a_resumed_campaign_runs_the_gaps_and_ends_like_one_process(tokens, tmp_
     (tmp_path / "tokens_rules.py").write_text("HOPS = 6\n")
     with pytest.raises(CampaignError, match="another campaign, which has source files"):
         campaigns.seeds(load, range(40), CALM, out=out)
+
+
+def test_another_protocol_of_the_same_name_and_module_is_another_campaign(tokens):
+    campaigns.seeds(tokens("PASSES"), range(20), CALM, on=Inline(), out="out")
+    with pytest.raises(CampaignError, match=r"another campaign, which has loader .*PASSES"):
+        campaigns.seeds(tokens("FAILS"), range(20), CALM, on=Inline(), out="out")
+
+
+@pytest.mark.parametrize("place", ["elsewhere", "site-packages"])
+@pytest.mark.parametrize("module", ["harness", "library"])
+def test_a_change_of_code_that_is_not_shipped_is_noticed(module, place, tmp_path, monkeypatch):
+    source = tmp_path / place / "library" / "rules.py"
+    source.parent.mkdir(parents=True)
+    source.with_name("__init__.py").touch()
+    source.write_text("QUORUM = 2")
+    (tmp_path / "harness.py").write_text("import library.rules")
+    monkeypatch.syspath_prepend(tmp_path / place)
+    monkeypatch.syspath_prepend(tmp_path)
+    try:
+        before = Bundle.of([module])
+        before.compare()
+        source.write_text("QUORUM = 1")
+        assert Bundle.of([module]).digest != before.digest
+        with pytest.raises(CampaignError, match="other source files of library"):
+            before.compare()
+    finally:
+        for name in ("harness", "library", "library.rules"):
+            sys.modules.pop(name, None)
+
+
+def test_a_child_refuses_a_file_that_was_edited_after_the_start(tokens, tmp_path):
+    def edit(results, line):
+        (tmp_path / "tokens_rules.py").write_text("HOPS = 6\n")
+
+    with pytest.raises(CampaignError, match="other source files of tokens_rules"):
+        campaigns.seeds(tokens("PASSES"), range(4), CALM, jobs=1, on_progress=edit)
 
 
 def test_a_folder_has_one_driver_and_holds_nothing_else(tmp_path):
@@ -185,7 +221,8 @@ def test_a_bundle_has_the_imported_modules_and_no_other_files(tokens, tmp_path):
         (tmp_path / name).write_text("raise SystemExit")
     archive = zipfile.ZipFile(io.BytesIO(Bundle.around(tokens("PASSES")).archive))
     assert archive.namelist() == ["tokens.py", "tokens_rules.py"]
-    assert Bundle.of(["comitia.protocols.raft", "msgspec", "json"]) == Bundle()
+    assert Bundle.of(["comitia.protocols.raft", "json", "sys"]) == Bundle()
+    assert Bundle.of(["msgspec"]).archive == b""
     with pytest.raises(CampaignError, match="move the protocol or model into a module"):
         Bundle.of(["__main__"])
     with pytest.raises(CampaignError, match="functions that they can import"):

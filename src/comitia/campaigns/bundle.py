@@ -2,7 +2,8 @@
 
 Each engine has its own way to ship code, and each way fails differently; a few kilobytes in the
 task work everywhere.  A bundle holds the named modules and the modules beside them that they
-import.  Installed packages are not shipped: the workers need their own.
+import.  Installed packages, and others from elsewhere, are not shipped: the workers need their own.
+The bundle has their digests, so neither a worker nor a later run takes other code for the same.
 """
 
 from __future__ import annotations
@@ -10,12 +11,15 @@ from __future__ import annotations
 import ast
 import hashlib
 import io
+import socket
 import sys
+import sysconfig
 import zipfile
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -36,35 +40,44 @@ class Bundle:
     modules: tuple[str, ...] = ()
     archive: bytes = b""
     digest: str = ""
-    """Changes with the name or the content of any file."""
+    """Changes with the name or the content of any file, whether it is shipped or not."""
+    sources: tuple[tuple[str, str], ...] = ()
+    """The top-level modules and packages, each with the digest of its files."""
 
     @classmethod
     def of(cls, modules: Iterable[str], specifications: Iterable[str] = ()) -> Bundle:
         """Pack `modules`, and the files of TLA+ `specifications` with those beside them."""
         files: dict[str, Path] = {}
-        own = []
-        for module in modules:
+        found: dict[str, dict[str, Path]] = {}
+        own = [module for module in dict.fromkeys(modules) if _is_own(module)]
+        for module in own:
+            _gather(module.partition(".")[0], found)
             if (root := _root(module)) is not None:
-                own.append(module)
-                _gather(root, module.partition(".")[0], files)
+                every = (file for source in found.values() for file in source.items())
+                files |= {name: path for name, path in every if path == root / name}
                 files |= {path.name: path for path in _specifications_in(root)}
         for file in specifications:
             files |= {path.name: path for path in _specifications_in(Path(file).parent)}
-        if not files:
+        sources = tuple(sorted((name, _digest(some)) for name, some in found.items() if some))
+        if not files and not sources:
             return cls()
-        archive, digest = io.BytesIO(), hashlib.sha256()
-        with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED) as packed:
-            for name, path in sorted(files.items()):
-                packed.writestr(name, content := path.read_bytes())
-                digest.update(f"{name} {len(content)} ".encode() + content)
-        return cls(tuple(own), archive.getvalue(), digest.hexdigest()[:16])
+        digest = hashlib.sha256(f"{_digest(files)} {sources}".encode()).hexdigest()[:16]
+        return cls(tuple(own), _packed(files) if files else b"", digest, sources)
 
     @classmethod
-    def around(cls, function: Callable[..., Any]) -> Bundle:
-        """Pack the module that defines `function`."""
-        while isinstance(function, partial):
-            function = function.func
-        return cls.of([function.__module__])
+    def around(cls, *functions: Callable[..., Any]) -> Bundle:
+        """Pack the modules that define `functions`, and the functions that a `partial` is given."""
+        return cls.of(module for function in functions for module in _modules(function))
+
+    def compare(self) -> None:
+        """Raise CampaignError if this process would import other code than the driver has read."""
+        for name, digest in self.sources:
+            if (files := _files(name)) and _digest(files) != digest:
+                raise CampaignError(
+                    f"the worker on {socket.gethostname()} has other source files of {name} than "
+                    "the driver had at its start: install the same on both, and do not edit them "
+                    "while the campaign runs"
+                )
 
     def unpack(self, folder: Path) -> None:
         """Import the modules from `folder`, whatever other copies this machine has."""
@@ -84,32 +97,82 @@ def shipped(specification: str) -> str:
     return str(_unpacked / Path(specification).name)
 
 
-def _root(module: str) -> Path | None:
-    """Return the folder from which `module` was imported; None if it is installed."""
+def _modules(function: Any) -> Iterator[str]:
+    if not isinstance(function, partial):
+        yield getattr(function, "__module__", None) or "builtins"
+        return
+    for given in filter(callable, (function.func, *function.args, *function.keywords.values())):
+        yield from _modules(given)
+
+
+def _is_own(module: str) -> bool:
+    """Return whether `module` is neither Python's nor Comitia's."""
     if module == "__main__":
         raise CampaignError(
             "workers cannot import the script that starts the campaign: "
             "move the protocol or model into a module, and import it from there"
         )
-    top = module.partition(".")[0]
-    if top == "comitia" or top in sys.stdlib_module_names:
-        return None
+    return bool(_files(module.partition(".")[0]))
+
+
+def _is_installed(path: Path) -> bool:
+    return not {"site-packages", "dist-packages"}.isdisjoint(path.parts)
+
+
+def _root(module: str) -> Path | None:
+    """Return the folder from which `module` was imported; None if it is installed."""
     path = Path(import_module(module).__file__ or "").absolute()
-    if {"site-packages", "dist-packages"} & set(path.parts):
-        return None
-    return path.parents[module.count(".") + (path.stem == "__init__")]
+    return (
+        None if _is_installed(path) else path.parents[module.count(".") + (path.stem == "__init__")]
+    )
 
 
-def _gather(root: Path, name: str, files: dict[str, Path]) -> None:
-    """Add the module or package `name` in `root` to `files`, with all that it imports there."""
-    if name == "comitia":
-        return
-    for path in (root / f"{name}.py", *sorted((root / name).rglob("*"))):
-        inside = path.relative_to(root).as_posix()
-        if inside not in files and path.suffix in (".py", *_SPECIFICATIONS) and path.is_file():
-            files[inside] = path
-            for imported in _imports(path):
-                _gather(root, imported, files)
+def _files(name: str) -> dict[str, Path]:
+    """Return the source files of a top-level module or package, by their names in an archive.
+
+    Python's own modules and Comitia have none, since `versions` stands for them.
+    """
+    try:
+        spec = None if name == "comitia" else find_spec(name)
+    except (ImportError, ValueError):
+        spec = None
+    if spec is None:
+        return {}
+    places = spec.submodule_search_locations or ([spec.origin] if spec.has_location else [])
+    files = {}
+    for place in (Path(str(place)).absolute() for place in places):
+        if place.is_relative_to(sysconfig.get_path("stdlib")) and not _is_installed(place):
+            continue
+        for path in (place, *place.rglob("*")):
+            if path.suffix in (".py", *_SPECIFICATIONS) and path.is_file():
+                inside = path.name if path == place else f"{name}/{path.relative_to(place)}"
+                files[inside] = path
+    return files
+
+
+def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
+    """Add the files of `name` to `found`, and unless it is installed, those of its imports."""
+    if name not in found:
+        found[name] = _files(name)
+        for path in found[name].values():
+            for imported in () if _is_installed(path) else _imports(path):
+                _gather(imported, found)
+
+
+def _digest(files: dict[str, Path]) -> str:
+    digest = hashlib.sha256()
+    for name, path in sorted(files.items()):
+        content = path.read_bytes()
+        digest.update(f"{name} {len(content)} ".encode() + content)
+    return digest.hexdigest()[:16]
+
+
+def _packed(files: dict[str, Path]) -> bytes:
+    archive = io.BytesIO()
+    with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED) as packed:
+        for name, path in sorted(files.items()):
+            packed.writestr(name, path.read_bytes())
+    return archive.getvalue()
 
 
 def _imports(path: Path) -> Iterator[str]:

@@ -205,6 +205,7 @@ def _prepare(setup: Setup) -> Iterator[None]:
     elif setup.bundle.archive:
         _folders.append(tempfile.mkdtemp(prefix="comitia-bundle-"))
         setup.bundle.unpack(Path(_folders[-1]))
+    setup.bundle.compare()
     gc.set_threshold(20_000, 20, 20)  # tasks make millions of objects, and few cycles
     yield None
 

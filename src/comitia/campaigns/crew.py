@@ -42,7 +42,7 @@ class Crew:
             )
         self._engine, self.local = engine, engine.local
         self.campaign = uuid.uuid4().hex[:12]
-        here = (Bundle(), tuple(sys.path)) if engine.local else (bundle, ())
+        here = (Bundle(sources=bundle.sources), tuple(sys.path)) if engine.local else (bundle, ())
         self._setup = Setup(self.campaign, versions(), hash_seed(), *here)
         self._out: dict[Future[Answer], Any] = {}
         self._slots, self._recount = 1, 0.0

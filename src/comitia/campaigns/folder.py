@@ -9,7 +9,9 @@ import socket
 import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
+from types import MethodType
 from typing import IO, Any
 
 from comitia.campaigns.errors import CampaignError
@@ -43,6 +45,18 @@ def claimed(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
             yield path
     except OSError as error:
         raise CampaignError(f"{error.filename or folder}: {error.strerror or error}") from error
+
+
+def named(value: Any) -> Any:
+    """Return the description of a function, with all that a `partial` or a method has bound."""
+    if isinstance(value, partial):
+        keywords = {name: named(it) for name, it in value.keywords.items()}
+        return [*map(named, (value.func, *value.args)), *([keywords] if keywords else [])]
+    if isinstance(value, MethodType):
+        return [named(value.__func__), named(value.__self__)]
+    if callable(value) and hasattr(value, "__qualname__"):
+        return f"{value.__module__}.{value.__qualname__}"
+    return value
 
 
 def _is_foreign(path: Path) -> bool:

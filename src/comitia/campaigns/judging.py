@@ -20,7 +20,7 @@ from typing import Any
 from comitia.campaigns.bundle import Bundle
 from comitia.campaigns.crew import Crew, hired
 from comitia.campaigns.engines import PROCESSES
-from comitia.campaigns.folder import claimed, must_see, whole
+from comitia.campaigns.folder import claimed, must_see, named, whole
 from comitia.campaigns.ranges import Ranges
 from comitia.campaigns.splitting import (
     Joined,
@@ -134,6 +134,7 @@ def histories(
         "model": [type(model).__qualname__, _plain(vars(model))],
         "independent": independent,
         "echo": echo,
+        "loader": named(load),
         "source files": bundle.digest,
     }
     with claimed(folder, described) as path:

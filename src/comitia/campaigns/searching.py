@@ -21,7 +21,6 @@ from collections.abc import Callable, Generator
 from concurrent.futures import Executor
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, cast
@@ -30,7 +29,7 @@ from comitia.campaigns.bundle import Bundle
 from comitia.campaigns.crew import Crew, hired
 from comitia.campaigns.engines import PROCESSES
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.folder import claimed, read_json, write_json
+from comitia.campaigns.folder import claimed, named, read_json, write_json
 from comitia.campaigns.lessons import UNSTEADY, Teacher
 from comitia.campaigns.levels import HEADS, Level, Part, Successors, key_of, origin, width_of
 from comitia.campaigns.steps import Course, Expanded, Union, United, expand, unite, with_space
@@ -78,7 +77,7 @@ def search(
         )
     bundle = Bundle.around(load) if bundle is None else bundle
     described = {
-        "search": _named(load),
+        "search": named(load),
         "source files": bundle.digest,
         "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
     }
@@ -88,13 +87,6 @@ def search(
         report = OnDisk(space, load, path, crew, limits, on_progress).run()
         report.cautions += crew.notes()
         return report
-
-
-def _named(load: Callable[..., Any]) -> list[Any]:
-    if isinstance(load, partial):
-        values = [*load.args, *sorted(load.keywords.items())]
-        return [*_named(load.func), *(_named(it) if callable(it) else it for it in values)]
-    return [getattr(load, "__qualname__", type(load).__name__)]
 
 
 class OnDisk(BreadthFirst):

@@ -17,7 +17,7 @@ from comitia.campaigns.child import Answer
 from comitia.campaigns.crew import PER_SLOT, Crew, halves, hired
 from comitia.campaigns.engines import PROCESSES
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.folder import claimed
+from comitia.campaigns.folder import claimed, named
 from comitia.campaigns.results import Line, ResultFile, Results
 from comitia.campaigns.versions import hash_seed
 from comitia.kernel import Protocol
@@ -60,12 +60,12 @@ def seeds(
     if span.step != 1:
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
     settings = settings or Settings()
-    bundle = Bundle.around(load) if bundle is None else bundle
+    bundle = Bundle.around(load, settings.workload) if bundle is None else bundle
     timeout_s = timeout_s or SEED_S * max(1, settings.steps / DEFAULT_STEPS)
     with ExitStack() as stack:
         results, file = Results(), None
         if out is not None:
-            folder = stack.enter_context(claimed(out, _described(load(), settings, bundle)))
+            folder = stack.enter_context(claimed(out, _described(load, settings, bundle)))
             file = ResultFile(folder)
             results = file.read()
             stack.callback(file.flush)
@@ -85,15 +85,18 @@ def seeds(
         return results
 
 
-def _described(protocol: Protocol, settings: Settings, bundle: Bundle) -> dict[str, object]:
+def _described(
+    load: Callable[[], Protocol], settings: Settings, bundle: Bundle
+) -> dict[str, object]:
     """Return all that determines the outcome of a seed."""
     return {
-        "protocol": settings.target or protocol.name,
+        "protocol": settings.target or load().name,
         **settings.told(),
-        "workload": getattr(settings.workload, "__qualname__", type(settings.workload).__name__),
+        "workload": named(settings.workload),
         "liveness": settings.liveness,
         "twice": settings.twice,
         "refines": settings.refines,
+        "loader": named(load),
         "source files": bundle.digest,
         "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
     }

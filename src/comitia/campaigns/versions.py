@@ -28,8 +28,9 @@ _DECISIVE = (
 def versions() -> str:
     """Return the versions of Python and Comitia, with a digest that tells two checkouts apart."""
     root, digest = Path(comitia.__file__).parent, hashlib.sha256()
-    for path in sorted(path for name in _DECISIVE for path in (root / name).rglob("*.py")):
-        digest.update(path.read_bytes())
+    for path in sorted(path for name in _DECISIVE for path in (root / name).rglob("*")):
+        if path.suffix in (".py", ".tla", ".cfg"):
+            digest.update(path.read_bytes())
     python = ".".join(map(str, sys.version_info[:2]))
     return f"Comitia {comitia.__version__} ({digest.hexdigest()[:8]}) on Python {python}"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -63,7 +64,7 @@ def judge_in_parts(
     began, free = time.monotonic(), free_memory() if on == PROCESSES else None
     try:
         verdict = histories(
-            partial(model_of, how),
+            partial(model_of, replace(how, timeout_s=0, picture=False)),  # a later run may differ
             file,
             folder,
             on=on,
