@@ -197,6 +197,16 @@ def test_a_folder_with_a_damaged_level_or_another_model_is_refused(tmp_path):
         campaigns.search(partial(grid, 3), tmp_path)
 
 
+@pytest.mark.parametrize("kind", ["seen", "keys", "next"])
+def test_a_level_whose_bytes_have_changed_does_not_hide_a_wrong_state(kind, tmp_path):
+    load = partial(grid, 3, invariant=(2, 2, 2))
+    campaigns.search(load, tmp_path, Limits(depth=3), bundle=campaigns.Bundle())
+    path = next(tmp_path.glob(f"pass-1/level-2/*.{kind}"))
+    path.write_bytes(bytes(path.stat().st_size))
+    with pytest.raises(CampaignError, match=f"{kind} is damaged"):
+        campaigns.search(load, tmp_path, bundle=campaigns.Bundle())
+
+
 @pytest.mark.parametrize(
     ("line", "said"),
     [

@@ -21,6 +21,7 @@ A level consists of *parts*, one for each range of heads, and a part of three fi
 
 from __future__ import annotations
 
+import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -45,6 +46,7 @@ _MIX = 0x9E3779B1
 _UNMIX = pow(_MIX, -1, 1 << 32)
 _KEY = 8
 """The bytes of a key.  A *record* is a row and then its key, most significant byte first."""
+_KINDS = ("seen", "keys", "next")
 
 
 def key_of(rank: int, step: int = 0) -> int:
@@ -164,6 +166,8 @@ class Part(NamedTuple):
     start: int
     stop: int
     size: int
+    checksums: Sequence[int] = ()
+    """The CRC-32 of each of its files."""
 
 
 @dataclass(frozen=True)
@@ -187,17 +191,19 @@ class Level:
     def write(self, heads: range, rows: Array, keys: Array) -> Part:
         """Write a part from its sorted rows and their keys."""
         part, order = Part(heads.start, heads.stop, len(rows)), keys.argsort()
-        if part.size:
-            _write(self._file(part, "seen"), rows)
-            _write(self._file(part, "keys"), keys[order].astype("<i8"))
-            _write(self._file(part, "next"), rows[order])
-        return part
+        if not part.size:
+            return part
+        contents = np.ascontiguousarray(rows), keys[order].astype("<i8"), rows[order]
+        for kind, content in zip(_KINDS, contents, strict=True):
+            _write(self._file(part, kind), content)
+        return part._replace(checksums=[zlib.crc32(content.data) for content in contents])
 
-    def verify(self) -> None:
-        """Raise CampaignError if a file has lost some of its states."""
+    def verify(self, *, retired: bool) -> None:
+        """Raise CampaignError if a file has changed: the search would miss states."""
         for part in self._filled():
-            for kind, size in (("seen", self.width), ("keys", _KEY)):
-                if (path := self._file(part, kind)).stat().st_size != part.size * size:
+            for kind, checksum in zip(_KINDS[:2] if retired else _KINDS, part.checksums):  # noqa: B905
+                path = self._file(part, kind)
+                if not path.exists() or zlib.crc32(path.read_bytes()) != checksum:
                     raise CampaignError(f"{path} is damaged: begin again in an empty folder")
 
     def retire(self) -> None:

@@ -296,7 +296,7 @@ class OnDisk(BreadthFirst):
             for number, parts in enumerate(progress["levels"])
         ]
         for level in self._levels:
-            level.verify()
+            level.verify(retired=level is not self._levels[-1])
         deque(self._teacher.catch_up(progress["lessons"]), maxlen=0)
 
     # ---- counterexamples ----
