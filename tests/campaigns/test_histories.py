@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
 from functools import partial
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns
-from comitia.campaigns import Unsplittable, judging
+from comitia.campaigns import CampaignError, Unsplittable, judging
 from comitia.cli import _splitting
 from comitia.cli._judging import How, judge, model_of
 from comitia.cli.history import command
@@ -146,6 +147,53 @@ def test_an_interrupted_check_repeats_no_finished_task(tmp_path, monkeypatch):
         in_parts(path, how(), tmp_path / "parts", Inline(interrupt))
     assert in_parts(path, how(), tmp_path / "parts", engines[1]) == expected
     assert engines[1].tasks == engines[0].tasks - 7
+
+
+def test_a_file_that_was_replaced_with_its_size_and_date_gets_no_old_verdict(tmp_path):
+    def write(read):
+        write_history(path, [*call(1, "write", 1, 1, "a"), *call(1, "read", None, read, "a")])
+        os.utime(path, (1, 1))  # as `cp -p` and archives do
+        return path.stat().st_ctime_ns
+
+    path = tmp_path / "h"
+    first = write(1)
+    assert in_parts(path, how(), tmp_path / "parts")[0] is True
+    while write(2) == first:  # until the clock of the file system has moved
+        pass
+    with pytest.raises(CampaignError, match="another campaign, which has history"):
+        in_parts(path, how(), tmp_path / "parts")
+
+
+def test_a_file_that_grows_while_it_is_read_gets_no_verdict(tmp_path):
+    def grow(number, given):
+        if number == 3:
+            write_history(path, registers(5, 20, wrong=3))
+        return ""
+
+    path = write_history(tmp_path / "h", registers(5, 20))
+    assert "has changed while" in in_parts(path, how(), tmp_path / "parts", Inline(grow))[1]
+
+
+@pytest.mark.parametrize("damage", [bytes, lambda size: b""], ids=["zeros", "empty"])
+@pytest.mark.parametrize("name", ["0-*[0-9]", "0-*.found", "0-*.judged"])
+def test_a_damaged_file_in_the_folder_does_not_hide_operations(name, damage, tmp_path):
+    path, folder = write_history(tmp_path / "h", registers(5, 20)), tmp_path / "parts"
+    in_parts(path, how(), folder)
+    damaged = next(folder.glob(name))
+    damaged.write_bytes(damage(damaged.stat().st_size))
+    for judged in set(folder.glob("*.judged")) - {damaged}:
+        judged.unlink()
+    with pytest.raises(CampaignError, match=f"{damaged.name} is damaged"):
+        in_parts(path, how(), folder)
+
+
+def test_a_long_torn_line_in_the_middle_is_not_taken_for_the_end(tmp_path):
+    asked, answer = call(2, "read", None, list(range(60_000)), "a")
+    events = [*call(1, "write", 1, 1, "a"), asked, json.dumps(answer).partition("]")[0]]
+    path = write_history(tmp_path / "h", [*events, *call(1, "read", None, 1, "a")])
+    assert as_a_whole(path, how())[0] is None
+    ok, said, *_ = in_parts(path, how(), tmp_path / "parts")
+    assert (ok, said) == (None, "line 4: an event does not end with its line")
 
 
 def test_the_command_says_how_to_go_on_after_ctrl_c(tmp_path, monkeypatch):

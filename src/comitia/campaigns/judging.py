@@ -130,7 +130,7 @@ def histories(
         raise Unsplittable("workers can only split a history that is stored in a file")
     bundle = Bundle.around(load) if bundle is None else bundle
     described = {
-        "history": [str(file), file.stat().st_size, file.stat().st_mtime_ns],
+        "history": (stamp := _stamp(file)),
         "model": [type(model).__qualname__, _plain(vars(model))],
         "independent": independent,
         "echo": echo,
@@ -138,11 +138,13 @@ def histories(
         "source files": bundle.digest,
     }
     with claimed(folder, described) as path:
-        file, notes = _unpacked(file, path)
-        buckets = min(max(file.stat().st_size >> 20, BUCKETS.start), BUCKETS.stop)
-        source = Source(file, is_json(file), independent, load, buckets)
+        plain, notes = _unpacked(file, path)
+        buckets = min(max(plain.stat().st_size >> 20, BUCKETS.start), BUCKETS.stop)
+        source = Source(plain, is_json(plain), independent, load, buckets)
         with hired(on, jobs, bundle) as crew:
             joined = Joined(source, _split(crew, source, path))
+            if _stamp(file) != stamp:
+                raise HistoryError("the file has changed while it was read: judge a copy")
             if largest is not None and max(joined.sizes) > largest:
                 raise Unsplittable(
                     f"about {max(joined.sizes):,} operations concern one object, and the memory "
@@ -155,6 +157,12 @@ def histories(
             )
             verdict = _verdict(model, _judge_all(crew, asked, joined.sizes, path))
             return replace(verdict, notes=(*notes, *joined.notes, *crew.notes(), *verdict.notes))
+
+
+def _stamp(file: Path) -> str:
+    """Return a text that changes with the file, even if a copy keeps its size and its date."""
+    status = file.stat()
+    return f"{file}, {status.st_size} bytes, at {status.st_mtime_ns} and {status.st_ctime_ns} ns"
 
 
 def _plain(attributes: dict[str, Any]) -> dict[str, str]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import pickle
 import re
+import zlib
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -23,6 +24,7 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Any
 
+from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.folder import must_see, whole
 from comitia.campaigns.hashing import steady
 from comitia.history import Event, HistoryError, Model, Operation, operations
@@ -70,6 +72,13 @@ class Source:
                 data += file.readline()
         with self.placed(first):
             return first, text_of(data)[0]
+
+    def goes_on_after(self, stretch: range) -> bool:
+        """Return whether a line with some text begins after `stretch`."""
+        with self.file.open("rb") as file:
+            file.seek(stretch.stop - 1)
+            file.readline()
+            return any(line.strip() for line in file)
 
     def lines_before(self, place: int) -> int:
         """Return the number of lines that end before this byte."""
@@ -131,7 +140,7 @@ def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
     with source.placed(first):
         entries = json_values(text) if source.is_json else edn.items(text)
         found = collected(text, entries, echoes=not source.is_json)
-        if found.notes and source.text(range(stretch.stop, stretch.stop + (1 << 16)))[1].strip():
+        if found.notes and source.goes_on_after(stretch):
             last = edn.line_of(text, len(text) - 1)
             raise Unsplittable(f"line {last}: an event does not end with its line")
         events = keyed(found.events, source.independent)
@@ -237,16 +246,24 @@ def _outline(placed: Sequence[Placed]) -> list[Placed]:
 def store(path: Path, value: Any) -> None:
     """Write a value that `stored` reads."""
     with whole(path) as file:
-        pickle.dump(value, file)
+        file.write(_pickled(value))
 
 
 def stored(path: Path) -> Any:
     """Return the value that `store` has written."""
-    return _unpickled(path.read_bytes())
+    return _unpickled(path.read_bytes(), path)
 
 
-def _unpickled(data: bytes) -> Any:
-    return pickle.loads(data)  # noqa: S301 - the folder is the campaign's own
+def _pickled(value: Any) -> bytes:
+    """Return `value` with a checksum: an operation that gets lost may be the wrong one."""
+    data = pickle.dumps(value)
+    return zlib.crc32(data).to_bytes(4) + data
+
+
+def _unpickled(data: bytes, path: Path) -> Any:
+    if len(data) <= 4 or zlib.crc32(data[4:]).to_bytes(4) != data[:4]:
+        raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+    return pickle.loads(data[4:])  # noqa: S301 - the folder is the campaign's own
 
 
 def _write_buckets(source: Source, model: Model, found: list[Operation], out: Path) -> list[int]:
@@ -254,7 +271,7 @@ def _write_buckets(source: Source, model: Model, found: list[Operation], out: Pa
     buckets: list[list[Operation]] = [[] for _ in range(source.buckets)]
     for part, some in model.parts(found).items():
         buckets[source.bucket(part)] += some
-    pickled = [pickle.dumps(bucket) if bucket else b"" for bucket in buckets]
+    pickled = [_pickled(bucket) for bucket in buckets]
     places = accumulate(map(len, pickled), initial=8 * (source.buckets + 1))
     with whole(out) as file:
         file.writelines([array("q", places).tobytes(), *pickled])
@@ -265,11 +282,11 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
     """Yield the operations that a file has in these buckets."""
     with path.open("rb") as file:
         file.seek(8 * buckets.start)
-        places = array("q", file.read(8 * (len(buckets) + 1)))
+        size = 8 * (len(buckets) + 1)
+        places = array("q", file.read(size).ljust(size, b"\0"))
         file.seek(places[0])
         for start, stop in pairwise(places):
-            if stop > start:
-                yield from _unpickled(file.read(stop - start))
+            yield from _unpickled(file.read(stop - start), path)
 
 
 # ---- in the driver ----
