@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import zipfile
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 
 from comitia import campaigns
 from comitia.campaigns import Bundle, CampaignError, crew, simulating
+from comitia.campaigns.engines import Engine
 from comitia.campaigns.folder import claimed
 from comitia.campaigns.ranges import Ranges
 from comitia.cli.sim import command
@@ -191,6 +192,19 @@ def test_no_seed_is_blamed_when_the_whole_engine_fails(tokens, tmp_path):
     with Fails(1) as engine, pytest.raises(CampaignError, match=r"no task: .* scheduler is gone"):
         campaigns.seeds(tokens("PASSES"), range(10**9), CALM, on=engine, jobs=1, out="out")
     assert "lost" not in (tmp_path / "out/results.jsonl").read_text()
+
+
+def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
+    class Silent(Executor):
+        def submit(self, function, /, *arguments):
+            return Future()
+
+    monkeypatch.setattr(crew, "LOOK_S", 0)
+    workers = crew.Crew(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
+    workers.give(None, 300, hash_of_a_word)
+    for waits in (workers.take, workers.greet):
+        with pytest.raises(CampaignError, match="connection to the cluster is lost"):
+            waits()
 
 
 def test_a_worker_with_another_version_is_refused(tokens, monkeypatch):

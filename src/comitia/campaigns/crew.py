@@ -7,7 +7,7 @@ import sys
 import time
 import uuid
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future, wait
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -29,6 +29,8 @@ HALVINGS = 4
 """The number of times that the driver halves a lost piece of work before it gives up."""
 RECOUNT_S = 10.0
 """The driver asks this often how many slots the engine has."""
+LOOK_S = 1.0
+"""While it waits for answers, the driver looks this often whether the engine is still there."""
 
 
 class Crew:
@@ -74,7 +76,7 @@ class Crew:
 
     def take(self) -> tuple[Any, Answer]:
         """Wait for the next answer."""
-        done = wait(self._out, return_when=FIRST_COMPLETED).done
+        done = self._some_of(self._out)
         future = next(future for future in self._out if future in done)
         tag = self._out.pop(future)
         try:
@@ -88,6 +90,7 @@ class Crew:
         why = ""
         for _ in range(3):
             future = self._submit(PATIENCE_S, iter, ((),))
+            self._some_of([future])
             try:
                 answer = future.result()
             except (Exception, CancelledError) as error:  # noqa: BLE001 - as above
@@ -149,6 +152,13 @@ class Crew:
         with suppress(CampaignError), self._reaching():
             submit = self._engine.executor.submit
             wait([submit(dismiss, self.campaign) for _ in range(self._slots)], timeout=2)
+
+    def _some_of(self, futures: Collection[Future[Answer]]) -> set[Future[Answer]]:
+        """Wait until some of `futures` are done, and return those."""
+        while not (done := wait(futures, LOOK_S, FIRST_COMPLETED).done):
+            if self._engine.gone():
+                raise CampaignError("the connection to the cluster is lost")
+        return done
 
     def _abandon(self) -> None:
         for future in self._out:

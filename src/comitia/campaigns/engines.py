@@ -36,6 +36,8 @@ class Engine:
     """Returns how many tasks can run at once; a cluster may grow and shrink."""
     local: bool = False
     """The workers are threads of the driver, and their children see its files and modules."""
+    gone: Callable[[], bool] = lambda: False
+    """Returns True once the connection is lost for good; Dask then leaves its futures pending."""
 
 
 @contextmanager
@@ -50,7 +52,11 @@ def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
     elif _DASK.fullmatch(on):
         with _dask(on) as client:
             executor = client.get_executor(pure=False)  # or it would not repeat a lost task
-            yield Engine(executor, lambda: jobs or sum(client.nthreads().values()))
+            yield Engine(
+                executor,
+                lambda: jobs or sum(client.nthreads().values()),
+                gone=lambda: client.status in ("closing", "closed"),
+            )
     elif _SPARK.fullmatch(on):
         with _spark(on) as context:
             yield Engine(SparkJobs(context), lambda: jobs or context.defaultParallelism)
