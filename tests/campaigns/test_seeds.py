@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import io
+import math
 import signal
 import subprocess
 import sys
+import time
 import zipfile
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -17,7 +20,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia import campaigns
-from comitia.campaigns import Bundle, CampaignError, crew, simulating
+from comitia.campaigns import Bundle, CampaignError, child, crew, simulating
 from comitia.campaigns.engines import Engine
 from comitia.campaigns.folder import claimed
 from comitia.campaigns.ranges import Ranges
@@ -228,6 +231,40 @@ def test_children_have_the_hash_seed_of_the_driver_and_not_that_of_their_worker(
         monkeypatch.setenv("PYTHONHASHSEED", "0")  # as Spark does
         workers.give(None, 300, hash_of_a_word)
         assert workers.take()[1].items() == [expected]
+
+
+DEAF = """
+import signal
+
+
+def alarm():
+    yield None
+    yield signal.getsignal(signal.SIGALRM), signal.getitimer(signal.ITIMER_REAL)[0]
+
+
+def hangs(mark):
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # as in compiled code, where no handler runs
+    yield None
+    mark.touch()
+    signal.pause()
+"""
+
+
+def test_a_child_that_cannot_listen_is_killed_or_ends_by_an_alarm(tmp_path, monkeypatch):
+    (tmp_path / "deaf.py").write_text(DEAF)
+    monkeypatch.syspath_prepend(tmp_path)
+    deaf, mark = import_module("deaf"), tmp_path / "hangs"
+    del sys.modules["deaf"]
+    monkeypatch.setitem(sys.modules, "deaf", deaf)
+    with crew.hired("processes", 1, Bundle()) as workers:
+        workers.give(None, math.inf, deaf.alarm)
+        [(handler, seconds)] = workers.take()[1].items()
+        assert (handler, seconds > child.STARTING_S) == (signal.SIG_DFL, True)
+        workers.give(None, math.inf, deaf.hangs, mark)
+        while not mark.exists():
+            time.sleep(0.02)
+        [process] = [it.process for it in child._children if it.campaign == workers.campaign]
+    assert process.returncode == -signal.SIGKILL
 
 
 def test_a_bundle_has_the_imported_modules_and_no_other_files(tokens, tmp_path):

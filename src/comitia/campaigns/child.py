@@ -39,6 +39,10 @@ STARTING_S = 300.0
 """The time that a task may take for its first item, before which it imports its modules."""
 LAST_WORDS_S = 10.0
 """The time in which a child that hangs may say where."""
+UNATTENDED_S = 60.0
+"""A child ends by itself when it is silent this much longer than its worker would have waited."""
+LONGEST_S = 1e6
+"""The longest wait, eleven days; the system's timers refuse a much longer one."""
 
 _ITEM, _DONE, _RAISED, _LOST = b"i", b"d", b"r", b"l"
 """The first byte of a child's message."""
@@ -104,9 +108,9 @@ class _Child:
 
     def ask(self, task: bytes, patience_s: float) -> Answer:
         """Run `task`; give it up when it shows no sign of life for `patience_s`."""
-        answer, limit_s = Answer(), STARTING_S
+        answer, limit_s, patience_s = Answer(), STARTING_S, min(patience_s, LONGEST_S)
         try:
-            self._pipe.send_bytes(task)
+            self._pipe.send((task, patience_s))
             while self._pipe.poll(limit_s):
                 message, limit_s = self._pipe.recv_bytes(), patience_s
                 kind, body = message[:1], message[1:]
@@ -131,6 +135,10 @@ class _Child:
     def end(self) -> None:
         """Close the pipe, upon which the child cleans up; kill a child that does not."""
         self._pipe.close()
+        self.reap()
+
+    def reap(self) -> None:
+        """Wait for a child that was told to end; one that hangs in compiled code cannot listen."""
         try:
             self.process.wait(1)
         except subprocess.TimeoutExpired:
@@ -186,6 +194,8 @@ def dismiss(campaign: str) -> None:
             child.end()
         else:
             child.process.terminate()  # the thread that attends it does the rest
+    for child in mine:
+        child.reap()
 
 
 # ---- in the child ----
@@ -214,30 +224,34 @@ def serve(descriptor: int) -> None:
     """Run the tasks that arrive, until the worker goes away or none has come for a long time."""
     pipe = Connection(descriptor)
     os.set_inheritable(descriptor, False)
-    tasks: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+    tasks: queue.SimpleQueue[tuple[bytes, float]] = queue.SimpleQueue()
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)  # unlike `listen`, this needs no interpreter
     signal.signal(signal.SIGTERM, lambda *_: _leave())
 
     def listen() -> None:
         with suppress(EOFError, OSError):
             while True:
-                tasks.put(pipe.recv_bytes())
+                tasks.put(pipe.recv())
         _leave()  # even if the task hangs
 
     threading.Thread(target=listen, daemon=True).start()
     with suppress(queue.Empty, OSError, KeyboardInterrupt):
         while True:
-            pipe.send_bytes(_run(tasks.get(timeout=IDLE_S), pipe))
+            pipe.send_bytes(_run(*tasks.get(timeout=IDLE_S), pipe))
+            signal.alarm(0)
     _leave()
 
 
-def _run(task: bytes, pipe: Connection) -> bytes:
+def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
     """Send the items of `task`, and return the message that ends it."""
     from comitia.kernel.blame import RAISED, culprit
 
+    signal.setitimer(signal.ITIMER_REAL, STARTING_S + UNATTENDED_S)
     try:
         function, arguments = _loads(task)
         for item in function(*arguments):
+            signal.setitimer(signal.ITIMER_REAL, patience_s + UNATTENDED_S)
             pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))
     except KeyboardInterrupt as error:
         return _LOST + culprit(error)[1].replace("raised KeyboardInterrupt", "still ran").encode()
