@@ -68,6 +68,7 @@ class Dies(Passes):
 
 class Hangs(Passes):
     def among_three(self):
+        os.mkdir("hangs")
         threading.Event().wait()
 
 

@@ -12,6 +12,7 @@ import zipfile
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
 from importlib import import_module
+from multiprocessing.connection import Connection
 from pathlib import Path
 
 import pytest
@@ -136,12 +137,24 @@ def test_a_seed_that_kills_its_process_is_named_and_the_others_are_run(tokens, t
 
 
 @slow
-def test_a_seed_that_hangs_is_ended_and_its_step_is_named(tokens):
+def test_a_seed_that_hangs_is_ended_and_its_step_is_named(tokens, tmp_path, monkeypatch):
+    def poll(pipe, seconds, real=Connection.poll, mark=tmp_path / "hangs"):
+        """Let the time of a seed begin when it hangs, so that a slow machine loses no other."""
+        if seconds != 0.25:
+            return real(pipe, 250)
+        while not mark.exists():
+            if real(pipe, 0.02):
+                return True
+        if not (said := real(pipe, seconds)):
+            mark.rmdir()
+        return said
+
+    monkeypatch.setattr(Connection, "poll", poll)
     first = with_three(tokens, range(20))[0]
     span = range(first, first + 2)
-    results = campaigns.seeds(tokens("HANGS"), span, CALM, jobs=1, timeout_s=3)
+    results = campaigns.seeds(tokens("HANGS"), span, CALM, jobs=1, timeout_s=0.25)
     assert list(results.lost) == with_three(tokens, span)
-    assert "did not end within 3 s: Hangs.among_three still ran" in results.lost[first]
+    assert "did not end within 0.25 s: Hangs.among_three still ran" in results.lost[first]
     assert results.tally.seeds == 1
 
 
