@@ -138,9 +138,9 @@ def _files(name: str) -> dict[str, Path]:
         spec = None
     if spec is None:
         return {}
-    places = spec.submodule_search_locations or ([spec.origin] if spec.has_location else [])
+    places = spec.submodule_search_locations or ([str(spec.origin)] if spec.has_location else [])
     files = {}
-    for place in (Path(str(place)).absolute() for place in places):
+    for place in (Path(place).absolute() for place in places):
         if place.is_relative_to(sysconfig.get_path("stdlib")) and not _is_installed(place):
             continue
         for path in (place, *place.rglob("*")):
