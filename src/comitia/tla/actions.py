@@ -417,7 +417,7 @@ class Actions:
 
     def _let(self, node: s.Let, here: Here) -> list[ast.stmt]:
         steps: list[ast.stmt] = []
-        for definition in node.definitions:
+        for count, definition in enumerate(node.definitions, 1):
             scope = here.around.scope
             if isinstance(definition.body, s.Instance):
                 scope = scope.within({})
@@ -426,7 +426,8 @@ class Actions:
                 continue
             local = None
             if here.search.primes:
-                local = self.compiler.local_definition(definition, self._around(here))
+                rest = s.Let(node.place, node.definitions[count:], node.body)
+                local = self.compiler.local_definition(definition, rest, self._around(here))
             if local is None:
                 inner = scope.within({})
                 inner.names[definition.name] = Operator(definition, inner)
@@ -521,7 +522,7 @@ class Actions:
         """An operator's body, with arguments that are values computed once."""
         compiler, steps, outside = self.compiler, list[ast.stmt](), here.around.scope
         body, inner = compiler.inlined(meaning, arguments, here.around)
-        if not compiler.primes_parameters(meaning):
+        if not compiler.primes(meaning, arguments, outside):
             now = self._around(here)
             for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
                 depends = compiler.traits(argument, outside)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -270,7 +271,7 @@ class Compiler:
         """The outermost of them that was met again."""
         self._still = False
         """Does a variable that an action only leaves unchanged count as unused?"""
-        self._priming: dict[Operator, bool] = {}
+        self._priming: dict[Operator, set[int]] = {}
         self._truths: set[str] = set()
         """Operators that are certain to say TRUE or FALSE."""
         self.replaced: dict[Any, Meaning] = {}
@@ -420,6 +421,13 @@ class Compiler:
             meaning, arguments = self.meaning(node, scope)
         except SpecError:
             return found
+        if self.primes(meaning, node.arguments, scope):
+            called = self._resolved(meaning)
+            assert called is not None
+            fits = len(called.definition.parameters) == len(node.arguments)
+            if fits and not self.is_recursive(called):
+                body, inner = self.inlined(called, node.arguments, Around(scope, NOW, THEN))
+                return self.traits(body, inner.scope)
         for argument in arguments:
             found |= self.traits(argument, scope)
         return found | self.traits_of(meaning)
@@ -469,30 +477,74 @@ class Compiler:
         body = operator.definition.body
         return isinstance(body, s.Node) and _mentions(body, operator.definition.name)
 
-    def primes_parameters(self, operator: Operator) -> bool:
-        """Does the body ask for an argument in the next state?  Then it is put in by name."""
+    # A value that is computed once belongs to one state.  So an argument or a definition of LET
+    # that stands under a prime is put in by name.
+
+    def primes(self, meaning: Meaning, arguments: list[s.Node], scope: Scope) -> set[int]:
+        """Return the places of the arguments that `meaning` asks for in the next state."""
+        called = self._resolved(meaning) if arguments else None
+        if called is None:
+            return set()
+        for parameter, argument in zip(called.definition.parameters, arguments, strict=False):
+            handed = self._resolved(ByName(argument, scope)) if parameter.arity else None
+            if handed is not None and self._primed_parameters(handed):
+                return set(range(len(arguments)))  # it may be applied to any of them
+        return self._primed_parameters(called)
+
+    def _resolved(self, meaning: Meaning) -> Operator | None:
+        """Return the definition or the LAMBDA for which `meaning` stands."""
+        match meaning:
+            case Operator():
+                return meaning
+            case ByName(node=s.Lambda() as node):
+                definition = s.Definition(node.place, "LAMBDA", node.parameters, node.body)
+                return Operator(definition, meaning.scope)
+            case ByName(node=s.Apply(arguments=[]) as node):
+                with suppress(SpecError):
+                    return self._resolved(self.meaning(node, meaning.scope)[0])
+        return None
+
+    def _primed_parameters(self, operator: Operator) -> set[int]:
+        definition = operator.definition
+        if not definition.parameters or not isinstance(definition.body, s.Node):
+            return set()
         if operator not in self._priming:
-            self._priming[operator] = False
-            names = frozenset(_parameters(operator.definition))
-            body = operator.definition.body
-            assert isinstance(body, s.Node)
-            self._priming[operator] = bool(names) and self._primed(
-                body, names, operator.scope, False
-            )
+            self._priming[operator] = set()
+            names = [parameter.name for parameter in definition.parameters]
+            inner = operator.scope.within(dict.fromkeys(names, Value(None)))
+            found = self._primed(definition.body, inner, False)
+            self._priming[operator] = {at for at, each in enumerate(names) if each in found}
         return self._priming[operator]
 
-    def _primed(self, node: s.Node, names: frozenset[str], scope: Scope, primed: bool) -> bool:
+    def _primed(self, node: s.Node, scope: Scope, under: bool) -> set[str]:
+        """Return the names that `node` asks for in the next state; `under`: it has a prime."""
+        if isinstance(node, s.Let):
+            scope = scope.within({})
+            scope.names.update({d.name: Operator(d, scope) for d in node.definitions})
+            found = self._primed(node.body, scope, under)
+            for definition in reversed(node.definitions):
+                own, body = _parameters(definition), definition.body
+                parts = [bound.over for bound in definition.function or () if bound.over]
+                parts += [body] if isinstance(body, s.Node) else []
+                inner = scope.within(dict.fromkeys(own, Value(None)))
+                for part in parts:
+                    found |= self._primed(part, inner, under or definition.name in found) - {*own}
+            return found
+        found, places = set(), set[int]()
         if isinstance(node, s.Apply):
-            if primed and node.name in names:
-                return True
-            primed = primed or node.name in ("'", "UNCHANGED", "ENABLED")
-            if not primed and node.arguments and not node.path:
-                meaning = scope.get(node.name)
-                primed = isinstance(meaning, Operator) and self.primes_parameters(meaning)
-                primed = primed or isinstance(meaning, ByName)
-        elif isinstance(node, s.Subscripted):
-            primed = True
-        return any(self._primed(part, names, scope, primed) for part in _all_parts(node))
+            if under and not node.path:
+                found.add(node.name)
+            if node.name in ("'", "UNCHANGED", "ENABLED"):
+                under = True
+            elif node.arguments and node.name not in CORE:
+                with suppress(SpecError):
+                    places = self.primes(self.meaning(node, scope)[0], node.arguments, scope)
+            # The arguments of an instance follow, and may stand for its variables.
+            places = places.union(range(len(node.arguments), len(_all_parts(node))))
+        under = under or isinstance(node, s.Subscripted)
+        for at, part in enumerate(_all_parts(node)):
+            found |= self._primed(part, scope, under or at in places)
+        return found
 
     # Names.
 
@@ -704,7 +756,14 @@ class Compiler:
                 node.place,
             )
         traits = self.traits_of(meaning)
-        if traits & LOCAL or self.primes_parameters(meaning) or self._reads_barred(around, traits):
+        primes = self.primes(meaning, arguments, around.scope)
+        if (primes or traits & LOCAL) and self.is_recursive(meaning):
+            raise SpecError(
+                f"{definition.name} is recursive, and a checker cannot follow the primes here: "
+                "define it outside of LET and without primes, and give it primed arguments",
+                node.place,
+            )
+        if traits & LOCAL or primes or self._reads_barred(around, traits):
             return self.expression(*self.inlined(meaning, arguments, around))
         key, traits = self.function_of(meaning, traits)
         states = []
@@ -960,7 +1019,7 @@ class Compiler:
             inner = around.scope.within({})
             inner.names.update(self.inner(first, inner))
             return self.expression(rest, around.inside(inner))
-        local = self.local_definition(first, around)
+        local = self.local_definition(first, rest, around)
         if local is None:
             inner = around.scope.within({})
             inner.names[first.name] = Operator(first, inner)
@@ -970,10 +1029,11 @@ class Compiler:
         return call(function([meaning.python], self.expression(rest, around.inside(inner))), value)
 
     def local_definition(
-        self, definition: s.Definition, around: Around
+        self, definition: s.Definition, rest: s.Node, around: Around
     ) -> tuple[Local, ast.expr] | None:
         """Return a definition of LET as a Python variable; None where it has to be put in by name:
-        one that speaks of the next state, or does not depend on what is around it."""
+        one that speaks of the next state, has a prime in the `rest` of the LET, or does not depend
+        on what is around it."""
         inner = around.scope.within({})
         operator = Operator(definition, inner)
         inner.names[definition.name] = operator
@@ -982,6 +1042,8 @@ class Compiler:
             traits & ACTION
             or not traits & (LOCAL | STATE)
             or isinstance(definition.body, s.Instance)
+            or self._primed_parameters(operator)
+            or (traits & STATE and definition.name in self._primed(rest, inner, False))
         ):
             return None
         own = self.fresh()
