@@ -347,3 +347,44 @@ def test_an_action_may_choose_a_value_for_many_variables(spec):
         spec(body + "\nCan == ENABLED Next", "INIT Init NEXT Next INVARIANT Can").check().states
         == 2
     )
+
+
+PAIRS = """
+CONSTANT P
+VARIABLE x
+Init == x \\in P \\X P
+Next == UNCHANGED x
+Merged == {[p \\in P |-> CHOOSE q \\in P : TRUE]}
+Texts == Permutations({"a", "b"})
+Three == 3
+Outside == x[3] = x[1]
+Each == \\A i \\in DOMAIN x : <>(x[i] \\in P)
+"""
+
+
+@pytest.mark.parametrize(
+    ("config", "reason"),
+    [
+        ("SYMMETRY Merged", "permutations of model values, and Merged has"),
+        ("SYMMETRY Texts", "permutations of model values, and Texts has"),
+        ("SYMMETRY Three", "3 is no set"),
+        ("PROPERTY Outside", "line 11, .* outside the domain"),
+        ("VIEW Outside", "line 11, .* outside the domain"),
+        ("PROPERTY Each", "line 12, .* must be constant"),
+    ],
+)
+def test_a_configuration_that_has_no_meaning_is_refused(spec, config, reason):
+    with pytest.raises(SpecError, match=reason):
+        spec(PAIRS, f"CONSTANT P = {{a, b}} INIT Init NEXT Next {config}").check()
+
+
+@pytest.mark.parametrize(("first", "run"), [(0, [0, 2]), (1, []), (5, [])])
+def test_a_promise_is_due_only_in_the_runs_of_its_premise(spec, first, run):
+    body = f"""
+VARIABLE x
+Spec == x \\in 0..1 /\\ [][x' = IF x < 2 THEN x + 2 ELSE x]_x
+P == x = {first} => (x = 2 ~> x = 7)
+"""
+    report = spec(body, "SPECIFICATION Spec PROPERTY P").check()
+    assert report.outcome == ("broken" if run else "holds")
+    assert [state["x"] for _, state in report.story or ()] == run

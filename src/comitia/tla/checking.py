@@ -356,10 +356,10 @@ def check(
         note = f"{spec.module.name} has no variables: only its assumptions were checked"
         return Report(Outcome.HOLDS, cautions=[note])
     with spec.running:
-        space = SpecSpace(spec)
+        space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.
         search = SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs)
-        report = search.run()
+        report: Report = spec.run(search.run)
         if spec.config.postcondition:
             search.judge_end(report)
         return report

@@ -16,7 +16,7 @@ from itertools import pairwise
 from comitia.kernel.components import components
 from comitia.tla import syntax as s
 from comitia.tla.errors import SpecError
-from comitia.tla.expressions import ACTION, TEMPORAL
+from comitia.tla.expressions import ACTION, STATE, TEMPORAL
 from comitia.tla.packed import Packed, Questions
 from comitia.tla.scopes import ByName, Operator, Value
 from comitia.tla.spec import Behaviour
@@ -154,6 +154,8 @@ class Claims:
         for bound in node.bounds:
             if bound.over is None:
                 raise SpecError("a checker needs a set here: write \\in", node.place)
+            if self.depends(ByName(bound.over, formula.scope)) & (STATE | ACTION):
+                raise SpecError("around a formula about runs, a set must be constant", node.place)
             for pattern in bound.patterns:
                 values = ordered(self.spec.predicate(ByName(bound.over, formula.scope))(()))
                 names = (pattern,) if isinstance(pattern, str) else pattern
@@ -408,6 +410,9 @@ def refuted(claims: Claims, graph: Graph, first: list[Packed]) -> Counterexample
             for way in claims.false(formula):
                 begin = [state for state in first if all(test(state, state) for test in way.first)]
                 stages: list[dict[Packed, Packed | None]] = []
+                if way.due is not None and way.due.since is not None:
+                    stages.append(unkept(graph, begin, Due(None, _never)))
+                    begin = [state for state in stages[-1] if way.due.since(state, state)]
                 for test in way.through:
                     stages.append(unkept(graph, begin, way.due or Due(None, _never)))
                     begin = [state for state in stages[-1] if test(state, state)]
@@ -435,9 +440,7 @@ def unkept(graph: Graph, first: list[Packed], due: Due) -> dict[Packed, Packed |
     def open_(state: Packed) -> bool:
         return not due.test(state, state)
 
-    since = due.since
-    begin = first if since is None else [state for state in graph.after if since(state, state)]
-    found: dict[Packed, Packed | None] = {state: None for state in begin if open_(state)}
+    found: dict[Packed, Packed | None] = {state: None for state in first if open_(state)}
     level = list(found)
     for state in level:  # grows while it is read
         for after in graph.after[state]:

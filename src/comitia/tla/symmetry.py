@@ -10,7 +10,7 @@ from comitia.check.packing import MASK
 from comitia.check.system import SystemSpace
 from comitia.tla.errors import SpecError
 from comitia.tla.spec import Spec, State
-from comitia.tla.values import Function, ModelValue, Truth, ordered
+from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
 class Choice(dict[int, tuple[int, "Choice"]]):
@@ -62,8 +62,14 @@ def permutations(spec: Spec) -> Iterator[Mapping[Any, Any]]:
     turns: list[Mapping[Any, Any]] = []
     for name in spec.config.symmetry:
         for turn in ordered(spec.predicate(name)(())):
-            if not isinstance(turn, Function):
-                raise SpecError("SYMMETRY wants permutations of model values")
+            if not (
+                isinstance(turn, Function)
+                and {*turn} == {*turn.values()}
+                and all(type(value) is ModelValue for value in turn)
+            ):
+                raise SpecError(
+                    f"SYMMETRY wants permutations of model values, and {name} has {show(turn)}"
+                )
             turns.append(turn)
     yield from group(turns)
 
