@@ -145,3 +145,33 @@ def test_a_false_part_is_quoted_alone_wherever_it_stands(spec, action: str) -> N
     found = spec(f"VARIABLE x\nInit == x = 1\nReset == {action}\nNext == Reset")
     (refusal,) = Reasons(found).of((1,), (0,))
     assert [text for text, _ in refusal.false] == ["x > 1"]
+
+
+@pytest.mark.parametrize("lines", [[], [{"action": "Delete"}], [{"outbox": ["z"]}, {}]])
+def test_a_trace_in_which_nothing_can_be_compared_is_no_success(outbox, lines) -> None:
+    code, said = check(*lines)
+    assert code == 2
+    assert "nothing to compare" in said
+
+
+def test_a_field_that_only_another_action_has_is_named_as_not_compared(spec) -> None:
+    body = "VARIABLE x\nInit == x = 0\nA == \\E n \\in 1..2 : x' = n\nB == x' = 0\nNext == A \\/ B"
+    assert follow(spec(body), read_trace(['{"event": "B", "n": 7}'])).unknown == ["n"]
+
+
+@pytest.mark.parametrize(
+    ("formula", "reason"),
+    [
+        ("x \\in {} /\\ [][x' = 1]_x", "no state fulfils"),
+        ("x = 0 /\\ [][x' = 1]_x /\\ [][x' = 2]_x", "only one"),
+    ],
+)
+def test_a_specification_that_no_trace_can_follow_is_refused(spec, formula, reason) -> None:
+    with pytest.raises(tla.SpecError, match=reason):
+        follow(spec(f"VARIABLE x\nSpec == {formula}"), read_trace(['{"event": "Next"}']))
+
+
+def test_a_file_that_is_no_text_is_refused(outbox) -> None:
+    Path("n1.steps").write_bytes(b"\x80\x04")
+    words = ["trace", "check", "n1.steps", "--spec", "Outbox.tla", "--constant", "Messages={a}"]
+    assert "is no text" in CliRunner().invoke(main, words).output

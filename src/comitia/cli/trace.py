@@ -88,7 +88,10 @@ def check(
             print(f"{'✔' if compared.refusal is None else '✘'} {compared}")
         sys.exit(0 if compared.refusal is None else 1)
     if path is None or protocol is not None:
-        raise click.UsageError(f"{trace} is a file of a program's steps: give only --spec FILE")
+        raise click.UsageError(
+            f"{trace} is a file of a program's steps: give only --spec FILE; for the steps of "
+            "nodes, name their folder"
+        )
     spec = loaded(recording(path, config, constants, (), ()))
     try:
         # The specification may print.
@@ -96,6 +99,10 @@ def check(
             found = follow(spec, read_trace(lines))
     except SpecError as error:
         raise click.UsageError(str(error)) from error
+    except UnicodeDecodeError as error:
+        raise click.UsageError(
+            f"{trace} is no text in UTF-8; for the steps of nodes, name their folder"
+        ) from error
     if output == "json":
         print(json.dumps(found.as_json()))
     else:

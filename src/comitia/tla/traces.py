@@ -110,22 +110,29 @@ class Follower:
     def __init__(self, spec: Spec) -> None:
         if not spec.variables or not spec.behaviour.steps:
             raise SpecError(f"{spec.module.name} has no steps that a trace could take")
+        if len(spec.behaviour.steps) > 1:
+            place = spec.behaviour.steps[1][0].node.place
+            raise SpecError("a trace can follow only one [][Next]_vars: join the actions", place)
         self.spec, self.reasons = spec, Reasons(spec)
         self.parameters = self.reasons.parameters()
-        self.chosen = {
-            name: {variable for part, _, _ in self.reasons.parts for variable, _ in part.chosen}
-            for name in self.parameters
-        }
+        self.chosen: dict[str, set[str]] = {name: set() for name in self.parameters}
+        for part, _, _ in self.reasons.parts:
+            self.chosen[part.name].update(variable for variable, _ in part.chosen)
         self._all = Named(spec.actions, spec.behaviour.steps[0][0])
         self._by_event: dict[str | None, Named] = {None: self._all}
 
     def follow(self, lines: Iterable[Line]) -> Followed:
         """Return how far the specification allows `lines`."""
         possible, found = list(dict.fromkeys(self.spec.first())), Followed()
+        if not possible:
+            raise SpecError("no state fulfils the initial predicate", self.spec.module.place)
         unknown: dict[str, None] = {}
+        told = False
         for line in lines:
             self._must_exist(line)
             unknown |= dict.fromkeys(a for a in line.arguments if not self._is_parameter(a, line))
+            known = any(self._is_parameter(name, line) for name in line.arguments)
+            told = told or known or bool(line.event or line.state)
             if found.lines == 0 and line.event is None:
                 after = [state for state in possible if not self.differs(line, state)]
             else:
@@ -140,6 +147,8 @@ class Follower:
                 )
             possible = after
             found.lines += 1
+        if not told:
+            raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
         found.unknown = list(unknown)
         return found
 
