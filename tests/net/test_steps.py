@@ -118,3 +118,36 @@ def test_an_incomplete_record_is_refused_with_the_reason(tmp_path, prepare, reas
     prepare(tmp_path)
     with pytest.raises(TraceError, match=reason):
         read(tmp_path)
+
+
+def test_a_loss_shows_although_the_next_change_makes_up_for_it(tmp_path):
+    node, recorder = started(tmp_path)
+    for page in "ab":
+        write(node, recorder, page)
+    node, recorder = started(tmp_path, "a")
+    recorder.stepped(node)  # the start changes nothing
+    write(node, recorder, "b")
+    assert ["".join(each.pages) for each in read(tmp_path)] == ["a", "ab", "a", "ab"]
+
+
+def test_a_folder_with_two_clusters_is_refused(tmp_path):
+    started(tmp_path)  # killed before its first write
+    write(*started(tmp_path), "a")
+    assert len(read(tmp_path)) == 1
+    write(*started(tmp_path), "a")
+    with pytest.raises(TraceError, match=r"n1-0003.steps with an empty disk.*two clusters"):
+        read(tmp_path)
+
+
+def test_a_missing_file_is_named(tmp_path):
+    for pages in ("", "a", "aa"):
+        write(*started(tmp_path, pages), "a")
+    (tmp_path / "n1-0002.steps").unlink()
+    with pytest.raises(TraceError, match=r"but no n1-0002\.steps"):
+        read(tmp_path)
+
+
+def test_a_release_without_a_turn_is_damage(tmp_path):
+    started(tmp_path)[1].released()
+    with pytest.raises(TraceError, match="is damaged"):
+        read(tmp_path)

@@ -77,18 +77,20 @@ class Recorder:
         self._names = {name for each in protocol.specifications for name in each.watch}
         self._last: Attributes = {}
         self._steps: list[Attributes] = []
+        self._fresh = True
 
     def start(self, node: Node, new: bool) -> None:
         """Begin a file with `node` as it was restored.  Raises OSError."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        self._path = self._folder / f"n{node.id}-{len(_files(self._folder, node.id)) + 1:04}.steps"
+        self._path = self._folder / _name(node.id, len(_files(self._folder, node.id)) + 1)
         self._path.touch(0o600, exist_ok=False)  # it holds the values of clients
         self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
 
     def stepped(self, node: Node) -> None:
-        """`node` has taken a step."""
-        if changes := self._changes(node):
+        """`node` has taken a step.  The first one always counts: it shows what the disk has kept."""
+        if (changes := self._changes(node)) or self._fresh:
             self._steps.append(changes)
+        self._fresh = False
 
     def taken(self) -> None:
         """The state after these steps goes to the disk.  Raises OSError."""
@@ -195,7 +197,9 @@ class Recording:
                 durable = _after(durable, step)
                 yield Step(at_ns, path, _node(kind, id, durable))
 
-        for path in _files(self._folder, id):
+        for number, path in enumerate(_files(self._folder, id), 1):
+            if path.name != _name(id, number):
+                raise TraceError(f"{self._folder} has {path.name}, but no {_name(id, number)}")
             for record in _records(path):
                 match record:
                     case Start():
@@ -203,23 +207,35 @@ class Recording:
                         turns = [turn for _, turn in waiting]
                         for turn in turns[: _survivors(kind, durable, turns, restored)]:
                             yield from release(turn.at_ns)
+                        if record.new and durable and not _same(kind, durable, restored):
+                            raise TraceError(
+                                f"n{id} begins {path.name} with an empty disk: it has lost its "
+                                f"data, or {self._folder} holds the steps of two clusters"
+                            )
                         durable = restored
                         waiting.clear()
                     case Taken():
                         waiting.append((path, record))
-                    case Released():
+                    case Released() if waiting:
                         yield from release(record.at_ns)
+                    case str():
+                        pass  # the name of the protocol
+                    case _:
+                        raise TraceError(f"{path} is damaged: a record is out of place")
 
 
 def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
     """Return how many of the `turns` after `state` lead to the stable attributes on `disk`."""
-    names = [name for name in kind.stable if name in disk]
     for count, turn in enumerate(turns):
-        if all(state[name] == disk[name] for name in names):
+        if _same(kind, state, disk):
             return count
         for step in turn.steps:
             state = _after(state, step)
-    return len(turns) if all(state.get(name) == disk[name] for name in names) else 0
+    return len(turns) if _same(kind, state, disk) else 0
+
+
+def _same(kind: type[Node], state: Attributes, disk: Attributes) -> bool:
+    return all(state.get(name) == disk[name] for name in kind.stable if name in disk)
 
 
 def _node(kind: type[Node], id: NodeId, attributes: Attributes) -> Node:
@@ -230,6 +246,10 @@ def _node(kind: type[Node], id: NodeId, attributes: Attributes) -> Node:
 
 def _names(ids: Iterable[NodeId]) -> str:
     return ", ".join(f"n{id}" for id in sorted(ids))
+
+
+def _name(id: NodeId, start: int) -> str:
+    return f"n{id}-{start:04}.steps"
 
 
 def _files(folder: Path, id: NodeId | str) -> list[Path]:

@@ -47,7 +47,10 @@ def compare(recording: Recording, protocol: Protocol, file: str | Path | None = 
     """
     invariant = refinement(protocol, file)()
     nodes = recording.nodes(protocol)
-    invariant.begin(nodes)
+    try:
+        invariant.begin(nodes)
+    except ValueError as error:  # no specification describes these nodes
+        raise TraceError(str(error)) from error
     count = 0
     for step in heapq.merge(*map(recording.steps, nodes.values()), key=attrgetter("at_ns")):
         before = invariant.state
