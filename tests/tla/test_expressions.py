@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from comitia.tla.errors import SpecError
-from comitia.tla.values import Function
+from comitia.tla.values import Function, show
 
 SAME = [
     # Lists of /\ and \/ by column.
@@ -169,3 +169,7 @@ def test_equal_functions_have_one_hash_however_they_were_made():
         for _ in range(50):
             found = found.with_item(f"k{dice.randrange(size)}", dice.choice(["a", -1, (3, 4)]))
             assert hash(found) == hash(Function(dict(found)))
+
+
+def test_a_string_is_shown_without_control_characters():
+    assert show('ä"\\\n\x00\x1b[2J') == r'"ä\"\\\n\x00\x1b[2J"'

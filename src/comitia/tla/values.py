@@ -539,12 +539,17 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
     return what.with_item(key, changed(old, path[1:], new) if len(path) > 1 else plain(new(old)))
 
 
+ESCAPES = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))}
+ESCAPES |= {ord(raw): "\\" + to for raw, to in zip('\\"\t\n\f\r', '\\"tnfr', strict=True)}
+"""The values of clients may hold any byte, and a terminal would obey some of them."""
+
+
 def show(value: Any) -> str:
     """Return `value` as TLA+ writes it."""
     if isinstance(value, bool | Truth):
         return "TRUE" if value else "FALSE"
     if isinstance(value, str):
-        return '"' + value.replace("\\", "\\\\").replace('"', '\\"') + '"'
+        return f'"{value.translate(ESCAPES)}"'
     if isinstance(value, tuple):
         return f"<<{', '.join(map(show, value))}>>"
     if isinstance(value, Function):
