@@ -87,7 +87,7 @@ class Recorder:
         self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
 
     def stepped(self, node: Node) -> None:
-        """`node` has taken a step.  The first one always counts: it shows what the disk has kept."""
+        """`node` has taken a step.  The first always counts: it shows what the disk has kept."""
         if (changes := self._changes(node)) or self._fresh:
             self._steps.append(changes)
         self._fresh = False
