@@ -151,3 +151,9 @@ def test_a_release_without_a_turn_is_damage(tmp_path):
     started(tmp_path)[1].released()
     with pytest.raises(TraceError, match="is damaged"):
         read(tmp_path)
+
+
+def test_another_protocol_is_refused_by_its_name(tmp_path):
+    started(tmp_path)
+    with pytest.raises(TraceError, match="ran diary, and not raft"):
+        Recording(tmp_path).nodes(protocols.load("raft"))

@@ -162,6 +162,8 @@ class Recording:
 
     def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
         """Return the founding members before their first steps.  Raises TraceError."""
+        if self.protocol != protocol.name:
+            raise TraceError(f"the nodes ran {self.protocol}, and not {protocol.name}")
         starts: dict[NodeId, Start] = {}
         for path in self._paths:
             match list(islice(_records(path), 2)):
