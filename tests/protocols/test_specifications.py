@@ -16,7 +16,7 @@ from comitia.protocols.commit import CONSUS
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
-from comitia.tla.refinement import path_of, refining
+from comitia.tla.refinement import path_of, refining, told
 
 SPECIFIED = {name: protocols.load(name) for name in protocols.names()} | {"fast_paxos": FAST_PAXOS}
 FILES = {
@@ -101,6 +101,10 @@ def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, setti
     conform(protocol, range(4), replace(settings, steps=400))
 
 
+def test_a_proposer_of_caspaxos_may_propose_for_several_keys_in_one_step() -> None:
+    conform(SPECIFIED["caspaxos"], range(225, 226), Settings())
+
+
 @pytest.mark.campaign
 @each_simulated
 def test_a_thousand_seeds_are_allowed_by_the_specification(protocol, settings) -> None:
@@ -126,3 +130,17 @@ def test_the_page_of_a_protocol_shows_its_specification_as_it_is(path: Path) -> 
     written = path.read_text()
     assert [part for part in shown[1].strip().split("\n\n") if part not in written] == []
     assert f"comitia check {name}" in section
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "shown"),
+    [
+        (frozenset(range(9)), frozenset(range(1, 10)), "loses {0}, gains {9}"),
+        ((*range(9),), (*range(8), 0), "after its first 8 elements, <<8>> -> <<0>>"),
+        (frozenset({1}), frozenset({1, 2}), "{1} -> {1, 2}"),
+    ],
+)
+def test_a_refusal_shows_only_the_changes_of_a_large_value(old, new, shown) -> None:
+    spec = load(FILES["TwoGenerals.tla"])
+    rest = spec.first()[0][1:]
+    assert told(spec, 20, (old, *rest), (new, *rest)) == f"    {spec.variables[0]}: {shown}"

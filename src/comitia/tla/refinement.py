@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from importlib.util import find_spec
-from itertools import combinations
+from itertools import combinations, takewhile
+from operator import eq
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -133,6 +134,8 @@ class Refinement(Invariant):
 
 MOST = 10_000
 """So many states between the beginning and the end of a step are examined."""
+FEW = 5
+"""A refusal does not show more unchanged elements of a value than this."""
 
 Positions = tuple[int, ...]
 """For each variable, how far it has come on its way."""
@@ -257,8 +260,20 @@ def told(spec: Spec, id: NodeId, before: State, after: State) -> str:
         if old != new:
             where = f"{name}[{id}]" if has(old, id) and _only(id, old, new) else name
             values = (apply(old, id), apply(new, id)) if where != name else (old, new)
-            lines.append(f"    {where}: {' -> '.join(map(show, values))}")
+            lines.append(f"    {where}: {_change(*values)}")
     return "\n".join(lines)
+
+
+def _change(old: Any, new: Any) -> str:
+    """Return both values; of large sets and sequences, only the parts that differ."""
+    if type(old) is type(new) is frozenset and len(old & new) > FEW:
+        parts = (("loses", old - new), ("gains", new - old))
+        return ", ".join(f"{verb} {show(part)}" for verb, part in parts if part)
+    if type(old) is type(new) is tuple:
+        same = sum(takewhile(bool, map(eq, old, new)))
+        if same > FEW:
+            return f"after its first {same} elements, {show(old[same:])} -> {show(new[same:])}"
+    return f"{show(old)} -> {show(new)}"
 
 
 def _only(id: NodeId, old: Any, new: Any) -> bool:

@@ -36,11 +36,12 @@ def variables(member: CasPaxos, former: Mapping[str, Any]) -> dict[str, Any]:
                 accepted.add((text(key), number(register.ballot), text(register.state.value)))
         found["promises"] = one_by_one(former["promises"], former["promises"] | promises)
         found["accepted"] = former["accepted"] | accepted
-    found["proposed"] = former["proposed"] | {
+    proposed = {
         (text(key), number(o.ballot), number(o.base), text(o.state.value))
         for key, o in member.operations.items()
         if o.phase == ACCEPTING
     }
+    found["proposed"] = one_by_one(former["proposed"], former["proposed"] | proposed)
     return found
 
 
