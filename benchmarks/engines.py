@@ -84,9 +84,7 @@ def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
     assert results.tally.seeds == seeds
     seeds_per_s = seeds / (time.monotonic() - began)
     with tempfile.TemporaryDirectory() as folder:
-        report = campaigns.search(
-            paxos, folder, Limits(states=states), on=on, jobs=jobs
-        )
+        report = campaigns.search(paxos, folder, Limits(states=states), on=on, jobs=jobs)
     return seeds_per_s, report.states / report.seconds
 
 
