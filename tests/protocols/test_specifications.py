@@ -101,8 +101,15 @@ def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, setti
     conform(protocol, range(4), replace(settings, steps=400))
 
 
-def test_a_proposer_of_caspaxos_may_propose_for_several_keys_in_one_step() -> None:
-    conform(SPECIFIED["caspaxos"], range(225, 226), Settings())
+@pytest.mark.parametrize(
+    ("name", "seed"),
+    [
+        pytest.param("caspaxos", 225, id="a proposer proposes for two keys in one step"),
+        pytest.param("pbft", 172, id="a new primary proposes a batch below its checkpoint"),
+    ],
+)
+def test_rare_steps_are_allowed_by_the_specification(name, seed) -> None:
+    conform(SPECIFIED[name], range(seed, seed + 1), Settings())
 
 
 @pytest.mark.campaign

@@ -46,6 +46,9 @@ def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
     if not isinstance(replica, PbftReplica) or not is_correct(replica):
         return {}
     accepted = triples(proposal.pre_prepare for _, proposal in replica.accepted.items())
+    if (new := replica.new_view) is not None and new.replica == replica.id:
+        # The primary keeps no batch below its checkpoint, but its NEW-VIEW has proposed them.
+        accepted |= triples(new.pre_prepares)
     prepared = triples(proof.pre_prepare for _, proof in replica.prepared.items())
     executed, archive = former["executed"], replica.archive
     if replica.executed.sequence > len(executed):
@@ -73,6 +76,7 @@ SPECIFICATION = Specification(
         "members",
         "forgotten",
         "view",
+        "new_view",
         "accepted",
         "prepared",
         "executed",
