@@ -38,6 +38,7 @@ DEEP = "\\E k \\in {1} : LET f[n \\in 0..2] == IF n = 0 THEN x + k ELSE f[n - 1]
         ("Any3 /\\ With(Three, x + 1)", {2}),
         ("Any3 /\\ With(LAMBDA b : b' = 3, x + 1)", {2}),
         ("Moved", {1, 2}),
+        ("Any3 /\\ [<<1>> EXCEPT ![1] = @ + [<<x>> EXCEPT ![1] = @ + 1]'[1]] = <<4>>", {2}),
         (DEEP + "Set(x, f[2])", {1}),
     ],
 )
@@ -56,3 +57,9 @@ def test_an_action_that_primes_its_argument_is_no_property_of_one_state(spec):
 def test_a_prime_on_a_recursive_definition_of_LET_is_refused(spec):
     with pytest.raises(SpecError, match=r"line \d+, column \d+: f is recursive"):
         spec(f"{HEAD}Next == {DEEP} Any3 /\\ f[2]' = 2").check()
+
+
+@pytest.mark.parametrize("value", ["@'", "(@ + 1)'", "Three(@)", "LET y == @ IN y'"])
+def test_a_prime_on_the_former_value_of_EXCEPT_is_refused(spec, value):
+    with pytest.raises(SpecError, match=r"line \d+, column \d+: Comitia cannot prime @"):
+        spec(f"{HEAD}Next == Any3 /\\ [<<x>> EXCEPT ![1] = {value}] # <<>>").check()

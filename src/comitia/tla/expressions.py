@@ -530,6 +530,8 @@ class Compiler:
                 for part in parts:
                     found |= self._primed(part, inner, under or definition.name in found) - {*own}
             return found
+        if isinstance(node, s.Former):
+            return {"@"} if under else set()
         found, places = set(), set[int]()
         if isinstance(node, s.Apply):
             if under and not node.path:
@@ -542,8 +544,10 @@ class Compiler:
             # The arguments of an instance follow, and may stand for its variables.
             places = places.union(range(len(node.arguments), len(_all_parts(node))))
         under = under or isinstance(node, s.Subscripted)
+        changes = node.changes if isinstance(node, s.Except) else ()
         for at, part in enumerate(_all_parts(node)):
-            found |= self._primed(part, scope, under or at in places)
+            has_own = any(part is value for _, value in changes)
+            found |= self._primed(part, scope, under or at in places) - {"@" if has_own else ""}
         return found
 
     # Names.
@@ -986,6 +990,8 @@ class Compiler:
     def except_(self, node: s.Except, around: Around) -> ast.expr:
         found = self.expression(node.function, around)
         for path, value in node.changes:
+            if "@" in self._primed(value, around.scope, False):
+                raise SpecError("Comitia cannot prime @: write out what it stands for", value.place)
             former = self.fresh()
             inner = around.inside(around.scope.within({"@": Local(former)}))
             new = function([former], self.expression(value, inner))
