@@ -18,7 +18,7 @@ QUICK = 300
 SLOW = ("CarTalk", "Checkpoint", "MCDieHardest", "MCReachabilityTest", "Sliding", "Hanoi", "SDP_")
 SLOW += ("Stones", "sums_even", "MCVoting", "EWD998ChanID", "MCPaxos")
 MINUTES = ("CheckpointCoordinationFailure", "FastPaxos.cfg", "YoYoAllGraphs")
-"""Models that take too long for the second tier: pytest -m campaign."""
+"""These and the `LARGE` ones take too long for the second tier: pytest -m campaign."""
 
 pytestmark = pytest.mark.skipif(
     not TABLE.exists(), reason="no public models: set COMITIA_TLA_MODELS to their folder"
@@ -31,12 +31,11 @@ def models() -> list[object]:
     found = []
     for row in csv.DictReader(TABLE.open()):
         states = int(row["distinct_states"] or 0)
-        if states <= LARGE:
-            slow = states > QUICK or any(name in row["config"] for name in SLOW)
-            marks = [pytest.mark.slow] if slow else []
-            if any(name in row["config"] for name in MINUTES):
-                marks = [pytest.mark.campaign, pytest.mark.timeout(1800)]
-            found.append(pytest.param(row, id=row["config"], marks=marks))
+        slow = states > QUICK or any(name in row["config"] for name in SLOW)
+        marks = [pytest.mark.slow] if slow else []
+        if states > LARGE or any(name in row["config"] for name in MINUTES):
+            marks = [pytest.mark.campaign, pytest.mark.timeout(1800)]
+        found.append(pytest.param(row, id=row["config"], marks=marks))
     return found
 
 
