@@ -138,10 +138,11 @@ def test_full_a_seed_that_kills_its_worker_is_isolated(on, tokens):
 
 @pytest.mark.timeout(0)
 def test_full_100_000_seeds_of_raft_pass_through_dask_while_workers_are_killed(dask, tmp_path):
-    """Takes one to two hours of a processor."""
+    """The seeds are short, since the campaign is tested: this takes half an hour of a processor."""
     out, count = tmp_path / "out", int(os.environ.get("COMITIA_SEEDS", 100_000))
     killed = set()
-    with start(tmp_path, f"sim raft --seeds {count} --on {dask.scheduler_address} --out out") as it:
+    line = f"sim raft --seeds {count} --steps 100 --nodes 3 --clients 1 --out out"
+    with start(tmp_path, f"{line} --on {dask.scheduler_address}") as it:
         for share in range(1, 10):
             while len(seeds_in(out)) < count * share // 10 and it.poll() is None:
                 time.sleep(1)
@@ -149,5 +150,6 @@ def test_full_100_000_seeds_of_raft_pass_through_dask_while_workers_are_killed(d
                 killed.add(pid)
                 os.kill(pid, signal.SIGKILL)
         said = it.communicate()[0]
+    print(f"{len(killed)} workers were killed\n{said}")
     assert f"✔ {count:,} of {count:,} seeds clean" in said
     assert (seeds_in(out), len(killed) >= 2) == (list(range(count)), True)

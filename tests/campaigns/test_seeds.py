@@ -331,7 +331,7 @@ def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
         driver.send_signal(number)
         said = driver.communicate()[0]  # ends when the child, which hangs, has ended as well
     if number == signal.SIGINT:
-        assert driver.returncode == 130, said
+        assert (driver.returncode, "✔" in said) == (130, False), said
         assert f"interrupted after {len(seeds_in(tmp_path / 'out'))} of 60 seeds" in said
         line = said.split("go on:   PYTHONHASHSEED=1 comitia ")[1].splitlines()[0]
     gate.touch()

@@ -335,10 +335,12 @@ class _Campaign:
 
     def _summary(self) -> None:
         say, tally, lost = self._console.print, self.results.tally, self.results.lost
-        mark = "✘" if tally.failed or lost else "✔"
+        missing = self._missing()
+        mark = "✘" if tally.failed or lost else "!" if missing else "✔"
+        rest = f", {missing:,} not run" if missing else ""
         say(
-            f"{mark} {tally.seeds - tally.failed:,} of {tally.seeds + len(lost):,} seeds clean: "
-            f"{tally.events:,} events, {tally.served:,} operations served, "
+            f"{mark} {tally.seeds - tally.failed:,} of {tally.seeds + len(lost):,} seeds clean"
+            f"{rest}: {tally.events:,} events, {tally.served:,} operations served, "
             f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
         )
         for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
