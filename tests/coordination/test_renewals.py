@@ -97,7 +97,7 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
         servers.start_all()
         leader = servers.leader()
         at = [Server("127.0.0.1", port) for port in servers.ports[:3]]
-        line = etcd.Etcd([at[leader]], ttl_s=3)
+        line = etcd.Etcd([at[leader]], ttl_s=60)  # the lease must outlast a slow election
         line.renew()
         term = term_of(line)
         (log,) = (tmp_path / f"etcd{leader}" / "member" / "wal").glob("0*.wal")

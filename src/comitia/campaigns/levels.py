@@ -201,7 +201,9 @@ class Level:
     def verify(self, *, retired: bool) -> None:
         """Raise CampaignError if a file has changed: the search would miss states."""
         for part in self._filled():
-            for kind, checksum in zip(_KINDS[:2] if retired else _KINDS, part.checksums):  # noqa: B905
+            for kind, checksum in zip(_KINDS, part.checksums, strict=True):
+                if retired and kind == "next":
+                    continue
                 path = self._file(part, kind)
                 if not path.exists() or zlib.crc32(path.read_bytes()) != checksum:
                     raise CampaignError(f"{path} is damaged: begin again in an empty folder")
