@@ -217,10 +217,11 @@ def test_a_member_that_was_killed_has_what_it_had_before_it_meets_the_others(tmp
     stocks = [opened(tmp_path, members, node) for node in members]
     assert stocks[1].put("chair", 3) == 3
     assert stocks[0].of("chair") == 3
+    for stock in stocks[1:]:  # first, so that they hear nothing from n1 that the copy lacks
+        comitia.close(stock)
     ignored = shutil.ignore_patterns("door")
     shutil.copytree(tmp_path / "n1", tmp_path / "copy" / "n1", ignore=ignored)
-    for stock in stocks:
-        comitia.close(stock)
+    comitia.close(stocks[0])
     with opened(tmp_path / "copy", members, 1) as one:
         assert one.of.local("chair") == 3
     one = opened(tmp_path / "copy", members, 1)

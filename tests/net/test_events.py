@@ -26,7 +26,8 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
         events.start()
         await eventually(lambda: "voters n1, n2, n3" in texts(events))
         await eventually(lambda: any("leads" in text for text in texts(events)))
-        monkeypatch.setattr(host.storage, "low", "no space left")
+        full = property(lambda _: "no space left", lambda *_: None)  # whatever the storage measures
+        monkeypatch.setattr(type(host.storage), "low", full, raising=False)
         await eventually(lambda: "the disk takes no writes: no space left" in texts(events))
         monkeypatch.undo()
         await eventually(lambda: texts(events)[-1].startswith("no more: the disk"))

@@ -19,7 +19,7 @@ from comitia.cli import backup, main
 from comitia.net.disk.segment import Identity
 from comitia.net.disk.wal import Wal
 from comitia.net.local import Ports
-from comitia.net.ports import free_ports
+from comitia.net.ports import free_block, free_ports
 
 
 def comitia(*words: str, code: int) -> str:
@@ -127,7 +127,8 @@ def read_only(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 def test_a_read_only_disk_is_named_and_not_a_traceback(read_only: Path) -> None:
     assert "nothing can be written in" in comitia("doctor", "--data", str(read_only), code=1)
-    said = comitia("up", "--data", str(read_only), "--port", "30001", code=1)
+    port = free_block([door + node for door in range(0, 500, 100) for node in range(3)])
+    said = comitia("up", "--data", str(read_only), "--port", str(port), code=1)
     assert "Read-only file system" in said
     rows = json.loads(comitia("doctor", "--data", str(read_only), "-o", "json", code=1))
     assert [row["fine"] for row in rows][:1] == [False]

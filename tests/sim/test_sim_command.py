@@ -37,7 +37,7 @@ def test_ctrl_c_says_how_far_it_came_and_how_to_go_on(monkeypatch: pytest.Monkey
     result = CliRunner().invoke(command, arguments)
     assert "interrupted after 4 of 50 seeds" in result.output
     assert "go on:   comitia sim raft --first 102 --seeds 48 --faults crash" in result.output
-    assert "✔ 4 of 4 seeds clean" in result.output
+    assert "! 4 of 4 seeds clean, 46 not run" in result.output
     assert result.exit_code == 130
 
 
