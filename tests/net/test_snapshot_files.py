@@ -102,6 +102,17 @@ def test_an_abandoned_snapshot_leaves_nothing_behind(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize("finished", [False, True])
+def test_an_abandoned_snapshot_leaves_an_earlier_one_of_its_slot(tmp_path: Path, finished) -> None:
+    path = write(tmp_path, 5, [b"x"])
+    writer = SnapshotWriter(tmp_path, 5)
+    writer.add(b"x")
+    if finished:
+        writer.finish()
+    writer.abandon()
+    assert (list(tmp_path.iterdir()), list(read_chunks(path))) == ([path], [b"x"])
+
+
 def test_a_snapshot_that_cannot_get_its_name_is_given_up_without_a_second_error(
     tmp_path: Path,
 ) -> None:

@@ -84,7 +84,7 @@ class SnapshotWriter:
         self.digest = self._tree.finish()
         sync(self._fd)
         self._close()
-        self._path = self._path.rename(snapshot_path(self._directory, self.slot))
+        self._path.rename(snapshot_path(self._directory, self.slot))
         sync_directory(self._directory)
 
     def _close(self) -> None:
@@ -93,7 +93,11 @@ class SnapshotWriter:
             os.close(fd)
 
     def abandon(self) -> None:
-        """Remove the file, even if the snapshot was finished just before."""
+        """Remove the unfinished file.
+
+        A finished snapshot stays until a later one replaces it: its name may be that of an equal
+        snapshot, taken or received before, with which the log on disk starts.
+        """
         self._close()
         self._path.unlink(missing_ok=True)
 
