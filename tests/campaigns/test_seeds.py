@@ -158,6 +158,17 @@ def test_a_seed_that_hangs_is_ended_and_its_step_is_named(tokens, tmp_path, monk
     assert results.tally.seeds == 1
 
 
+def test_lost_seeds_are_tried_again_and_counted_once(tokens, tmp_path):
+    def run(count):
+        return campaigns.seeds(tokens("PASSES"), range(count), CALM, jobs=1, out=tmp_path / "out")
+
+    run(1)
+    with (tmp_path / "out" / "results.jsonl").open("a") as file:
+        file.write('{"ranges":[[1,2],[3,4]],"lost":{"1":"was slow","3":"was slow"}}\n')
+    for results in (run(5), run(5)):
+        assert (results.lost, results.tally.seeds, list(results.done)) == ({}, 5, [range(5)])
+
+
 @slow
 def test_a_campaign_whose_seeds_all_die_gives_up(tokens, monkeypatch):
     monkeypatch.setattr(simulating, "HOPELESS", 2)

@@ -42,8 +42,13 @@ class Results:
     """The seeds that hung or killed their process, each with the reason."""
 
     def add(self, line: Line) -> None:
-        """Count the seeds of `line`.  Raises ValueError if one of them is counted already."""
-        for start, stop in line.ranges:
+        """Count the seeds of `line`.  Raises ValueError if one of them has ended before."""
+        for first, stop in line.ranges:
+            start = first
+            for seed in sorted(seed for seed in self.lost if start <= seed < stop):
+                del self.lost[seed]  # it was tried again
+                self.done.add(range(start, seed))
+                start = seed + 1
             self.done.add(range(start, stop))
         self.tally.merge(line.tally)
         self.lost |= line.lost

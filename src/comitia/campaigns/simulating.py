@@ -53,9 +53,9 @@ def seeds(
     Workers call `load`, so it must be a function of a module, or a `partial` of one; they receive
     `bundle`, by default that module.  `on` is an address or any executor, and `jobs` the number of
     tasks that it runs at once.  With `out`, the results go to a file in this folder; a later call
-    runs only the missing seeds, and returns all results of the file.  A seed is lost if it takes
-    longer than `timeout_s`.  The driver calls `on_progress` at the start and after each task, with
-    all results and the new ones.
+    runs only the missing and the lost seeds, and returns all results of the file.  A seed is lost
+    if it takes longer than `timeout_s`.  The driver calls `on_progress` at the start and after each
+    task, with all results and the new ones.
     """
     if span.step != 1:
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
@@ -71,7 +71,8 @@ def seeds(
             stack.callback(file.flush)
         if on_progress is not None:
             on_progress(results, Line([]))
-        if gaps := results.done.gaps(span):
+        lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
+        if gaps := results.done.gaps(span) + lost:
             crew = stack.enter_context(hired(on, jobs, bundle))
             for line in _Dealer(crew, gaps).run(timeout_s, load, settings):
                 with _undisturbed():
