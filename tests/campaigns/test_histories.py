@@ -251,6 +251,14 @@ def test_the_command_explains_what_it_cannot_split(options, said, tmp_path, monk
     assert (result.exit_code, said in " ".join(result.output.split())) == (2, True), result.output
 
 
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(("size", "large"), [(5000, False), (5001, True)])
+def test_a_file_is_as_large_as_its_unpacked_lines(pack, size, large, tmp_path, monkeypatch):
+    (tmp_path / "h").write_bytes(pack(b"\n" * size))
+    monkeypatch.setattr(_splitting, "free_memory", lambda: 5000 * _splitting.GROWTH)
+    assert _splitting.too_large(str(tmp_path / "h")) is large
+
+
 def test_a_file_beyond_the_memory_is_split_without_being_asked(tmp_path, monkeypatch):
     path, page = write_history(tmp_path / "h", registers(2, 300, wrong=9)), tmp_path / "page.html"
     expected = as_a_whole(path, how())[1]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gzip
 import tempfile
 import time
+import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,6 +24,8 @@ if TYPE_CHECKING:
 
 GROWTH = 12
 """A history that is judged as a whole takes about this many bytes of memory per byte of file."""
+BEST_PACKING = 1032
+"""A byte of a gzip file unpacks to at most this many."""
 OPERATION_BYTES = 530
 """The memory that an operation takes while its object is judged."""
 
@@ -37,7 +42,18 @@ def why_whole(claim: str) -> str:
 def too_large(file: str) -> bool:
     """Return whether the memory would not hold the history in `file`."""
     free = free_memory()
-    return file != "-" and free is not None and Path(file).stat().st_size * GROWTH > free
+    return file != "-" and free is not None and _exceeds(Path(file), free // GROWTH)
+
+
+def _exceeds(file: Path, most: int) -> bool:
+    """Return whether `file` has more than `most` bytes, once it is unpacked."""
+    size = file.stat().st_size
+    if size > most or size * BEST_PACKING <= most:
+        return size > most
+    # The reader of the history explains a damaged file; most files are not compressed at all.
+    with suppress(EOFError, gzip.BadGzipFile, zlib.error), gzip.open(file) as packed:
+        return packed.seek(most + 1) > most
+    return False
 
 
 def judge_large(file: str, how: How, jobs: int | None) -> Judged:
