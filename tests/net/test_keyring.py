@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -22,6 +23,13 @@ from comitia.net.peers.keyring import (
     keyring,
 )
 from comitia.net.peers.links import Links
+
+
+def test_keys_that_exist_name_the_missing_extra(tmp_path: Path, monkeypatch) -> None:
+    generate(tmp_path, [1])
+    monkeypatch.setitem(sys.modules, "nacl.signing", None)
+    with pytest.raises(KeysError, match=r"comitia\[pbft\]"):
+        Keyring(tmp_path, 1)
 
 
 def test_private_keys_are_readable_by_their_owner_only_and_never_replaced(tmp_path: Path) -> None:

@@ -19,13 +19,16 @@ import tempfile
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.net.config import Config
 from comitia.net.disk.syncing import sync
 from comitia.net.journal import Journal
+
+if TYPE_CHECKING:
+    from nacl.signing import SigningKey
 
 MEMBERS = "members.pem"
 CLIENT: NodeId = -1
@@ -101,6 +104,7 @@ class Keyring:
         self.on_change: Callable[[Collection[NodeId]], None] = lambda ids: None
         """Called when certificates have changed, with those whose earlier ones were replaced."""
         self.seed = _seed_in(self.own)
+        _signing_key(self.seed)  # says now if PyNaCl is missing, and not at the first message
         self._stamp = _stamp(self._members)
         self.certificates = certificates_in(self._members)
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
@@ -272,13 +276,18 @@ def public_in(certificate: bytes) -> bytes:
     return certificate[at : at + 32]
 
 
-def _certificate(name: str, seed: bytes) -> bytes:
-    """Return a self-signed certificate (RFC 5280) of `name` for the key of `seed`."""
+def _signing_key(seed: bytes) -> SigningKey:
+    """Return the key of `seed`.  Raises KeysError."""
     try:
         from nacl.signing import SigningKey
     except ModuleNotFoundError as error:
         raise KeysError("keys need PyNaCl: pip install 'comitia[pbft]'") from error
-    key = SigningKey(seed)
+    return SigningKey(seed)
+
+
+def _certificate(name: str, seed: bytes) -> bytes:
+    """Return a self-signed certificate (RFC 5280) of `name` for the key of `seed`."""
+    key = _signing_key(seed)
     whom = _der(0x30, _der(0x31, _der(0x30, _NAME + _der(0x0C, name.encode()))))
     public = _PUBLIC + bytes(key.verify_key)
     version, serial = _der(0xA0, b"\x02\x01\x02"), _der(0x02, b"\x01" + os.urandom(8))
