@@ -326,9 +326,11 @@ def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol):
         def moved():
             leader = trio.leader()
             try:
-                return clients[leader - 1].call("MoveLeader", targetID=leader % 3 + 1)
+                clients[leader - 1].call("MoveLeader", targetID=leader % 3 + 1)
             except Failed:  # a busy machine has had an election meanwhile
-                return None
+                return False
+            assert clients[leader - 1].call("Status").get("leader") != leader
+            return True
 
         term = clients[0].call("Status").get("raftTerm", 0)
         until(moved)

@@ -158,13 +158,22 @@ class Maintenance:
         if target not in host.view.voters:
             raise Refused(errors.BAD_TRANSFEREE)
         try:
-            if target != host.id:
-                await asyncio.wait_for(host.operations.transfer(target), TRANSFER_S)
+            async with asyncio.timeout(TRANSFER_S):
+                await self._make_leader(target)
         except operations.Refused as error:
             raise Refused(Status(Code.FAILED_PRECONDITION, f"comitia: {error}")) from None
         except TimeoutError:
             raise Refused(errors.TIMED_OUT) from None
         return self._response("MoveLeaderResponse", {})
+
+    async def _make_leader(self, target: int) -> None:
+        """Return once `target` leads; ask it again if this member has won the election instead."""
+        host, asked_in = self._host, None
+        while host.view.leader != target:
+            if host.view.leader == host.id and host.view.epoch != asked_in:
+                asked_in = host.view.epoch
+                await host.operations.transfer(target)
+            await asyncio.sleep(operations.LOOK_S)
 
     # -- pages --
 
