@@ -94,10 +94,19 @@ def test_a_tab_goes_to_the_next_multiple_of_eight(value):
     assert value("\\/ TRUE\n\t/\\ FALSE\n        /\\ TRUE", "a == 1") is False
 
 
+def test_infinite_sets_are_equal_if_their_descriptions_are(value):
+    assert value("Nat = Nat /\\ Nat # Int /\\ {} # Nat /\\ Seq(1..2) = Seq({1, 2})") is True
+
+
 REFUSED = [
     ('1 = "a"', "cannot be compared"),
     ("TRUE = 1", "cannot be compared"),
     ("{1} = 1", "cannot be compared"),
+    ("{x \\in Nat : x > 1} = {x \\in Nat : x > 2}", "cannot tell"),
+    ("{x \\in Nat : x < 0} = {}", "cannot tell"),
+    ("{} = Nat \\ Nat", "cannot tell"),
+    ("Nat \\in {Nat \\cup {1}}", "cannot tell"),
+    ("Seq({x \\in Nat : x > 1}) = Seq({x \\in Nat : x > 2})", "cannot tell"),
     ("\\A x \\in Nat : x >= 0", "Nat is infinite"),
     ("CHOOSE x \\in {1} : x > 1", "CHOOSE finds nothing"),
     ("CASE 1 > 2 -> 1", "no arm of this CASE"),

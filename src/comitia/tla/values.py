@@ -131,12 +131,22 @@ class Described:
         return iter(self.plain)
 
     def __eq__(self, other: object) -> bool:
-        if self.infinite:
-            return type(self) is type(other) and repr(self) == repr(other)
-        return bool(self.plain == plain(other))
+        """Raises EvalError for infinite sets that are described in different ways."""
+        if not self.infinite:
+            return bool(self.plain == plain(other))
+        if self is other or not is_set(other):
+            return self is other
+        if isinstance(self, Infinite) and (isinstance(other, Infinite) or not is_infinite(other)):
+            return repr(self) == repr(other)
+        if type(self) is type(other) and self._description() == other._description():
+            return True
+        raise EvalError(f"a checker cannot tell whether {self!r} equals {show(other)}")
+
+    def _description(self) -> dict[str, Any]:
+        return {name: plain(part) for name, part in vars(self).items()}
 
     def __hash__(self) -> int:
-        return hash(repr(self)) if self.infinite else hash(self.plain)
+        return 0 if self.infinite else hash(self.plain)
 
 
 class Infinite(Described):
@@ -468,8 +478,11 @@ def rank(value: Any) -> tuple[Any, ...]:
         return RANKS[kind], value.name if kind is ModelValue else value
     if kind is tuple:
         return 4, len(value), tuple(map(rank, value))
-    if kind is Function:
-        return _rank_of_function(value)
+    return _rank_of_function(value) if kind is Function else _rank_of_set(value)
+
+
+@lru_cache(maxsize=1 << 12)
+def _rank_of_set(value: Any) -> tuple[Any, ...]:
     return 6, size(value), tuple(sorted(map(rank, elements(value))))
 
 
