@@ -1,17 +1,20 @@
 """Seeds and states per second and core, in one process, in two, and on Dask and Spark.
 
-    python benchmarks/engines.py [--seeds 600] [--states 1500000] [--engines dask,spark]
+    python benchmarks/engines.py [--seeds 600] [--states 1500000] [--rounds 3] [--engines dask]
     python benchmarks/engines.py --large 200000000 --folder FOLDER
 
-The clusters are local and have two workers.  The clock starts when an engine is ready, and includes
-the start of the children.  `--large` searches a model with that many states and cheap steps, and
-prints the memory that the driver and the largest child took.
+The clusters are local and have two workers.  The driver shares the cores of its workers, so one
+process gets no help from a second core.  The clock starts when an engine is ready, and includes the
+start of the children.  `--large` searches a model with that many states and cheap steps, and prints
+the memory that the driver and the largest child took.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import resource
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -19,6 +22,7 @@ from contextlib import contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 from comitia import campaigns, protocols
@@ -88,25 +92,43 @@ def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
     return seeds_per_s, report.states / report.seconds
 
 
-def compare(engines: list[str], seeds: int, states: int) -> None:
-    """Print a row for each engine."""
-    print(
-        "| engine | seeds/s and core | ratio | states/s and core | ratio |\n|---|---|---|---|---|"
-    )
-    known: dict[int, tuple[float, float]] = {}
-    for name, jobs in [("processes", 1), ("processes", 2), *((name, 2) for name in engines)]:
-        if name != "processes" and not find_spec({"dask": "distributed", "spark": "pyspark"}[name]):
-            print(f"| {name} | pip install 'comitia[{name}]' |")
-            continue
-        with engine(name) as on:
-            found = rates(on, jobs, seeds, states)
-        known.setdefault(jobs, found)
-        against, word = (known[1], "one") if name == "processes" else (known[2], "two")
-        cells = [
-            f"{rate / jobs:,.1f} | {rate / other:.2f} of {word}"
-            for rate, other in zip(found, against, strict=True)
-        ]
-        print(f"| {name}, {jobs} | {' | '.join(cells)} |", flush=True)
+@contextmanager
+def cores(count: int) -> Iterator[None]:
+    """Keep the driver and its children on `count` cores, where the system can do that."""
+    if not hasattr(os, "sched_setaffinity"):
+        yield
+        return
+    allowed = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, sorted(allowed)[:count])
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, allowed)
+
+
+def compare(engines: list[str], seeds: int, states: int, rounds: int) -> None:
+    """Print a row for each engine: the medians of its rates, and of its ratios in each round."""
+    one, two = ("processes", 1), ("processes", 2)
+    found: dict[tuple[str, int], list[tuple[float, float]]] = {one: [], two: []}
+    for name in engines:
+        if find_spec({"dask": "distributed", "spark": "pyspark"}[name]):
+            found[name, 2] = []
+        else:
+            print(f"{name} needs: pip install 'comitia[{name}]'")
+    for number in range(rounds):
+        for name, jobs in reversed(found) if number % 2 else found:
+            with cores(jobs), engine(name) as on:
+                found[name, jobs].append(rates(on, jobs, seeds, states))
+            print(name, jobs, *map(round, found[name, jobs][-1]), file=sys.stderr)
+    print("| engine | seeds/s and core | ratio | states/s and core | ratio |")
+    print("|---|---|---|---|---|")
+    for (name, jobs), own in found.items():
+        others, word = (found[one], "one") if name == "processes" else (found[two], "two")
+        cells = []
+        for kind in (0, 1):
+            ratio = median(it[kind] / other[kind] for it, other in zip(own, others, strict=True))
+            cells.append(f"{median(it[kind] for it in own) / jobs:,.1f} | {ratio:.2f} of {word}")
+        print(f"| {name}, {jobs} | {' | '.join(cells)} |")
 
 
 def large(states: int, folder: str) -> None:
@@ -132,6 +154,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=600)
     parser.add_argument("--states", type=int, default=1_500_000)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--engines", default="dask,spark")
     parser.add_argument("--large", type=int)
     parser.add_argument("--folder")
@@ -140,7 +163,8 @@ def main() -> None:
         with tempfile.TemporaryDirectory(dir=options.folder) as temporary:
             large(options.large, temporary)
     else:
-        compare(list(filter(None, options.engines.split(","))), options.seeds, options.states)
+        engines = list(filter(None, options.engines.split(",")))
+        compare(engines, options.seeds, options.states, options.rounds)
 
 
 if __name__ == "__main__":
