@@ -356,6 +356,8 @@ class Host(Delivery):
         self._enter(self._offer, src, decoded, slot, digest)
 
     def _offer(self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn) -> None:
+        if not self.transfers.holds(src, slot):
+            return  # another one is arriving instead
         turn.offered = src, slot
         self.node.on_snapshot(src, message, digest, turn)
         turn.offered = None

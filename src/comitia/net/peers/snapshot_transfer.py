@@ -308,6 +308,7 @@ class Transfers:
         if receiving is not None:
             self._give_up(src, receiving)
         if done is not None:
+            del self._done[src]
             old = self._received(src, done.slot)
             self._files.begin(lambda: old.unlink(missing_ok=True))
         path = self._received(src, which.slot).with_suffix(".receiving")
@@ -394,6 +395,10 @@ class Transfers:
 
     def _received(self, src: NodeId, slot: Slot) -> Path:
         return self._directory / f"{slot:016x}-from-{src}.received"
+
+    def holds(self, src: NodeId, slot: Slot) -> bool:
+        """Return whether the snapshot that arrived is still here: the next offer replaces it."""
+        return src in self._done and self._done[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
         """The node takes over the snapshot that arrived from `src`: from here on it is its own.

@@ -1,0 +1,58 @@
+"""Work that comes late harms no file that the log, or the folder's next user, relies on."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from net_cluster import Cluster, eventually
+
+from comitia.net.disk.snapshots import SnapshotWriter, identify, snapshot_path
+from comitia.net.host import Host
+from comitia.net.peers import frames
+from comitia.net.peers.snapshot_transfer import Chunk, Offer, _encode
+from comitia.protocols.raft.messages import InstallSnapshot
+
+
+def offer(host: Host, directory: Path, slot: int) -> Chunk:
+    """Let leader 2 offer `host` a snapshot of `slot`; return its only piece."""
+    writer = SnapshotWriter(directory, slot)
+    writer.add(b"%d" % slot)
+    writer.finish()
+    path = snapshot_path(directory, slot)
+    which = identify(path, slot)
+    message = InstallSnapshot(100, slot, 100, host.node.snapshot.configuration)
+    host.on_frame(2, frames.OFFER, _encode(Offer(which, host.protocol.codec.encode(message))))
+    return Chunk(which, 0, path.read_bytes())
+
+
+def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.net.disk.threads.PATIENCE_S", 60)
+
+    async def scene() -> None:
+        cluster = Cluster(tmp_path)
+        host = await cluster.start(1)
+        try:
+            with monkeypatch.context() as patched:
+                patched.setattr("comitia.net.disk.storage.WINDOW", 0)  # steps wait for the disk
+                host.on_frame(2, frames.CHUNK, _encode(offer(host, tmp_path, 7)))
+                await eventually(lambda: not host.transfers.receiving)
+                later = offer(host, tmp_path, 9)
+            host.wake()
+            await eventually(lambda: not host._inbox and not host.storage.in_flight)
+            slot = host.snapshot_slot
+            assert not slot or snapshot_path(tmp_path / "n1" / "snapshots", slot).exists()
+            host.on_frame(2, frames.CHUNK, _encode(later))
+            await eventually(lambda: host.applied == 9)
+            await cluster.stop(1)
+            await cluster.start(1)
+            assert cluster.ledger(1).values == [b"9"]
+        finally:
+            await cluster.stop_all()
+            for sock in cluster.sockets.values():
+                sock.close()
+
+    asyncio.run(scene())
