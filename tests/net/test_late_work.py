@@ -56,3 +56,19 @@ def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_remo
                 sock.close()
 
     asyncio.run(scene())
+
+
+def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Path) -> None:
+    async def scene() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        host = await cluster.start(1)
+        await cluster.propose([b"a"])
+        begun = []
+        host.compaction.begin = begun.append
+        host.backlog._held.append((host.compaction.keep, (host.applied,)))
+        host._closing = True  # no further turn carries it out
+        await cluster.stop(1)
+        assert not host.backlog
+        assert not begun, "nobody would stop it before the folder has another user"
+
+    asyncio.run(scene())

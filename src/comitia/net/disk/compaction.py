@@ -179,6 +179,8 @@ class Compaction:
 
     def keep(self, slot: Slot) -> None:
         """Save the present state, after `slot`, for a snapshot that the node wants."""
+        if self._closed:
+            return  # it would still be written when the folder has another user
         if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
             self.begin((slot, self._host.application.snapshot()))
 
