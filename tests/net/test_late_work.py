@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import threading
 from pathlib import Path
 
 import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.net.disk.snapshots import SnapshotWriter, identify, snapshot_path
+from comitia.net.disk.storage import Locked
+from comitia.net.disk.threads import Beside
 from comitia.net.host import Host
 from comitia.net.peers import frames
 from comitia.net.peers.snapshot_transfer import Chunk, Offer, _encode
@@ -72,3 +76,33 @@ def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Pat
         assert not begun, "nobody would stop it before the folder has another user"
 
     asyncio.run(scene())
+
+
+@pytest.mark.parametrize("writer", ["papers", "own snapshots", "received snapshots"])
+def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_there(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str
+) -> None:
+    answers = threading.Event()
+
+    async def scene() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        cluster.gated = True
+        host = await cluster.start(1)
+        await cluster.propose([b"a"])
+        beside: Beside = {
+            "papers": host.links.gate.beside,
+            "own snapshots": host.compaction.beside,
+            "received snapshots": host.transfers.files,
+        }[writer]
+        beside.begin(answers.wait)
+        monkeypatch.setattr(beside, "end", lambda within_s=0: Beside.end(beside, 0))
+        await cluster.stop(1)
+        with pytest.raises(Locked):
+            cluster.build(1)
+        host.storage.wal.close()
+        os.close(host.storage.lock)
+
+    try:
+        asyncio.run(scene())
+    finally:
+        answers.set()

@@ -238,7 +238,8 @@ class Host(Delivery):
             self.backlog.work()
             await asyncio.sleep(0.005)
         await self.links.close()
-        self.storage.close()
+        papers = () if self.links.gate is None else (self.links.gate.beside,)
+        self.storage.close(self.compaction.beside, self.transfers.files, *papers)
 
     # Requests to the node.
 

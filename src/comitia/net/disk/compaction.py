@@ -105,7 +105,7 @@ class Compaction:
         self._copying: Copying | None = None
         self._not_before_s = 0.0  # after a failure; meanwhile others may copy the state
         self._closed = False
-        self._beside = Beside("snapshots")
+        self.beside = Beside("snapshots")
         self._looking: asyncio.TimerHandle | None = None
         self._size = 0  # the size of the last snapshot
         self._seen = 0  # `applied_bytes` at the last check
@@ -254,14 +254,14 @@ class Compaction:
                 self._copying = None
 
     async def _write(self, slot: Slot, chunks: Iterator[bytes]) -> SnapshotWriter:
-        finished = self._beside.finished
+        finished = self.beside.finished
         writer = await finished(lambda: SnapshotWriter(self._directory, slot))
         try:
             async for some in paced(chunks):
                 await finished(partial(writer.add_all, some))
             await finished(writer.finish)
         except BaseException:
-            self._beside.begin(writer.abandon)
+            self.beside.begin(writer.abandon)
             raise
         return writer
 
@@ -280,7 +280,7 @@ class Compaction:
             except OSError as error:
                 log.warning("older snapshots stay until the next", error=str(error))
 
-        self._beside.begin(forget)
+        self.beside.begin(forget)
 
     def _again(self) -> None:
         if self._closed:
@@ -294,7 +294,7 @@ class Compaction:
             while self._host.storage.rewriting:
                 self._host.wake()
                 await asyncio.sleep(REWRITE_S)
-            self._beside.begin(give_back)
+            self.beside.begin(give_back)
         finally:
             self._rewriting = None
 
@@ -315,4 +315,4 @@ class Compaction:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks, timeout=2 * CLOSING_S)
-        self._beside.end()
+        self.beside.end()

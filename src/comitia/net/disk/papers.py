@@ -117,7 +117,7 @@ class Gate:
         self.admission = Admission(identity.node, identity.cluster, papers, named)
         self._saved, self._closed = saved, False
         self._saved_s = 0.0
-        self._beside = Beside("papers")
+        self.beside = Beside("papers")
         self.admitted = asyncio.Event()
         """Set once this node may take part."""
         self.renumbered = asyncio.Event()
@@ -251,7 +251,7 @@ class Gate:
             sync_directory(self._directory)
 
         try:
-            self._beside.do(note)
+            self.beside.do(note)
         except OSError as error:  # the next process will learn of it in the same way
             log.warning("the successor is not written down", error=str(error))
         self.on_succeeded()
@@ -288,7 +288,7 @@ class Gate:
         """After the next start, this node is n`number` and has no data.  Raises OSError."""
         instead_of = self.admission.papers.instead_of or self.admission.id
         papers = Papers(os.urandom(16), number=number, instead_of=instead_of)
-        self._beside.do(lambda: write(self._directory, papers))
+        self.beside.do(lambda: write(self._directory, papers))
         self.renumbered.set()
 
     def _admit(self) -> None:
@@ -300,7 +300,7 @@ class Gate:
         papers = self.admission.papers
         if papers != self._saved and not self.renumbered.is_set() and not self._closed:
             try:
-                self._beside.do(lambda: write(self._directory, papers))
+                self.beside.do(lambda: write(self._directory, papers))
                 self._saved = papers
             except OSError as error:
                 self.admission.papers = self._saved
@@ -322,12 +322,12 @@ class Gate:
 
         if papers != before and not self.renumbered.is_set() and not self._closed:
             self._saved = papers
-            self._beside.begin(noted)
+            self.beside.begin(noted)
 
     def close(self) -> None:
         """Write the last reports of others, and wait a moment for it."""
         self.note()
-        self._beside.end()
+        self.beside.end()
 
 
 def _urgent(papers: Papers) -> tuple[object, ...]:

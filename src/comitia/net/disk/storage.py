@@ -361,14 +361,18 @@ class Storage:
 
         self._watching = self._loop.call_later(WATCH_S, look)
 
-    def close(self) -> None:
-        """Stop cleanly; writes that are not durable yet were not acknowledged either."""
+    def close(self, *others: Beside) -> None:
+        """Stop cleanly; writes that are not durable yet were not acknowledged either.
+
+        The folder stays locked while `others` still work on files there.
+        """
         self._closed = True
         for timer in (self._retrying, self._watching):
             if timer is not None:
                 timer.cancel()
         stopping = self._disk.begin(self.wal.stop if self._recovered else lambda: None)
-        if not (stopping.wait(CLOSING_S) and self._spares.end(CLOSING_S)):
+        threads = self._spares, *others
+        if not (stopping.wait(CLOSING_S) and all(each.end(CLOSING_S) for each in threads)):
             log.error("stopped without waiting for the disk, which hangs")
             return  # files stay open: the thread still uses them
         if stopping.error is not None:  # then the next start assumes a crash, which is harmless

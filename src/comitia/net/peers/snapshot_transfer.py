@@ -135,7 +135,7 @@ class Transfers:
         self._receiving: dict[NodeId, Receiving] = {}
         self._done: dict[NodeId, tuple[Identification, bytes]] = {}  # with their digests
         self._tasks: set[asyncio.Task[None]] = set()
-        self._files = Beside("pieces of snapshots")
+        self.files = Beside("pieces of snapshots")
         self._checking = Beside("whole snapshots")
 
     @property
@@ -162,7 +162,7 @@ class Transfers:
             self._close(sending.fd)
             del self._sending[to]
         path = snapshot_path(self._directory, slot)
-        which, fd = self._files.do(
+        which, fd = self.files.do(
             lambda: (identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
         )
         sending = self._sending[to] = Sending(which, message, fd, now_s)
@@ -242,7 +242,7 @@ class Transfers:
             return
         while sending.sent < min(sending.acknowledged + WINDOW_BYTES, sending.which.size):
             try:
-                data = self._files.do(partial(os.pread, sending.fd, PIECE_BYTES, sending.sent))
+                data = self.files.do(partial(os.pread, sending.fd, PIECE_BYTES, sending.sent))
             except OSError as error:
                 log.error("cannot send a snapshot", node=src, error=str(error))
                 return  # a later offer asks where to continue
@@ -310,11 +310,11 @@ class Transfers:
         if done is not None:
             del self._done[src]
             old = self._received(src, done.slot)
-            self._files.begin(lambda: old.unlink(missing_ok=True))
+            self.files.begin(lambda: old.unlink(missing_ok=True))
         path = self._received(src, which.slot).with_suffix(".receiving")
         now_s = asyncio.get_running_loop().time()
         try:
-            self._receiving[src] = self._files.do(lambda: Receiving(offer, path, digest, now_s))
+            self._receiving[src] = self.files.do(lambda: Receiving(offer, path, digest, now_s))
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
@@ -335,7 +335,7 @@ class Transfers:
         """Where members may lie, return whether the disk keeps enough room for true data."""
         if not self._links.lies:
             return True
-        free = self._files.do(lambda: shutil.disk_usage(self._directory.parent).free)
+        free = self.files.do(lambda: shutil.disk_usage(self._directory.parent).free)
         for peer, other in self._receiving.items():
             if peer != src:
                 free -= other.offer.which.size - other.here
@@ -359,7 +359,7 @@ class Transfers:
             self._tell(src, chunk.which, receiving.here)
             return
         try:
-            receiving.here += self._files.do(
+            receiving.here += self.files.do(
                 lambda: os.pwrite(receiving.fd, chunk.data, chunk.offset)
             )
             if to_sync(chunk.offset, receiving.here - chunk.offset):
@@ -412,16 +412,16 @@ class Transfers:
                 path.rename(snapshot_path(self._directory, slot))
                 sync_directory(self._directory)
 
-        self._files.do(move)
+        self.files.do(move)
 
     def _give_up(self, src: NodeId, receiving: Receiving) -> None:
         self._close(receiving.fd)
-        self._files.begin(lambda: receiving.path.unlink(missing_ok=True))
+        self.files.begin(lambda: receiving.path.unlink(missing_ok=True))
         del self._receiving[src]
 
     def _close(self, fd: int) -> None:
         """Close a file after all work on it: its number may soon belong to another file."""
-        self._files.begin(partial(os.close, fd))
+        self.files.begin(partial(os.close, fd))
 
     async def close(self) -> None:
         """Stop everything."""
@@ -436,7 +436,7 @@ class Transfers:
             self._close(transfer.fd)
         self._sending.clear()
         self._receiving.clear()
-        self._files.end()
+        self.files.end()
 
 
 def _tree_of(file: BinaryIO) -> Tree:
