@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -125,3 +127,21 @@ def test_a_snapshot_that_cannot_get_its_name_is_given_up_without_a_second_error(
         writer.abandon()
         other.write("is not touched")
     assert not list(tmp_path.glob("*.writing"))
+
+
+def test_a_snapshot_that_a_full_disk_refuses_at_once_leaves_no_open_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened = []
+
+    def full(fd: int, data: bytes) -> int:
+        opened.append(fd)
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "write", full)
+        with pytest.raises(OSError, match="No space"):
+            SnapshotWriter(tmp_path, 5)
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(opened[0])
+    assert list(tmp_path.iterdir()) == []

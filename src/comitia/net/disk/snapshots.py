@@ -56,7 +56,11 @@ class SnapshotWriter:
         self._tree = Tree()
         self.digest = b""
         """The digest of the finished snapshot: snapshots of the same chunks share it."""
-        self._write(MAGIC)
+        try:
+            self._write(MAGIC)
+        except OSError:
+            self.abandon()
+            raise
 
     def _write(self, data: bytes) -> None:
         rest = memoryview(data)
