@@ -6,6 +6,7 @@ import asyncio
 import os
 import threading
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from net_cluster import Cluster, eventually
@@ -60,6 +61,25 @@ def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_remo
                 sock.close()
 
     asyncio.run(scene())
+
+
+def test_a_snapshot_that_is_offered_under_another_slot_is_not_received(tmp_path: Path) -> None:
+    async def scene() -> None:
+        cluster = Cluster(tmp_path)
+        host = await cluster.start(1)
+        try:
+            with patch.object(type(host.node), "describes", lambda _, message, slot: slot == 9):
+                offer(host, tmp_path, 7)
+                assert not host.transfers.receiving
+                offer(host, tmp_path, 9)
+                assert host.transfers.receiving
+        finally:
+            await cluster.stop_all()
+            for sock in cluster.sockets.values():
+                sock.close()
+
+    with patch("comitia.net.disk.threads.PATIENCE_S", 60):
+        asyncio.run(scene())
 
 
 def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Path) -> None:

@@ -75,6 +75,10 @@ class Replica(Sections):
         """
         return b""
 
+    def describes(self, message: Message, slot: Slot) -> bool:
+        """Is `message` about the snapshot of `slot`?  A member that lies may name another slot."""
+        return True
+
     def may_wait(self, message: Message) -> bool:
         """May `message` be handled later, together with whatever comes next?
 

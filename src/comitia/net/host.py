@@ -87,7 +87,13 @@ class Host(Delivery):
         self.timers = Timers(self._on_due)
         self._snapshots = directory / "snapshots"
         self.transfers = Transfers(
-            links, self._snapshots, self._on_snapshot, self._expected, self._here, self._needless
+            links,
+            self._snapshots,
+            self._on_snapshot,
+            self._expected,
+            self._here,
+            self._needless,
+            self._describes,
         )
         self.compaction = Compaction(self, self._snapshots)
         self.clocks = Clocks(self, directory)
@@ -339,6 +345,12 @@ class Host(Delivery):
         except DecodeError:
             return None
         return self.node.expected(src, decoded) if isinstance(self.node, Replica) else b""
+
+    def _describes(self, message: bytes, slot: Slot) -> bool:
+        if isinstance(self.node, Replica):
+            with contextlib.suppress(DecodeError):  # `_expected` refuses such a message
+                return self.node.describes(self.protocol.codec.decode(message), slot)
+        return True
 
     def _here(self) -> Slot:
         return max(self.applied, self.snapshot_slot)

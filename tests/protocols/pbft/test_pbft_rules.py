@@ -807,6 +807,7 @@ def test_a_snapshot_is_expected_only_ahead_and_with_the_signatures_of_f_plus_one
     of = proved_by(ahead, b"root")
     proof = votes_for(Saved, 5, of, 1, 3)
     assert node.expected(1, State(ahead, proof, b"root")) == b"root"
+    assert [s for s in (4, 5, 6) if node.describes(State(ahead, proof, b"root"), s)] == [5]
     for false in (
         proof[:1],
         (proof[0], replica(4).signed(proof[1])),

@@ -121,14 +121,16 @@ class Transfers:
         expected: Callable[[NodeId, bytes], bytes | None] = lambda src, message: b"",
         here: Callable[[], Slot] = lambda: 0,
         needless: Callable[[NodeId, bytes], None] = lambda src, message: None,
+        describes: Callable[[bytes, Slot], bool] = lambda message, slot: True,
     ) -> None:
         """`arrived(src, message, slot, digest)` is called when the snapshot of `slot` is complete
         here; it is used once it is accepted.  `expected(src, message)` returns the digest that it
         must have, or b"" where no member lies; None if it is useless, and so not received.
         `here()` is the slot up to which this node has everything; `needless(src, message)` is
         called, where no member lies, with the message of a snapshot that is not received for that
-        reason.
+        reason.  `describes(message, slot)` tells whether the message is about that slot.
         """
+        self._describes = describes
         self._links, self._directory, self._arrived = links, directory, arrived
         self._expected, self._here, self._needless = expected, here, needless
         self._sending: dict[NodeId, Sending] = {}
@@ -279,6 +281,8 @@ class Transfers:
         which = offer.which
         if which.slot <= self._here():
             self._decline(src, offer)
+            return
+        if not self._describes(offer.message, which.slot):
             return
         receiving = self._receiving.get(src)
         if receiving is not None and receiving.offer.which == which:

@@ -123,6 +123,9 @@ class StateTransfer(Section):
         """Accept the snapshot only if f + 1 members have signed that this replica is behind it."""
         return message.content if isinstance(message, State) and self.is_vouched(message) else None
 
+    def describes(self, message: Message, slot: Slot) -> bool:
+        return isinstance(message, State) and message.executed.slot == slot
+
     def is_vouched(self, message: State) -> bool:
         """Have f + 1 members signed this later state?
 
