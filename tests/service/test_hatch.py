@@ -56,7 +56,7 @@ async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[Member]:
     redis, hatch, peer, http = (f"127.0.0.1:{port}" for port in ports)
     config = Config(data=str(data), redis=redis, doors={"hatch": hatch}, peer=peer, http=http)
     config.options["election_timeout_ms"] = 50
-    made = Member(config, *fronts.front_of(PROTOCOL))
+    made = Member(config, *fronts.front_of(PROTOCOL, timeout_ms=20_000))
     await made.open()
     try:
         yield made
@@ -101,12 +101,15 @@ def test_what_was_put_under_a_lease_goes_with_it(tmp_path: Path) -> None:
         ports = tuple(free_ports(4))
         async with member(tmp_path, ports):
             one, other = [await Talk.to(ports[1]) for _ in range(2)]
-            assert await one.ask("OPEN mine 600") == "ok 0"
-            while (left := await one.ask("LEFT mine")) == "left 0":
+            assert await one.ask("OPEN long 600000") == "ok 0"
+            while (left := await one.ask("LEFT long")) == "left 0":
                 await asyncio.sleep(0.02)
-            assert 0 < int(left.split()[1]) <= 600
-            assert await one.ask("PUT here I mine") == "ok 1"
+            assert 0 < int(left.split()[1]) <= 600_000
             assert await other.ask("WATCH here") == "watching here"
+            # In one batch, so that the lease cannot end before the key is put.
+            assert await one.ask("OPEN mine 600", "PUT here I mine") == "ok 0"
+            assert await one.hear() == "ok 1"
+            assert await other.hear() == "changed here I 1"
             assert await other.hear() == "changed here - 2"
             assert await one.ask("PUT here I mine") == "- 2"
 

@@ -39,7 +39,8 @@ class Alone:
         return self._wait(call())
 
     def start(self) -> None:
-        self.member = self.inside(lambda: Member(self.config, *front_of(PROTOCOL)))
+        fronts = front_of(PROTOCOL, timeout_ms=self.config.timeout_ms)
+        self.member = self.inside(lambda: Member(self.config, *fronts))
         self._wait(self.member.open())
         self.door: Any = self.member.front.doors["zookeeper"]
 
