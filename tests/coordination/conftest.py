@@ -13,6 +13,7 @@ import redis
 from served_member import Stage
 
 import comitia
+from comitia.coordination import lease
 from comitia.coordination.session import Session
 from comitia.net.ports import free_ports
 
@@ -84,6 +85,17 @@ def url(request: pytest.FixtureRequest) -> str:
     if request.param == "comitia":
         return str(request.getfixturevalue("member"))
     return str(request.getfixturevalue("masters").url)
+
+
+@pytest.fixture
+def attentive(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Sessions ask their servers five times a second, as if the clock jumped ahead all the time.
+
+    So they learn of a loss soon, without a `ttl` so short that a busy machine ends them first.
+    """
+    monkeypatch.setattr(lease, "ahead_s", lease.elapsed_s)
+    monkeypatch.setattr(lease, "LOOK_S", 0.2)
+    monkeypatch.setattr(lease, "JUMP_S", 0.2)
 
 
 @pytest.fixture

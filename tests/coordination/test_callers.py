@@ -63,9 +63,10 @@ def test_nobody_releases_what_is_not_held(url: str, connect: Connect) -> None:
         session.lock("x").release()
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_release_says_that_the_lock_was_lost(url: str, connect: Connect) -> None:
     called = threading.Event()
-    lock = connect(url, ttl=4).lock("x", on_lost=called.set)
+    lock = connect(url, ttl=60).lock("x", on_lost=called.set)
     lock.acquire()
     take_away(url, "x")
     assert called.wait(10)

@@ -25,8 +25,9 @@ def lose(member: str) -> None:
             continue
 
 
+@pytest.mark.usefixtures("attentive")
 def test_an_entry_in_a_registry_comes_back_after_a_loss(member: str, connect: Connect) -> None:
-    session, other = connect(member, ttl=0.6), connect(member)
+    session, other = connect(member, ttl=60), connect(member)
     with session.join("workers", "a") as held:
         first = held.token
         lose(member)
@@ -37,9 +38,10 @@ def test_an_entry_in_a_registry_comes_back_after_a_loss(member: str, connect: Co
     assert other.members("workers") == []
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_task_in_a_registry_works_on_after_a_loss(member: str, connect: Connect) -> None:
     async def main() -> None:
-        async with connect(member, ttl=0.6).join("workers", "a") as held:
+        async with connect(member, ttl=60).join("workers", "a") as held:
             first = held.token
             await asyncio.to_thread(lose, member)
             while held.token == first or held.lost:
@@ -49,9 +51,10 @@ def test_a_task_in_a_registry_works_on_after_a_loss(member: str, connect: Connec
     assert connect(member).members("workers") == []
 
 
+@pytest.mark.usefixtures("attentive")
 def test_who_handles_the_loss_of_an_entry_has_no_other(member: str, connect: Connect) -> None:
     called = threading.Event()
-    entry = connect(member, ttl=0.6).join("workers", "a", on_lost=called.set)
+    entry = connect(member, ttl=60).join("workers", "a", on_lost=called.set)
     entry.acquire()
     lose(member)
     assert called.wait(10)
@@ -60,6 +63,7 @@ def test_who_handles_the_loss_of_an_entry_has_no_other(member: str, connect: Con
         entry.release()
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_leader_that_was_replaced_leads_again_once_its_work_has_ended(
     url: str, connect: Connect
 ) -> None:
@@ -79,7 +83,7 @@ def test_a_leader_that_was_replaced_leads_again_once_its_work_has_ended(
                 held.check()
             return "done"
 
-    assert connect(url, ttl=4).lead("x").run(work) == "done"
+    assert connect(url, ttl=60).lead("x").run(work) == "done"
     assert len(tokens) == 2 and tokens[0] < tokens[1]
 
 
@@ -89,6 +93,7 @@ def take_lead(url: str) -> None:
             client.delete("leader:x")
 
 
+@pytest.mark.usefixtures("attentive")
 def test_the_task_of_a_leader_is_cancelled_and_begins_anew(member: str, connect: Connect) -> None:
     tokens: list[int] = []
 
@@ -100,7 +105,7 @@ def test_the_task_of_a_leader_is_cancelled_and_begins_anew(member: str, connect:
         return held.token
 
     async def main() -> int:
-        return await connect(member, ttl=0.6).lead("x").run.aio(work)
+        return await connect(member, ttl=60).lead("x").run.aio(work)
 
     assert asyncio.run(main()) == tokens[1] > tokens[0]
 

@@ -43,10 +43,11 @@ def test_an_error_of_etcd_says_what_the_server_or_the_system_said(
 def test_an_entry_that_is_added_after_it_was_removed_takes_no_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")  # a proxy for the web is not asked
     servers = Servers(tmp_path, 1)
     try:
         servers.start_all()
+        servers.leader()  # its port is open before the election, which takes up to 2 s
+        monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")  # a proxy for the web is not asked
         line = Etcd([Server("127.0.0.1", servers.ports[0])], ttl_s=60)
         (_, client), late = line._members[0], []
         post = client.post

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
@@ -81,6 +82,16 @@ def test_etcd_is_told_who_asks_and_says_what_it_refuses(tmp_path: Path, connect:
         servers.stop()
 
 
+def refusal(connect: Connect, url: str) -> str:
+    """Return why `url` cannot be reached, once a handshake has ended in so short a `ttl`."""
+    deadline_s = time.monotonic() + 60
+    while True:
+        with pytest.raises(comitia.Unreachable) as refused:
+            connect(url, ttl=1).lock("x").__enter__()
+        if "certificate" in str(refused.value) or time.monotonic() > deadline_s:
+            return str(refused.value)
+
+
 class Encrypted(Etcd):
     """Knows clients by their certificates."""
 
@@ -109,8 +120,7 @@ def test_etcd_is_reached_by_tls_with_a_certificate_of_ones_own(
         files = f"ca={own}&cert={own}/tls.crt&key={own}/tls.key"
         with connect(f"{servers.url}?{files}").lock("x", wait=60):
             pass
-        with pytest.raises(comitia.Unreachable, match="certificate"):
-            connect(f"{servers.url}?ca={own}", ttl=1).lock("x").__enter__()
+        assert "certificate" in refusal(connect, f"{servers.url}?ca={own}")
     finally:
         servers.stop()
 
@@ -153,8 +163,7 @@ def test_zookeeper_is_reached_by_tls_with_a_certificate_of_ones_own(
         files = f"ca={own}&cert={own}/tls.crt&key={own}/tls.key"
         with connect(f"{servers.url}?{files}", ttl=60).lock("x", wait=60):
             pass
-        with pytest.raises(comitia.Unreachable, match="bad certificate"):
-            connect(f"{servers.url}?ca={own}", ttl=1).lock("x").__enter__()
+        assert "bad certificate" in refusal(connect, f"{servers.url}?ca={own}")
     finally:
         servers.stop()
 

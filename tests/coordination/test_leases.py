@@ -44,17 +44,26 @@ def test_who_renews_in_vain_is_told_when_its_time_is_over() -> None:
 
 
 @pytest.mark.parametrize("error", [CoordinationError("NOPERM"), KeyError("result")])
-def test_who_renews_and_is_refused_is_told_when_its_time_is_over(error: Exception) -> None:
+def test_who_renews_and_is_refused_is_told_when_its_time_is_over(
+    error: Exception, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_s = [0.0]  # only sleep moves this clock, so the time is not over before the first renewal
+
+    async def sleep(seconds: float) -> None:
+        now_s[0] += seconds
+
     async def refused() -> None:
         raise error
 
     async def main() -> list[str]:
         told: list[str] = []
-        lease = Lease(0.6, elapsed_s())
+        lease = Lease(0.6, 0)
         lease.on_end("me", lambda: told.append(lease.why))
         await lease.keep(refused)
         return told
 
+    monkeypatch.setattr("comitia.coordination.lease.elapsed_s", lambda: now_s[0])
+    monkeypatch.setattr("comitia.coordination.lease.asyncio.sleep", sleep)
     (why,) = asyncio.run(main())
     assert str(error) in why
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from test_locks import ATTENTIVE
 
 from comitia.cli import main
 from comitia.cli._holding import Program
@@ -66,6 +67,7 @@ def take_away(session: Session) -> None:
             ended += session._run(ask("DO", "EXPIRE", name, renewal)).result()
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_command_ends_when_its_lock_is_lost(
     comitia: Callable[..., Result], member: str, connect: Connect
 ) -> None:
@@ -78,7 +80,7 @@ def test_a_command_ends_when_its_lock_is_lost(
 
     thread = threading.Thread(target=look)
     thread.start()
-    done = comitia("lock", "run", "--ttl", "0.6", "x", "--", "sleep", "30")
+    done = comitia("lock", "run", "--ttl", "60", "x", "--", "sleep", "30")
     thread.join()
     assert done.exit_code == 75 and "lock 'x' is lost" in done.output
 
@@ -96,7 +98,8 @@ def lives(group: int) -> bool:
 
 def stubborn(member: str, said: Path, terminal: int) -> tuple[subprocess.Popen[bytes], int]:
     """Return `comitia lock run` with such a script, and its process group."""
-    words = [sys.executable, "-m", "comitia", "lock", "run", "--url", member, "--ttl", "0.6"]
+    program = f"{ATTENTIVE}from comitia.cli import main; main()"
+    words = [sys.executable, "-c", program, "lock", "run", "--url", member, "--ttl", "60"]
     command = ["x", "--", "sh", "-c", STUBBORN.format(said)]
     process = subprocess.Popen([*words, *command], stdin=terminal, start_new_session=True)
     while not said.exists():

@@ -25,6 +25,11 @@ from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]
 USR1 = signal.SIGUSR1
+ATTENTIVE = """
+from comitia.coordination import lease
+lease.ahead_s, lease.LOOK_S, lease.JUMP_S = lease.elapsed_s, 0.2, 0.2
+"""
+"""Does in another process what the fixture `attentive` does."""
 
 
 def take_away(url: str, name: str) -> None:
@@ -111,8 +116,9 @@ def test_who_waits_gets_it_when_it_is_free(url: str, connect: Connect) -> None:
     assert tokens and tokens[0] > held.token
 
 
+@pytest.mark.usefixtures("attentive")
 def test_the_end_of_a_block_says_that_its_lock_was_lost(url: str, connect: Connect) -> None:
-    session = connect(url, ttl=0.6)
+    session = connect(url, ttl=60)
     called = threading.Event()
     block = session.lock("x", on_lost=called.set)
     held = block.__enter__()
@@ -127,8 +133,9 @@ def test_the_end_of_a_block_says_that_its_lock_was_lost(url: str, connect: Conne
         assert again.token > held.token
 
 
+@pytest.mark.usefixtures("attentive")
 def test_what_a_block_raises_is_not_hidden_by_a_loss(url: str, connect: Connect) -> None:
-    session = connect(url, ttl=0.6)
+    session = connect(url, ttl=60)
     called = threading.Event()
 
     def work() -> None:
@@ -141,6 +148,7 @@ def test_what_a_block_raises_is_not_hidden_by_a_loss(url: str, connect: Connect)
         work()
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_loss_is_told_to_the_holder_alone(url: str, connect: Connect) -> None:
     told: list[str] = []
     tokens: list[int] = []
@@ -149,7 +157,7 @@ def test_a_loss_is_told_to_the_holder_alone(url: str, connect: Connect) -> None:
         with connect(url).lock("x", on_lost=lambda: told.append("who waited")) as later:
             tokens.append(later.token)
 
-    block = connect(url, ttl=0.6).lock("x", on_lost=lambda: told.append("the holder"))
+    block = connect(url, ttl=60).lock("x", on_lost=lambda: told.append("the holder"))
     held, waiting = block.__enter__(), threading.Thread(target=wait)
     waiting.start()
     time.sleep(0.1)
@@ -180,9 +188,10 @@ def test_a_program_whose_session_ends_waits_on(member: str, connect: Connect) ->
 
 
 @pytest.mark.peer("redis-server")
+@pytest.mark.usefixtures("attentive")
 def test_nobody_renews_the_lock_of_another(masters: Any, connect: Connect) -> None:
     called = threading.Event()
-    connect(masters.url, ttl=0.6).lock("x", on_lost=called.set).__enter__()
+    connect(masters.url, ttl=60).lock("x", on_lost=called.set).__enter__()
     for client in masters.clients():  # as if its time were over, and another had it by now
         client.set("lock:x", "another", px=60_000)
     assert called.wait(10)
@@ -191,9 +200,10 @@ def test_nobody_renews_the_lock_of_another(masters: Any, connect: Connect) -> No
         client.close()
 
 
+@pytest.mark.usefixtures("attentive")
 def test_a_task_that_loses_its_lock_is_cancelled(url: str, connect: Connect) -> None:
     async def work() -> None:
-        async with connect(url, ttl=0.6).lock("x"):
+        async with connect(url, ttl=60).lock("x"):
             await asyncio.to_thread(take_away, url, "x")
             await asyncio.sleep(20)
             raise AssertionError("it worked on without the lock")
@@ -229,8 +239,8 @@ def test_a_task_that_is_cancelled_by_others_stays_cancelled(url: str, connect: C
 
 def test_a_process_can_end_when_it_loses_its_lock(url: str) -> None:
     script = (
-        "import comitia, sys, time\n"
-        f"with comitia.connect({url!r}, ttl=2).lock('x', on_lost='exit'):\n"
+        f"{ATTENTIVE}import comitia, sys, time\n"
+        f"with comitia.connect({url!r}, ttl=60).lock('x', on_lost='exit'):\n"
         "    print('held', flush=True); time.sleep(30)"
     )
     with subprocess.Popen(

@@ -126,6 +126,7 @@ def test_a_zookeeper_leader_without_followers_renews_nothing(tmp_path: Path) -> 
     servers = ZooKeeperServers(tmp_path, 3)
     try:
         servers.start_all()
+        servers.wait_until_served()
         leader = servers.leader()
         line = ZooKeeper([Server("127.0.0.1", servers.ports[leader])], ttl_s=6)
         line.renew()
