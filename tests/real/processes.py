@@ -22,6 +22,8 @@ from comitia.net.ports import free_block
 
 ROOT = Path(__file__).parents[2]
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "src"), "NO_COLOR": "1"}
+PATIENT = {"COMITIA_TIMEOUT_MS": "9000"}
+"""Nodes give a command up only just before `Cluster.client` does."""
 
 
 def comitia(*words: str, code: int | None = 0) -> str:
@@ -103,11 +105,11 @@ class Cluster:
         wait(lambda: not any(map(self._loads, self.ids)), "nodes that have caught up")
 
     def _loads(self, id: int) -> bool:
-        """Are clients of node `id` told to wait, as it has just started?"""
+        """Has node `id` just started, so that its port is closed or clients are told to wait?"""
         try:
             self.client(id).ping()
         except redis.RedisError as error:
-            return isinstance(error, redis.BusyLoadingError)
+            return isinstance(error, redis.ConnectionError | redis.TimeoutError)  # LOADING, too
         return False
 
     def client(self, id: int, timeout_s: float = 10) -> redis.Redis:
@@ -228,12 +230,27 @@ class Load:
             client = self._cluster.client(id)
             for start in range(0, len(keys), 500):
                 some = keys[start : start + 500]
-                values = client.mget(some)
+                values = values_of(client, some)
                 for key, value in zip(some, values, strict=True):
                     assert value == self.acknowledged[key].encode(), f"n{id} lost {key}: {value}"
             refused = sorted(self.refused)
             for start in range(0, len(refused), 500):
-                assert not any(client.mget(refused[start : start + 500])), "refused, yet executed"
+                some = refused[start : start + 500]
+                assert not any(values_of(client, some)), "refused, yet executed"
+
+
+def values_of(client: redis.Redis, keys: list[str]) -> list[bytes | None]:
+    """Read `keys`, and again if an election or a slow disk has made the node give that up."""
+
+    def read() -> Any:
+        try:
+            return client.mget(keys)
+        except redis.RedisError as error:
+            if "not executed" not in str(error):
+                raise
+            return None
+
+    return wait(read, "a read that is answered")
 
 
 def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:

@@ -10,6 +10,8 @@ from processes import running, wait
 
 from comitia.net.local import LocalCluster, Ports
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 def serve(data: Path, ports: dict[int, Ports], founders: dict[int, Ports]) -> LocalCluster:
     """Start nodes at `ports`; each is told its own, and of the others those of `founders`."""

@@ -21,6 +21,8 @@ from comitia.net.disk.wal import identity_in
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 def comitia(*words: str, code: int = 0, file_limit: int | None = None) -> str:
     def limited() -> None:
@@ -166,6 +168,7 @@ def test_a_backup_becomes_a_cluster_of_another_protocol_and_size_that_the_old_ca
     try:
         new.start_all()
         assert new.leader() in (1, 2, 3)
+        list(new.wait_until_served())
         assert client(new, 3).get("x") == b"1"
         wrong = (
             "serve",

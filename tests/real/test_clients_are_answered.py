@@ -58,6 +58,7 @@ def on(*protocols: str) -> pytest.MarkDecorator:
 
 @pytest.mark.slow
 @on("raft", "caspaxos", "abd")
+@pytest.mark.usefixtures("patience")
 def test_what_was_sent_before_the_end_of_sending_is_executed_and_answered(
     cluster: LocalCluster, name: str
 ) -> None:
@@ -78,6 +79,7 @@ def test_what_was_sent_before_the_end_of_sending_is_executed_and_answered(
 
 @pytest.mark.slow
 @on("raft", "caspaxos")
+@pytest.mark.usefixtures("patience")
 def test_a_node_that_is_stopped_answers_what_it_executed(cluster: LocalCluster, name: str) -> None:
     clients = [socket.create_connection(("127.0.0.1", cluster.ports[2].redis)) for _ in range(64)]
     answered = [0] * len(clients)

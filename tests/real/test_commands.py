@@ -19,12 +19,14 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import ENVIRONMENT, comitia, first_port, running, wait
+from processes import ENVIRONMENT, PATIENT, comitia, first_port, running, wait
 from replicated_logs import every_log
 
 from comitia.cli import _nodes, doctor
 from comitia.net.local import Ports
 from comitia.net.ports import free_ports
+
+pytestmark = pytest.mark.usefixtures("patience")
 
 started: list[subprocess.Popen[str]] = []
 
@@ -42,7 +44,7 @@ def nothing_left() -> Iterator[None]:
 def up(data: Path, port: int) -> tuple[subprocess.Popen[str], str]:
     process = subprocess.Popen(
         [sys.executable, "-m", "comitia", "up", "--data", str(data), "--port", str(port)],
-        env=ENVIRONMENT | {"PYTHONUNBUFFERED": "1"},
+        env=ENVIRONMENT | PATIENT | {"PYTHONUNBUFFERED": "1"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

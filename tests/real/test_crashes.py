@@ -61,6 +61,7 @@ def test_all_nodes_killed_at_once_find_every_acknowledged_write_again(
 
 @pytest.mark.slow
 @every_log
+@pytest.mark.usefixtures("patience")
 def test_a_paused_leader_serves_no_stale_read_when_it_wakes(tmp_path: Path, protocol: str) -> None:
     with running(tmp_path, protocol=protocol) as cluster:
         for round in range(rounds(protocol, 5, 2)):

@@ -15,6 +15,8 @@ from comitia.cli import doctor
 from comitia.net.local import LocalCluster
 from comitia.serve.fronts import REGISTERS
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 def each(names: list[str] | tuple[str, ...]) -> pytest.MarkDecorator:
     """The test runs on a cluster of each of `names`."""

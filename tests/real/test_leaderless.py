@@ -15,6 +15,8 @@ import pytest
 import redis
 from processes import ROOT, Cluster, wait
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 class Leaderless(Cluster):
     """Processes of a protocol without a leader."""
@@ -180,8 +182,9 @@ def test_a_lock_is_taken_here_and_refused_there(caspaxos: Leaderless) -> None:
 
 def test_a_time_to_live_ends_at_every_member(caspaxos: Leaderless) -> None:
     client = caspaxos.client(1)
-    client.set("t", "v", px=300)
-    assert 0 < caspaxos.client(2).pttl("t") <= 300
+    client.set("t", "v", px=600_000)
+    assert 0 < caspaxos.client(2).pttl("t") <= 600_000
+    assert client.set("t", "v", px=300)
     time.sleep(0.4)
     assert [caspaxos.client(id).get("t") for id in caspaxos.ids] == [None] * 3
 

@@ -13,6 +13,8 @@ from replicated_logs import every_log
 
 from comitia.net.local import LocalCluster
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 def add(cluster: Cluster, id: int, at: str) -> None:
     """Add node `id` as a learner and promote it; as a voter where there are no learners."""

@@ -13,6 +13,8 @@ from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
 from comitia.net.ports import free_ports
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 @pytest.mark.slow
 def test_a_mistyped_address_changes_nothing_and_a_foreign_node_is_refused(tmp_path: Path) -> None:

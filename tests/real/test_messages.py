@@ -13,7 +13,7 @@ from processes import Cluster, running, wait
 
 from redis_peer import Peer
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patience")]
 
 
 class Ear:

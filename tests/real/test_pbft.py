@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
@@ -67,7 +68,7 @@ class Gated(Cluster):
 
     def leader(self, among: list[int] | None = None) -> int:
         """A dead primary is replaced once somebody asks for something; a liar may be left alone."""
-        wait(lambda: answered(self.client(1)) and self.client(1).set("asked", "1"), "an answer")
+        wait(lambda: written(self.client(1), "asked"), "an answer")
         honest = [id for id in self.ids if id not in self._local.programs]
 
         def agreed() -> int | None:
@@ -103,7 +104,7 @@ def test_clients_are_served_correctly_while_one_replica_lies(
 def test_redis_py_gets_the_same_as_of_redis_while_one_replica_lies(
     tmp_path: Path, redis_server: int
 ) -> None:
-    with serving(cluster := Gated(tmp_path, liars={1: "all"})):
+    with serving(cluster := patient(tmp_path, liars={1: "all"})):
         ports = [cluster.gateway.port, redis_server]
         both = [redis.Redis(port=port, single_connection_client=True) for port in ports]
         for client in both:
@@ -135,9 +136,9 @@ def test_clients_are_served_linearizably_while_primaries_are_killed(
         assert verdict, str(verdict)
 
 
-def patient(directory: Path) -> Gated:
-    """Return a cluster whose gateway waits for large values, however busy the machine is."""
-    cluster = Gated(directory)
+def patient(directory: Path, **options: Any) -> Gated:
+    """Return a cluster whose gateway waits for large values and new views, however slow."""
+    cluster = Gated(directory, **options)
     cluster._local.settings["timeout_ms"] = "50000"
     return cluster
 
@@ -172,7 +173,7 @@ def test_replies_longer_than_any_message_are_refused_and_stop_no_replica(tmp_pat
 
 @pytest.mark.slow
 def test_a_replica_that_was_away_for_long_is_sent_the_state(tmp_path: Path) -> None:
-    cluster = Gated(tmp_path)
+    cluster = patient(tmp_path)
     cluster._local.settings["options"] += ",snapshot_bytes=100000,checkpoint_every=8,window=64"
     with serving(cluster):
         cluster.signal(4, signal.SIGKILL)
@@ -254,11 +255,11 @@ def answered(client: redis.Redis) -> bool:
 @pytest.mark.slow
 def test_a_backup_makes_a_new_cluster_that_goes_on(tmp_path: Path) -> None:
     file, made = tmp_path / "file", tmp_path / "made"
-    with serving(cluster := Gated(tmp_path / "old")):
+    with serving(cluster := patient(tmp_path / "old")):
         cluster.client(1).set("x", "1")
         comitia("backup", str(file), "--node", f"127.0.0.1:{cluster.http[2]}")
     comitia("restore", str(file), "--data", str(made), "--yes")
-    again = Gated(made)
+    again = patient(made)
     again._local.settings["cluster"] = next(iter(held_in(made).values())).cluster
     with serving(again):
         assert again.client(1).incr("x") == 2
@@ -302,16 +303,16 @@ def test_a_second_gateway_needs_a_key_of_its_own_which_the_replicas_take_over(
                 second.terminate()
 
 
-def written(client: redis.Redis) -> bool:
+def written(client: redis.Redis, key: str = "x") -> bool:
     try:
-        return bool(client.set("x", "1"))
+        return bool(client.set(key, "1"))
     except redis.RedisError:
         return False
 
 
 @pytest.mark.slow
 def test_status_names_a_replica_that_was_caught_in_a_lie(tmp_path: Path) -> None:
-    with serving(cluster := Gated(tmp_path, liars={1: "both"})):
+    with serving(cluster := patient(tmp_path, liars={1: "both"})):
         for number in range(20):
             cluster.client(1).set(f"k{number}", "x")
         status = comitia("status", "--node", f"127.0.0.1:{cluster.http[2]}", code=1)
@@ -322,12 +323,13 @@ def test_status_names_a_replica_that_was_caught_in_a_lie(tmp_path: Path) -> None
 def test_a_program_asks_the_replicas_itself_and_one_of_them_lies(tmp_path: Path) -> None:
     async def visit(cluster: Gated) -> None:
         at = {id: Address("127.0.0.1", cluster.peer[id]) for id in cluster.ids}
-        async with Client(Settings(Keyring(tmp_path / "keys", CLIENT), at)) as client:
+        settings = Settings(Keyring(tmp_path / "keys", CLIENT), at, timeout_ms=50_000)
+        async with Client(settings) as client:
             assert [await client.call("INCR", "visits") for _ in range(9)] == list(range(1, 10))
             assert await client.call("GET", "visits") == b"9"
             with pytest.raises(Refused, match="WRONGTYPE"):
                 await client.call("LPUSH", "visits", 1)
 
-    with serving(cluster := Gated(tmp_path, liars={1: "all"})):
+    with serving(cluster := patient(tmp_path, liars={1: "all"})):
         cluster.gateway.stop()  # its key is the program's now
         asyncio.run(visit(cluster))

@@ -10,7 +10,7 @@ import pytest
 import redis
 from processes import comitia, serving, wait
 from test_linearizable import Clients
-from test_pbft import Gated
+from test_pbft import Gated, patient
 
 
 @pytest.mark.slow
@@ -44,7 +44,7 @@ def test_a_replica_takes_the_place_of_another_while_clients_are_served(tmp_path:
 def test_a_replica_recovers_with_a_new_key_and_the_old_one_opens_nothing(
     tmp_path: Path, authenticator: str
 ) -> None:
-    cluster = Gated(tmp_path, authenticator=authenticator)
+    cluster = patient(tmp_path, authenticator=authenticator)
     keys = tmp_path / "keys"
     with serving(cluster):
         client = cluster.client(1)

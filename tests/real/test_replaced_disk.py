@@ -12,6 +12,8 @@ from replicated_logs import every_log
 
 from comitia.net.operators.remote import call
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 @pytest.mark.slow
 @every_log
@@ -82,6 +84,7 @@ def without_leader(directory: Path, protocol: str) -> Cluster:
     cluster.start_all()
     for id in cluster.ids:
         wait(lambda id=id: (s := cluster.status(id)) and s.outside is None, f"n{id}")
+    cluster.wait_until_loaded()
     return cluster
 
 

@@ -16,6 +16,8 @@ from replicated_logs import LOGS
 from comitia.net.local import LocalCluster, Ports
 from comitia.serve.fronts import REGISTERS
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 @contextmanager
 def running(

@@ -11,7 +11,7 @@ import redis
 from processes import running, wait
 from redis.sentinel import Sentinel
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patience")]
 
 
 def test_the_sentinel_of_redis_py_finds_the_next_leader(tmp_path: Path) -> None:

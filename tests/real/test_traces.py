@@ -58,6 +58,7 @@ def test_a_leader_that_commits_without_a_majority_is_refused(tmp_path, steps):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_a_node_that_starts_from_an_older_copy_of_its_disk_is_refused(tmp_path, steps):
     cluster = Cluster(tmp_path, 1)
     older = {}

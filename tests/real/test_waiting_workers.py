@@ -12,7 +12,7 @@ import pytest
 import redis
 from processes import Cluster, running, wait
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patience")]
 
 HOME = 0
 """The job that ends a worker."""

@@ -10,6 +10,8 @@ from processes import Cluster, comitia, wait
 
 from comitia.torture.faults import faketime, wrong_wall_clock
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 
 def lie(monkeypatch: pytest.MonkeyPatch, ahead: str) -> None:
     """Have processes that start from now on take the time for another."""
