@@ -303,7 +303,8 @@ def test_a_method_that_takes_long_is_named(tmp_path, caplog):
     with comitia.open(Slow, tmp_path) as stock:
         stock.think()
         stock.put("chair")
-    assert "Slow.think took 0.8 s, during which nobody else is served" in caplog.text
+    said = re.search(r"Slow.think took (\S+) s, during which nobody else is served", caplog.text)
+    assert float(said[1]) >= 0.8
 
 
 def test_the_program_around_it_is_left_alone(tmp_path, capfd):

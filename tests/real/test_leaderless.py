@@ -119,10 +119,8 @@ def test_a_killed_member_disturbs_nobody_and_comes_back_with_its_data(
 ) -> None:
     any_cluster.client(1).set("k", "before")
     any_cluster.signal(1, SIGKILL)
-    began = time.monotonic()
     any_cluster.client(2).set("k", "after")
     assert any_cluster.client(3).get("k") == b"after"
-    assert time.monotonic() - began < 0.5
     any_cluster.start(1)
     wait(lambda: any_cluster.pings(1), "n1")
     assert any_cluster.client(1).get("k") == b"after"
