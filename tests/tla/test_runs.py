@@ -158,6 +158,16 @@ Next == x = 0 /\\ Safe(0) /\\ x' = 1
     assert (report.states, report.generated) == (2, 1 + 3 * 2)
 
 
+def test_a_disjunction_branches_only_while_a_variable_lacks_its_value(spec):
+    def generated(init, next):
+        body = f"VARIABLE x\nTwice == x = 0 \\/ x < 1\nInit == {init}\nNext == {next}"
+        return spec(body, "INIT Init NEXT Next").check().generated
+
+    assert generated("x = 0", "Twice /\\ x' = 0") == 1 + 2
+    assert generated("x = 0", "x' = 0 /\\ Twice") == 1 + 1
+    assert generated("x = 0 /\\ Twice", "x' = 0") == 1 + 1
+
+
 def test_a_deadlock_is_reported_unless_the_configuration_allows_it(spec):
     body = "VARIABLE x\nInit == x = 0\nNext == x < 2 /\\ x' = x + 1"
     report = spec(body, "INIT Init NEXT Next").check()

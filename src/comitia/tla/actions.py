@@ -284,7 +284,12 @@ class Actions:
             return here.follows()
 
         def rest(values: Values) -> list[ast.stmt]:
-            return self._all(items[1:], replace(here, values=values))
+            there = replace(here, values=values)
+            known = all(slot.known is Known.YES for slot in values)
+            if known and items[1:] and not here.search.bars:
+                # As in TLC, the rest is one condition: its ways would all lead to the same state.
+                return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
+            return self._all(items[1:], there)
 
         return self.branch(items[0], replace(here, then=rest))
 
