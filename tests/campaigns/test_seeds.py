@@ -127,13 +127,13 @@ def test_a_folder_has_one_driver_and_holds_nothing_else(tmp_path):
 def test_a_seed_that_kills_its_process_is_named_and_the_others_are_run(tokens, tmp_path):
     guilty = with_three(tokens, range(12, 18))
     line = "tokens:DIES --first 12 --seeds 6 --faults delay --jobs 1 --out out"
-    for _ in range(2):  # the second time from the file
+    for _ in range(2):  # the second time, only the lost seeds run
         result = CliRunner().invoke(command, line.split())
         assert result.exit_code == 1
         assert f"{6 - len(guilty)} of 6 seeds clean" in result.output
         assert f"is {guilty[0]}, which ended its process with exit code 7" in result.output
         assert f"comitia sim tokens:DIES --seed {guilty[0]} --faults delay" in result.output
-    assert seeds_in(tmp_path / "out") == list(range(12, 18))
+    assert seeds_in(tmp_path / "out") == sorted([*range(12, 18), *guilty])
 
 
 @slow

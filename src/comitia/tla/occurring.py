@@ -16,15 +16,14 @@ from comitia.tla import syntax as s
 from comitia.tla.errors import SpecError
 from comitia.tla.scopes import ByName, Meaning, Operator, Scope, Value
 from comitia.tla.spec import Spec
-from comitia.tla.values import Described, Function
+from comitia.tla.values import Function, Infinite
 
 
-class Occurring(Described):
+class Occurring(Infinite):
     """All numbers, or all strings; as elements, those that occur in the present step."""
 
-    infinite = True
-
     def __init__(self, kind: type) -> None:
+        super().__init__({int: "Int", str: "STRING"}[kind], self.__contains__)
         self.kind = kind
         self._now: frozenset[Any] = frozenset()
 
@@ -36,9 +35,6 @@ class Occurring(Described):
 
     def each(self) -> Iterable[Any]:
         return self._now
-
-    def __repr__(self) -> str:
-        return {int: "Int", str: "STRING"}[self.kind]
 
     def occur(self, values: Iterable[Any]) -> None:
         """From now on, the elements are those of `values` that are in the set."""
