@@ -22,8 +22,9 @@ from comitia.tla.values import EvalError, plain, true
 
 Packed = int
 FAILS = (EvalError, RecursionError)
-LEAST = 1 << 13
-"""A memory keeps this many answers before it considers whether they are worth their place."""
+LEAST = 1 << 15
+"""A memory keeps this many answers before it considers whether they are worth their place.  Early
+in a search nearly all questions are new, even those that are repeated often later."""
 SHARE = 8
 """A memory never keeps more than one answer for so many questions."""
 
