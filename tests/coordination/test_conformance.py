@@ -222,7 +222,8 @@ session = comitia.connect({servers.url!r}, ttl=60)
 def hold():
     with session.lock("terminated", wait=60):
         print("held", flush=True)
-        time.sleep(600)
+        for _ in range(6000):  # a signal that comes just before a sleep waits for its end
+            time.sleep(0.1)
 {"threading.Thread(target=hold).start()" if thread else "hold()"}
 """
     with subprocess.Popen([sys.executable, "-c", hold], stdout=subprocess.PIPE) as process:

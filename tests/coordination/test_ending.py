@@ -19,6 +19,9 @@ Connect = Callable[..., Session]
 HOLDER = """
 import comitia, os, signal, sys, threading, time
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # whoever runs the tests may ignore it
+def rest():  # Python handles a signal that comes just before a sleep only at the end of that sleep
+    for _ in range(600):
+        time.sleep(0.1)
 {before}
 session = comitia.connect({url!r}, ttl=600)
 {within}
@@ -35,7 +38,7 @@ def start(url: str, within: str, before: str = "") -> subprocess.Popen[str]:
     return process
 
 
-HOLD = "with session.lead('x', on_lost='exit'): print('held', flush=True); time.sleep(60)"
+HOLD = "with session.lead('x', on_lost='exit'): print('held', flush=True); rest()"
 THREAD = f"""
 def work():
     {HOLD}

@@ -176,6 +176,7 @@ def test_a_snapshot_comes_in_many_chunks_and_values_of_any_size_fit() -> None:
     assert copy.digest() == machine.digest()
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="Python 3.14 tracks every dictionary")
 def test_the_garbage_collector_passes_over_the_keys_before_and_after_they_are_copied() -> None:
     machine = Redis()
     keys = [b"%d" % n for n in range(5000)]
