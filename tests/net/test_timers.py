@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -69,8 +70,9 @@ def test_a_timer_that_is_due_just_before_another_wakes_the_process_with_it() -> 
             loop.call_soon(together.append, [])  # what is due now was called before that
 
         timers = Timers(due)
-        timers.set("quorum", (20, 20))
-        timers.set("heartbeat", (21, 21))
+        with patch.object(loop, "time", return_value=loop.time()):  # both in the same moment
+            timers.set("quorum", (20, 20))
+            timers.set("heartbeat", (21, 21))
         await asyncio.sleep(0.05)
         timers.close()
 
