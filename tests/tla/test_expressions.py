@@ -98,12 +98,18 @@ def test_infinite_sets_are_equal_if_their_descriptions_are(value):
     assert value("Nat = Nat /\\ Nat # Int /\\ {} # Nat /\\ Seq(1..2) = Seq({1, 2})") is True
 
 
+def test_recursive_functions_are_equal_if_their_values_are(value):
+    rule = "[n \\in 0..2] == IF n = 0 THEN 0 ELSE"
+    assert value(f"LET f{rule} f[n - 1] + 1 g{rule} 1 + g[n - 1] IN f = g") is True
+
+
 REFUSED = [
     ('1 = "a"', "cannot be compared"),
     ("TRUE = 1", "cannot be compared"),
     ("{1} = 1", "cannot be compared"),
     ("{x \\in Nat : x > 1} = {x \\in Nat : x > 2}", "cannot tell"),
     ("{x \\in Nat : x < 0} = {}", "cannot tell"),
+    ("[x \\in Nat |-> 1] = [x \\in Nat |-> 1]", "Nat is infinite"),
     ("{} = Nat \\ Nat", "cannot tell"),
     ("Nat \\in {Nat \\cup {1}}", "cannot tell"),
     ("Seq({x \\in Nat : x > 1}) = Seq({x \\in Nat : x > 2})", "cannot tell"),

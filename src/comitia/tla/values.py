@@ -495,7 +495,7 @@ def _rank_of_function(value: Function) -> tuple[Any, ...]:
 def same(one: Any, other: Any) -> bool:
     """`one = other`.  Raises EvalError for values that TLA+ cannot compare, as 1 and "a"."""
     kind, another = type(one), type(other)
-    if kind is another and kind is not range:
+    if kind is another and kind is not range and (kind is not Computed or one is other):
         return bool(one == other)
     if kind is ModelValue or another is ModelValue:
         return False
