@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from threading import Event
 from typing import Any
@@ -17,6 +19,7 @@ from comitia.net.disk.segment import Identity
 from comitia.net.operators.remote import status_of
 from comitia.net.peers.book import Address, Book, Place
 from comitia.net.peers.dialling import Dialler
+from comitia.net.peers.keyring import Keyring, generate
 from comitia.net.peers.links import Links
 
 real = socket.getaddrinfo
@@ -136,3 +139,28 @@ def test_what_a_slow_name_server_says_is_used_by_who_asks_again_and_others_do_no
             await dialler.connect("localhost", port)
 
     asyncio.run(scene())
+
+
+def test_a_caller_that_gives_up_at_any_moment_leaves_the_loop_intact(tmp_path: Path) -> None:
+    """If a socket is closed behind the loop's back, the next one with its number is never heard."""
+    generate(tmp_path, [1, 2])
+    serving, calling = Keyring(tmp_path, 1).context(True), Keyring(tmp_path, 2).context(False)
+
+    async def play() -> None:
+        loop = asyncio.get_running_loop()
+        async with await loop.create_server(
+            asyncio.Protocol, "127.0.0.1", 0, ssl=serving
+        ) as server:
+            at = server.sockets[0].getsockname()
+            for turns in count():
+                dialling = asyncio.create_task(Dialler().open(asyncio.Protocol, *at, calling))
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                if not dialling.cancel():
+                    dialling.result()[0].close()
+                    return
+                await asyncio.wait([dialling])
+                for watched in loop._selector.get_map():
+                    os.fstat(watched)  # raises if it is closed
+
+    asyncio.run(play())

@@ -44,7 +44,9 @@ class Dialler:
             return await asyncio.get_running_loop().create_connection(
                 protocol, sock=made, ssl=tls, server_hostname=None if tls is None else host
             )
-        except BaseException:
+        except Exception:
+            # Not if the caller gives up: the transport then still says goodbye, and closes the
+            # socket itself.  The loop would confuse it with the next socket of the same number.
             made.close()
             raise
 
