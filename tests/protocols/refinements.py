@@ -54,7 +54,7 @@ def refused(
 
 
 READS = "no specification speaks of reads and leases"
-MEMBERS = "no specification speaks of changes of members"
+MEMBERS = "this specification describes a fixed group"
 CLIENTS = "no specification speaks of the answers to clients"
 TOO_LITTLE = "nothing false happens, only too little"
 

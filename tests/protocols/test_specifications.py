@@ -11,7 +11,7 @@ import pytest
 from comitia import protocols
 from comitia.check import Limits, Outcome, Report, World, on_all_cores
 from comitia.explorer.page import PAGES
-from comitia.kernel import Model, Protocol, Reconfigure
+from comitia.kernel import Protocol
 from comitia.protocols.commit import CONSUS
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
@@ -24,21 +24,11 @@ FILES = {
     for protocol in SPECIFIED.values()
     for specification in protocol.specifications
 }
-UNDESCRIBED = {"zab recovery", "zab relapse", "pbft succession"}
-"""Models that begin when transactions are delivered already, or whose liar changes the members."""
-
-
-def is_described(model: Model) -> bool:
-    """Is the model meant to hold, and is its group of nodes fixed?"""
-    requests = [request for script in model.clients for _, request in script]
-    return not model.breaks and not any(isinstance(request, Reconfigure) for request in requests)
-
-
 MODELS = {
-    name: (protocol, model)
+    f"{protocol.name} {model.__name__}": (protocol, model)
     for protocol in SPECIFIED.values()
     for model in protocol.models
-    if (name := f"{protocol.name} {model.__name__}") not in UNDESCRIBED and is_described(model())
+    if not model().breaks
 }
 
 SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name != "commit"}
@@ -153,3 +143,34 @@ def test_a_refusal_shows_only_the_changes_of_a_large_value(old, new, shown) -> N
     spec = load(FILES["TwoGenerals.tla"])
     rest = spec.first()[0][1:]
     assert told(spec, 20, (old, *rest), (new, *rest)) == f"    {spec.variables[0]}: {shown}"
+
+
+CHANGING = {
+    "Raft.tla": (
+        """CONSTANTS Server = {1, 2} Founders = {1} Group = {{2}} Term = {1, 2} Value = {"v"}
+        INVARIANTS ElectionSafety StateMachineSafety CONSTRAINT Changing""",
+        ("Cardinality((C[2] \\ new) \\cup (new \\ C[2])) <= 1", "TRUE"),
+    ),
+    "MultiPaxos.tla": (
+        """CONSTANTS Acceptor = {1, 2} Founders = {1} Group = {{}, {2}} Window = 1
+        Ballot = {1, 2} Slot = {1, 2} Value = {"v"} INVARIANTS Agreement Lasting""",
+        ("MayPropose(AcceptorsOf(d, s), b, s, c)", "MayPropose(Founders, b, s, c)"),
+    ),
+    "Pbft.tla": (
+        """CONSTANTS Replica = {1, 2} Faulty = {} Founders = {1} Group = {{2}} Views = 2
+        View = {0, 2, 3} Sequence = {1} Digest = {"a", "b"} INVARIANT Agreement""",
+        ("Epoch(p[1]) = Epoch(v)", "Epoch(p[1]) = 1"),
+    ),
+}
+"""Worlds in which n2 replaces n1, each with a mistake in the rules for such a change."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("file", CHANGING)
+def test_a_specification_keeps_its_invariants_while_members_change(file, tmp_path) -> None:
+    world, (right, wrong) = CHANGING[file]
+    config = tmp_path / "Changing.cfg"
+    config.write_text(f"SPECIFICATION Spec CHECK_DEADLOCK FALSE {world}")
+    assert load(FILES[file], config).check().outcome is Outcome.HOLDS
+    (tmp_path / file).write_text(FILES[file].read_text().replace(right, wrong))
+    assert load(tmp_path / file, config).check().outcome is Outcome.BROKEN

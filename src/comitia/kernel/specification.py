@@ -12,7 +12,7 @@ The mapping is a function of one node.  It returns the node's own entries in the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
 from typing import Any
 
@@ -27,8 +27,8 @@ class Specification:
     """A module or package whose folder contains the file."""
     file: str
     constants: Callable[[Mapping[int, Any]], Mapping[str, Any]]
-    """constants(nodes): a value for each constant.  `int` and `str` stand for the set of all
-    numbers and of all strings: an action may choose its parameters there.
+    """constants(nodes): a value for each constant.  `int`, `str` and `frozenset` stand for all
+    numbers, all strings and all sets: an action may choose its parameters there.
 
     It raises ValueError if the module does not describe these nodes.
     """
@@ -48,6 +48,10 @@ class Specification:
     """The attributes of a node that `constants` and `variables` read; a real node records only
     these.  If it is empty, the node records all of them.
     """
+    past: Callable[[Mapping[int, Any]], Iterable[Any]] | None = None
+    """past(nodes): for a model whose nodes do not begin empty, the states that led there, in their
+    order.  The specification must allow these steps, too.
+    """
 
 
 class Through(tuple[Any, ...]):
@@ -62,6 +66,8 @@ def one_by_one(former: Any, new: Any) -> Through:
 
     A set first loses elements, then grows, in their order.  A sequence loses its end, then grows.
     """
+    if former == new:
+        return Through()
     if isinstance(new, Set):
         lost, added = sorted(former - new), sorted(new - former)
         fewer = [former - {*lost[: count + 1]} for count in range(len(lost))]

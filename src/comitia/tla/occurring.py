@@ -20,10 +20,12 @@ from comitia.tla.values import Function, Infinite
 
 
 class Occurring(Infinite):
-    """All numbers, or all strings; as elements, those that occur in the present step."""
+    """All numbers, all strings or all sets; as elements, those that occur in the present step."""
 
     def __init__(self, kind: type) -> None:
-        super().__init__({int: "Int", str: "STRING"}[kind], self.__contains__)
+        super().__init__(
+            {int: "Int", str: "STRING", frozenset: "all sets"}[kind], self.__contains__
+        )
         self.kind = kind
         self._now: frozenset[Any] = frozenset()
 
@@ -42,7 +44,7 @@ class Occurring(Infinite):
 
 
 def news(old: Any, new: Any) -> set[Any]:
-    """Return the numbers and strings that a change of a value brings in."""
+    """Return the numbers, strings and sets that a change of a value brings in."""
     found: set[Any] = set()
     _news(old, new, found.add)
     return found
@@ -77,7 +79,7 @@ def _leaves(value: Any, add: Callable[[Any], None]) -> None:
     if isinstance(value, tuple | frozenset):
         for item in value:
             _leaves(item, add)
-    else:
+    if not isinstance(value, tuple):
         add(value)
 
 

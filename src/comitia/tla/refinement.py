@@ -80,9 +80,16 @@ class Refinement(Invariant):
         self.state: State = ()
 
     def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
-        """Take the initial state of the specification for these nodes.  Raises ValueError."""
+        """Take the state of the specification in which these nodes begin.
+
+        Raises ValueError, and Broken if the specification does not allow their past.
+        """
         self.group = self.group_of(nodes)
-        self.state = self.comparison(self.group).first
+        comparison = self.comparison(self.group)
+        self.state = comparison.first
+        past = comparison.mapping.past
+        for earlier in past(nodes) if past else ():
+            self.state = comparison.judge(earlier.id, comparison.ways(self.state, earlier))
         return self.group
 
     def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
@@ -291,7 +298,8 @@ def _constantly(value: Any) -> Callable[[Any], Any]:
 
 
 def value_of(value: Any, former: Any = None) -> Any:
-    """Return a value of a node as one of TLA+; `int` and `str` stand for all that occur.
+    """Return a value of a node as one of TLA+; `int`, `str` and `frozenset` stand for all that
+    occur.
 
     What is also in `former`, a value of TLA+, need not be looked at again.
     """
@@ -308,7 +316,7 @@ def value_of(value: Any, former: Any = None) -> Any:
         return value
     if kind is bytes:
         return value.decode("latin-1")
-    if value is int or value is str:
+    if value is int or value is str or value is frozenset:
         return Occurring(value)
     if isinstance(value, Mapping):
         return function({value_of(key): value_of(item) for key, item in value.items()})

@@ -1,10 +1,11 @@
 """MultiPaxos.tla refuses the steps of a broken protocol."""
 
 import pytest
-from refinements import CLIENTS, MEMBERS, READS, breaking, refused
+from refinements import CLIENTS, READS, REFINEMENT, TOO_LITTLE, breaking, explored, refused
 from test_multipaxos_mutants import BY_SIMULATION
 
 from comitia.protocols.multipaxos import PROTOCOL
+from comitia.protocols.multipaxos.models import window_not_kept
 from pages.deaths import known
 
 ALLOWED = {
@@ -14,7 +15,7 @@ ALLOWED = {
     "a lease lasts ten times too long": READS,
     "an acceptor promises to others while a lease runs": READS,
     "a leader keeps its lease when it hands over": READS,
-    "a restart forgets what those had decided who may be stopped": MEMBERS,
+    "a restart forgets what those had decided who may be stopped": TOO_LITTLE,
 }
 
 
@@ -22,3 +23,7 @@ ALLOWED = {
 @breaking(BY_SIMULATION, ALLOWED)
 def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("multipaxos", mutant, request) or 0, *range(300)), settings)
+
+
+def test_the_specification_refuses_acceptors_that_take_over_too_early() -> None:
+    assert explored(PROTOCOL, window_not_kept(), 10_000).property == REFINEMENT

@@ -1,10 +1,11 @@
 """Pbft.tla refuses the steps of a broken protocol."""
 
 import pytest
-from refinements import CLIENTS, MEMBERS, TOO_LITTLE, breaking, refused
+from refinements import CLIENTS, REFINEMENT, TOO_LITTLE, breaking, explored, refused
 from test_pbft_mutants import CASES
 
 from comitia.protocols.pbft import PROTOCOL
+from comitia.protocols.pbft.models import Remaining, succession
 from pages.deaths import known
 
 ALLOWED = {
@@ -12,7 +13,7 @@ ALLOWED = {
     "a view begins with the VIEW-CHANGEs of f + 1": TOO_LITTLE,
     "the timer starts anew whenever anything is executed": TOO_LITTLE,
     "who missed the last request of an idle cluster never hears of it": TOO_LITTLE,
-    "one member's wish is enough to change all members": MEMBERS,
+    "one member's wish is enough to change all members": "the state machine chooses the members",
     "who has lost its disk goes on in any view": "no specification speaks of lost disks",
     "a client believes f + 1 tentative replies": CLIENTS,
     "what was executed early is never taken back": CLIENTS,
@@ -23,3 +24,8 @@ ALLOWED = {
 @breaking(CASES, ALLOWED)
 def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("pbft", mutant, request) or 0, *range(300)), settings)
+
+
+def test_the_specification_refuses_a_batch_of_former_members() -> None:
+    credulous = type("Credulous", (Remaining,), {"is_current": lambda self, view: True})
+    assert explored(PROTOCOL, succession(credulous), 10_000).property == REFINEMENT

@@ -5,11 +5,20 @@ from dataclasses import replace
 import pytest
 import raft_mutants as m
 from refinements import REFINEMENT, explored
-from test_raft_models import AN_OLD_ANSWER, DUPLICATED, with_mutant
+from test_raft_models import (
+    AN_OLD_ANSWER,
+    COMES,
+    DUPLICATED,
+    EARLY_CHANGES,
+    LEAST,
+    TWO_CHANGES,
+    cut_before,
+    with_mutant,
+)
 
 from comitia.kernel import Network
 from comitia.protocols.raft import PROTOCOL
-from comitia.protocols.raft.models import elections, figure_8, replication, snapshots
+from comitia.protocols.raft.models import elections, figure_8, members, replication, snapshots
 from comitia.sim.mutants import Mutant
 
 slow = pytest.mark.slow
@@ -23,6 +32,10 @@ CASES = [
     (m.VOTES_FOR_THE_LONGER_LOG, figure_8()),
     (m.COMMITS_WITH_ONE_LESS, replication()),
     (m.KEEPS_A_CONFLICTING_LOG, snapshots()),
+    (m.CHANGES_AT_ONCE, cut_before(members(), members().prologue[-1])),
+    (m.CHANGES_TWICE_AT_ONCE, cut_before(TWO_CHANGES, (1, LEAST))),
+    (m.CHANGES_BEFORE_ITS_FIRST_COMMIT, cut_before(EARLY_CHANGES, (1, COMES))),
+    pytest.param(m.DECIDES_JOINTLY_BY_ONE_MAJORITY, members(), marks=slow),
     pytest.param(m.COUNTS_OLD_VOTES, elections(terms=2, crashes=0), marks=slow),
     pytest.param(m.COMMITS_OLDER_TERMS, figure_8(), marks=slow),
     pytest.param(m.KEEPS_CONFLICTS, figure_8(), marks=slow),
@@ -31,8 +44,10 @@ CASES = [
     pytest.param(m.ACKNOWLEDGES_EARLY, replication(crashes=1), marks=slow),
     pytest.param(m.COUNTS_ANY_TERMS_ANSWERS, AN_OLD_ANSWER, marks=slow),
 ]
-"""The others of `raft_mutants.py` concern reads, leases, members, answers to clients or progress,
-of which the specification does not speak, or an assertion of the class finds them first.
+"""The others of `raft_mutants.py` concern reads, leases, answers to clients or progress, of which
+the specification does not speak, or an assertion of the class finds them first.  Those that concern
+learners, removed leaders and configurations in snapshots need situations that no model has; the
+tests of their rules catch them.
 COMMITS_BEYOND_THE_PROOF goes wrong in none of the first 100,000 states of `figure_8`; its rule's
 test and the simulator catch it."""
 

@@ -1,10 +1,14 @@
 """Zab.tla refuses the steps of a broken protocol."""
 
+from dataclasses import replace
+from functools import partial
+
 import pytest
-from refinements import CLIENTS, MEMBERS, READS, TOO_LITTLE, breaking, refused
+from refinements import CLIENTS, MEMBERS, READS, REFINEMENT, TOO_LITTLE, breaking, explored, refused
 from test_zab_mutants import BY_SIMULATION
 
 from comitia.protocols.zab import PROTOCOL
+from comitia.protocols.zab.models import OPTIONS, OracleServer, recovery
 from pages.deaths import known
 
 ALLOWED = {
@@ -19,3 +23,9 @@ ALLOWED = {
 @breaking(BY_SIMULATION, ALLOWED)
 def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("zab", mutant, request) or 0, *range(300)), settings)
+
+
+def test_the_specification_refuses_a_past_in_which_one_server_delivered_alone() -> None:
+    model = recovery()
+    nodes = {**model.nodes, 2: partial(OracleServer, 2, (1, 2, 3), OPTIONS)}
+    assert explored(PROTOCOL, replace(model, nodes=nodes), 10).property == REFINEMENT

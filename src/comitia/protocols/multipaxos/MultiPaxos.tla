@@ -1,15 +1,18 @@
 ----------------------------- MODULE MultiPaxos ----------------------------
 (* Robbert van Renesse, Deniz Altinbuken, "Paxos Made Moderately Complex",  *)
 (* 2015: acceptors choose a command for every slot, and replicas perform    *)
-(* them in order.  The group of acceptors is fixed.                         *)
-EXTENDS Integers, Sequences
+(* them in order.  A command is <<value, acceptors>>: unless this set is    *)
+(* empty, the command is a reconfiguration.                                 *)
+EXTENDS Integers, Sequences, FiniteSets
 
 CONSTANTS
   Acceptor,
-  Quorum,       \* the majorities of Acceptor
+  Founders,     \* the acceptors of the first slots
+  Group,        \* the sets that a command may name
+  Window,       \* a reconfiguration takes effect so many slots later
   Ballot,
   Slot,
-  Command
+  Value
 
 VARIABLES
   ballotNum,    \* the ballot that each acceptor has adopted
@@ -25,6 +28,28 @@ Init ==
   /\ performed = [a \in Acceptor |-> <<>>]
   /\ decisions = <<>>
 
+\* Section 2.1: the acceptors of slot s follow from the decisions d up to s - Window.
+AcceptorsOf(d, s) ==
+  LET changes == {n \in 1..(s - Window) : d[n][2] # {}} IN
+    IF changes = {} THEN Founders
+                    ELSE d[CHOOSE n \in changes : \A m \in changes : m <= n][2]
+
+IsMajority(Q, A) == 2 * Cardinality(Q) > Cardinality(A)
+
+\* Figure 6: the commands that a majority has accepted for slot s in one ballot.
+Decided(d, s) ==
+  LET A == AcceptorsOf(d, s) IN
+    {p[3] : p \in {p \in UNION {accepted[a] : a \in A} :
+                     p[2] = s /\ IsMajority({a \in A : p \in accepted[a]}, A)}}
+
+\* The decisions d, continued to slot s as far as it is decided.  A leader's
+\* messages may overtake its disk, so it can know more than any replica shows.
+RECURSIVE Known(_, _)
+Known(d, s) ==
+  IF Len(d) >= s THEN d
+  ELSE LET next == Decided(d, Len(d) + 1) IN
+         IF next = {} THEN d ELSE Known(Append(d, CHOOSE c \in next : TRUE), s)
+
 \* Figure 4, p1a: an acceptor adopts a higher ballot.
 Adopt(a, b) ==
   /\ ballotNum' = [ballotNum EXCEPT ![a] = b]
@@ -33,29 +58,25 @@ Adopt(a, b) ==
 
 Before(Q, b, s) == UNION {{p \in accepted[a] : p[2] = s /\ p[1] < b} : a \in Q}
 
-\* Figure 7, pmax: a majority has adopted b, and c is the command of the highest
+\* Figure 7, pmax: a majority of A has adopted b, and c is the command of the highest
 \* ballot that it reports for the slot.  Without a report the leader is free.
-MayPropose(b, s, c) ==
-  \E Q \in Quorum :
-    /\ \A a \in Q : ballotNum[a] >= b
+MayPropose(A, b, s, c) ==
+  \E Q \in SUBSET {a \in A : ballotNum[a] >= b} :
+    /\ IsMajority(Q, A)
     /\ LET reports == Before(Q, b, s) IN
          reports = {} \/ \E p \in reports : p[3] = c /\ \A q \in reports : q[1] <= p[1]
 
 \* Figure 4, p2a: an acceptor accepts, unless it has adopted a higher ballot.
-\* A leader proposes one command for a slot (invariant C1).
+\* A leader proposes one command for a slot (invariant C1), and only for a slot
+\* whose acceptors are known (invariant R5).
 Accept(a, b, s, c) ==
   /\ accepted' = [accepted EXCEPT ![a] = @ \cup {<<b, s, c>>}]
   /\ ballotNum' = [ballotNum EXCEPT ![a] = b]
   /\ b >= ballotNum[a]
   /\ \A other \in Acceptor : \A p \in accepted[other] : p[1] = b /\ p[2] = s => p[3] = c
-  /\ MayPropose(b, s, c)
+  /\ LET d == Known(decisions, s - Window) IN
+       s <= Len(d) + Window /\ MayPropose(AcceptorsOf(d, s), b, s, c)
   /\ UNCHANGED <<performed, decisions>>
-
-\* Figure 6: a majority has accepted the pvalue.
-IsDecided(s, c) ==
-  \E Q \in Quorum :
-    \E p \in UNION {accepted[a] : a \in Q} :
-      p[2] = s /\ p[3] = c /\ \A a \in Q : p \in accepted[a]
 
 \* Figure 1: a replica performs the decision of its next slot.
 Perform(a, c) ==
@@ -63,14 +84,15 @@ Perform(a, c) ==
   /\ LET s == Len(performed[a]) + 1 IN
        IF s <= Len(decisions)
          THEN decisions[s] = c /\ UNCHANGED decisions
-         ELSE IsDecided(s, c) /\ decisions' = Append(decisions, c)
+         ELSE c \in Decided(decisions, s) /\ decisions' = Append(decisions, c)
   /\ UNCHANGED <<ballotNum, accepted>>
 
 Next ==
   \E a \in Acceptor :
     \/ \E b \in Ballot : Adopt(a, b)
-    \/ \E b \in Ballot, s \in Slot, c \in Command : Accept(a, b, s, c)
-    \/ \E c \in Command : Perform(a, c)
+    \/ \E v \in Value, A \in Group :
+         \/ \E b \in Ballot, s \in Slot : Accept(a, b, s, <<v, A>>)
+         \/ Perform(a, <<v, A>>)
 
 Spec == Init /\ [][Next]_vars
 
@@ -79,6 +101,5 @@ Agreement ==
   \A a \in Acceptor : performed[a] = SubSeq(decisions, 1, Len(performed[a]))
 
 \* A decided command stays decided.
-Lasting ==
-  \A s \in DOMAIN decisions : \A c \in Command : IsDecided(s, c) => c = decisions[s]
+Lasting == \A s \in DOMAIN decisions : Decided(decisions, s) = {decisions[s]}
 =============================================================================

@@ -12,8 +12,7 @@ from comitia.protocols.pbft.liars import Liar
 from comitia.protocols.pbft.messages import Batch, PrePrepare, digest
 from comitia.protocols.pbft.models import Traitor
 from comitia.protocols.pbft.pbft import PbftReplica
-from comitia.quorums.expression import choose, members_of
-from comitia.quorums.table import minimal_quorums
+from comitia.protocols.pbft.state import VIEWS
 
 
 def is_correct(node: Node) -> bool:
@@ -22,11 +21,12 @@ def is_correct(node: Node) -> bool:
 
 def constants(nodes: Mapping[int, Node]) -> dict[str, Any]:
     replica = next(node for node in nodes.values() if isinstance(node, PbftReplica))
-    quorums = minimal_quorums(choose(replica.quorum, members_of(replica.members)))
     return {
-        "Replica": {*replica.members},
+        "Replica": {*replica.members, *nodes},
         "Faulty": {id for id, node in nodes.items() if not is_correct(node)},
-        "Quorum": {*quorums},
+        "Founders": {*replica.members},
+        "Group": frozenset,
+        "Views": VIEWS,
         "View": int,
         "Sequence": int,
         "Digest": str,
@@ -55,6 +55,10 @@ def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
         # A checkpoint has replaced the batches before the archive.
         executed = former["decided"][: archive.first - 1]
         executed += tuple(text_of(done.batch) for done in (*archive, *replica.unwritten))
+    configurations, now = former["configurations"], replica.configuration
+    if now.epoch:
+        known = ((now.since, frozenset(now.members)),)
+        configurations = configurations[: now.epoch] + known + configurations[now.epoch + 1 :]
     return {
         # A replica that has lost its disk takes part again only in a later view.
         "view": max(replica.view, former["view"]) if replica.forgotten else replica.view,
@@ -62,6 +66,7 @@ def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
         "prepared": one_by_one(former["prepared"], former["prepared"] | prepared),
         "executed": one_by_one(former["executed"], executed),
         "decided": one_by_one(former["decided"], max(former["decided"], executed, key=len)),
+        "configurations": configurations,
     }
 
 
@@ -70,8 +75,7 @@ SPECIFICATION = Specification(
     "Pbft.tla",
     constants,
     variables,
-    shared=frozenset({"decided"}),
-    spared=frozenset({"membership"}),
+    shared=frozenset({"decided", "configurations"}),
     watch=(
         "members",
         "forgotten",

@@ -1,12 +1,13 @@
 ------------------------------- MODULE Raft --------------------------------
 (* Diego Ongaro, "Consensus: Bridging Theory and Practice", 2014: elections *)
-(* and log replication (chapter 3) in a fixed group of servers.             *)
+(* and log replication (chapter 3), and changes of members (chapter 4).     *)
 (* The variables of a server hold what is on its disk.                      *)
 EXTENDS Integers, Sequences, FiniteSets
 
 CONSTANTS
   Server,
-  Quorum,       \* the majorities of Server
+  Founders,     \* the servers that vote at first
+  Group,        \* the sets of servers that may vote later
   Term,
   Value
 
@@ -17,9 +18,10 @@ VARIABLES
   commitIndex,
   requests,     \* RequestVote: <<term, candidate, log of the candidate>>
   entries,      \* what leaders have created: <<term, index, value>>
+  changes,      \* those that hold a configuration: <<term, index, configuration>>
   committed     \* the longest log that any server knows to be committed
 
-vars == <<currentTerm, votes, log, commitIndex, requests, entries, committed>>
+vars == <<currentTerm, votes, log, commitIndex, requests, entries, changes, committed>>
 
 Init ==
   /\ currentTerm = [i \in Server |-> 0]
@@ -28,15 +30,27 @@ Init ==
   /\ commitIndex = [i \in Server |-> 0]
   /\ requests = {}
   /\ entries = {}
+  /\ changes = {}
   /\ committed = <<>>
 
 LastTerm(l) == IF l = <<>> THEN 0 ELSE l[Len(l)][1]
+
+\* Section 4.3: a configuration is a pair of the old and the new voters, and a
+\* quorum has a majority of both.  They differ only in a joint configuration.
+IsQuorum(S, C) == \A k \in 1..2 : 2 * Cardinality(S \cap C[k]) > Cardinality(C[k])
+
+\* Section 4.1: the latest change in a log counts, committed or not.
+ChangesIn(l) == {c \in changes : IF c[2] <= Len(l) THEN l[c[2]][1] = c[1] ELSE FALSE}
+
+Latest(some) ==
+  IF some = {} THEN <<0, 0, <<Founders, Founders>>>>
+               ELSE CHOOSE c \in some : \A other \in some : other[2] <= c[2]
 
 \* Section 3.3: a server that hears of a later term enters it.
 UpdateTerm(i, t) ==
   /\ t > currentTerm[i]
   /\ currentTerm' = [currentTerm EXCEPT ![i] = t]
-  /\ UNCHANGED <<votes, log, commitIndex, requests, entries, committed>>
+  /\ UNCHANGED <<votes, log, commitIndex, requests, entries, changes, committed>>
 
 \* Section 3.4: a server begins a term, votes for itself, and asks the others.
 RequestVote(i) ==
@@ -44,7 +58,7 @@ RequestVote(i) ==
   /\ currentTerm' = [currentTerm EXCEPT ![i] = @ + 1]
   /\ votes' = [votes EXCEPT ![i] = @ \cup {<<currentTerm[i] + 1, i>>}]
   /\ requests' = requests \cup {<<currentTerm[i] + 1, i, log[i]>>}
-  /\ UNCHANGED <<log, commitIndex, entries, committed>>
+  /\ UNCHANGED <<log, commitIndex, entries, changes, committed>>
 
 \* Section 3.6.1: the candidate's log is at least as complete as the voter's.
 UpToDate(l, mine) ==
@@ -57,20 +71,47 @@ Vote(i, r) ==
   /\ \A vote \in votes[i] : vote[1] < currentTerm[i]
   /\ UpToDate(r[3], log[i])
   /\ votes' = [votes EXCEPT ![i] = @ \cup {<<r[1], r[2]>>}]
-  /\ UNCHANGED <<currentTerm, log, commitIndex, requests, entries, committed>>
+  /\ UNCHANGED <<currentTerm, log, commitIndex, requests, entries, changes, committed>>
 
 \* The requests that have made their candidate the leader of term t.
 Won(t) ==
   {r \in requests :
-    r[1] = t /\ \E Q \in Quorum : \A i \in Q : <<t, r[2]>> \in votes[i]}
+    /\ r[1] = t
+    /\ IsQuorum({i \in Server : <<t, r[2]>> \in votes[i]}, Latest(ChangesIn(r[3]))[3])}
 
 Created(t) == {e \in entries : e[1] = t}
+
+NextIndex(r) == Len(r[3]) + Cardinality(Created(r[1])) + 1
+
+\* The changes in the log of the leader elected by r.
+ChangesOf(r) == ChangesIn(r[3]) \cup {c \in changes : c[1] = r[1]}
+
+\* The servers that have the entry of term t at index n.
+Holders(n, t) == {i \in Server : IF n <= Len(log[i]) THEN log[i][n][1] = t ELSE FALSE}
 
 \* Section 3.5: the leader appends to its log.  Its messages may overtake its
 \* disk (section 10.2.1), so another server can be the first to have the entry.
 CreateEntry(t, v) ==
+  /\ \E r \in Won(t) : entries' = entries \cup {<<t, NextIndex(r), v>>}
+  /\ UNCHANGED <<currentTerm, votes, log, commitIndex, requests, changes, committed>>
+
+\* Section 4.1: one voter comes or goes at once.  Section 4.3: any other change
+\* passes through a joint configuration.
+Successors(C, new) ==
+  IF C[1] # C[2] THEN {<<C[2], C[2]>>}
+  ELSE IF Cardinality((C[2] \ new) \cup (new \ C[2])) <= 1 THEN {<<new, new>>}
+  ELSE {<<C[2], new>>}
+
+\* A leader appends a change once it has committed the one before.  It must have
+\* committed an entry of its own term, too, which the thesis leaves out: else the
+\* change of an earlier leader could still win, with a disjoint quorum.
+ChangeMembers(t, new) ==
   /\ \E r \in Won(t) :
-       entries' = entries \cup {<<t, Len(r[3]) + Cardinality(Created(t)) + 1, v>>}
+       LET last == Latest(ChangesOf(r)) IN
+         /\ entries' = entries \cup {<<t, NextIndex(r), "">>}
+         /\ \E C \in Successors(last[3], new) :
+              changes' = changes \cup {<<t, NextIndex(r), C>>}
+         /\ \E e \in Created(t) : e[2] >= last[2] /\ IsQuorum(Holders(e[2], t), last[3])
   /\ UNCHANGED <<currentTerm, votes, log, commitIndex, requests, committed>>
 
 \* The entry at index n of the leader elected by r, as a set: it may have none.
@@ -84,7 +125,7 @@ AppendEntry(i) ==
   /\ \E r \in Won(currentTerm[i]) :
        /\ IF log[i] = <<>> THEN TRUE ELSE log[i][Len(log[i])] \in EntryAt(r, Len(log[i]))
        /\ \E e \in EntryAt(r, Len(log[i]) + 1) : log' = [log EXCEPT ![i] = Append(@, e)]
-  /\ UNCHANGED <<currentTerm, votes, commitIndex, requests, entries, committed>>
+  /\ UNCHANGED <<currentTerm, votes, commitIndex, requests, entries, changes, committed>>
 
 \* Section 3.5, step 3: a server removes an entry that conflicts with the
 \* leader's, and all that follow it.
@@ -93,13 +134,18 @@ RemoveConflict(i) ==
   /\ log' = [log EXCEPT ![i] = SubSeq(@, 1, Len(@) - 1)]
   /\ \E r \in Won(currentTerm[i]) :
        \E n \in 1..Len(log[i]) : EntryAt(r, n) # {} /\ log[i][n] \notin EntryAt(r, n)
-  /\ UNCHANGED <<currentTerm, votes, commitIndex, requests, entries, committed>>
+  /\ UNCHANGED <<currentTerm, votes, commitIndex, requests, entries, changes, committed>>
 
-\* Section 3.6.2: a majority has the log l up to n, and its last entry is one
-\* of term t.  Copies of an older entry alone do not commit it (figure 3.7).
+\* The changes that the leader elected by r has used since it had index n.
+UsedSince(r, n) ==
+  {Latest({c \in ChangesOf(r) : c[2] <= n})} \cup {c \in ChangesOf(r) : c[2] > n}
+
+\* Section 3.6.2: a quorum has the log l up to n, and its last entry is one of
+\* term t.  Copies of an older entry alone do not commit it (figure 3.7).
 Replicated(l, n, t) ==
   \E m \in n..Len(l) :
-    l[m][1] = t /\ \E Q \in Quorum : \A i \in Q : Len(log[i]) >= m /\ log[i][m] = l[m]
+    /\ l[m][1] = t
+    /\ \E r \in Won(t) : \E c \in UsedSince(r, m) : IsQuorum(Holders(m, t), c[3])
 
 Commit(i, n) ==
   /\ n > commitIndex[i]
@@ -110,7 +156,7 @@ Commit(i, n) ==
             /\ \E j \in Server :
                  /\ Len(log[j]) >= n /\ log[j][n] = log[i][n]
                  /\ Replicated(log[j], n, currentTerm[i])
-  /\ UNCHANGED <<currentTerm, votes, log, requests, entries>>
+  /\ UNCHANGED <<currentTerm, votes, log, requests, entries, changes>>
 
 Next ==
   \/ \E i \in Server :
@@ -121,6 +167,7 @@ Next ==
        \/ \E r \in requests : Vote(i, r)
        \/ RemoveConflict(i)
   \/ \E t \in Term, v \in Value : CreateEntry(t, v)
+  \/ \E t \in Term, new \in Group : ChangeMembers(t, new)
 
 Spec == Init /\ [][Next]_vars
 
@@ -132,6 +179,7 @@ StateMachineSafety ==
     /\ commitIndex[i] <= Len(committed)
     /\ SubSeq(log[i], 1, commitIndex[i]) = SubSeq(committed, 1, commitIndex[i])
 
-\* For a small world.
+\* For small worlds: the second has room for a joint configuration and its end.
 Small == Cardinality(entries) <= 1 /\ Cardinality(requests) <= 2
+Changing == Cardinality(entries) <= 3 /\ Cardinality(requests) <= 2
 =============================================================================

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any
 
@@ -10,15 +10,14 @@ from comitia.kernel.specification import Specification, one_by_one
 from comitia.protocols.raft.messages import Entry
 from comitia.protocols.raft.raft import Raft
 from comitia.protocols.raft.state import CANDIDATE
-from comitia.quorums import Majority
-from comitia.quorums.table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, Raft]) -> dict[str, Any]:
     voters = next(iter(nodes.values())).configuration.voters
     return {
-        "Server": {*voters},
-        "Quorum": {*minimal_quorums(Majority(voters).reads)},
+        "Server": {*voters, *nodes},
+        "Founders": {*voters},
+        "Group": frozenset,
         "Term": int,
         "Value": str,
     }
@@ -27,6 +26,12 @@ def constants(nodes: Mapping[int, Raft]) -> dict[str, Any]:
 @lru_cache(maxsize=10_000)
 def entry_of(entry: Entry) -> tuple[int, str]:
     return entry.term, entry.value.decode("latin-1")
+
+
+def changes(server: Raft) -> Iterator[tuple[Any, ...]]:
+    for index, entry in enumerate(server.log, server.log.first):
+        if (new := entry.configuration) is not None:
+            yield entry.term, index, (frozenset(new.outgoing or new.voters), frozenset(new.voters))
 
 
 def variables(server: Raft, former: Mapping[str, Any]) -> dict[str, Any]:
@@ -45,6 +50,7 @@ def variables(server: Raft, former: Mapping[str, Any]) -> dict[str, Any]:
     if log != former["log"]:
         created = {(term, index, value) for index, (term, value) in enumerate(log, 1)}
         found["entries"] = one_by_one(former["entries"], former["entries"] | created)
+        found["changes"] = one_by_one(former["changes"], former["changes"] | {*changes(server)})
     if server.commit_index > len(former["committed"]):
         found["committed"] = log[: server.commit_index]
     return found
@@ -55,7 +61,6 @@ SPECIFICATION = Specification(
     "Raft.tla",
     constants,
     variables,
-    shared=frozenset({"requests", "entries", "committed"}),
-    spared=frozenset({"membership", "replace"}),
+    shared=frozenset({"requests", "entries", "changes", "committed"}),
     watch=("configuration", "current_term", "voted_for", "role", "log", "commit_index"),
 )

@@ -8,6 +8,7 @@ lose it.  Pings and repeated messages are left out: a late message carries the s
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, ClassVar
 
@@ -135,6 +136,17 @@ class Survivor(OracleServer):
         self.history = self.history.append((txn,))
         self.snapshot = Snapshot(1, txn.zxid, self.configuration)
         self.accepted_epoch, self.accepted_leader, self.current_epoch = 1, 1, 1
+
+
+def past(nodes: Nodes) -> Iterator[ZabServer]:
+    """Yield the states of the survivors after each phase of epoch 1."""
+    survivors = [node for node in nodes.values() if isinstance(node, Survivor)]
+    earlier = [ZabServer(node.id, tuple(nodes), OPTIONS) for node in survivors]
+    for phase in (("accepted_epoch", "accepted_leader"), ("current_epoch",), ("history",)):
+        for server, survivor in zip(earlier, survivors, strict=True):
+            for name in phase:
+                setattr(server, name, getattr(survivor, name))
+            yield server
 
 
 class Second(InTurn):

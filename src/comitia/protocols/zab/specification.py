@@ -8,6 +8,7 @@ from typing import Any
 
 from comitia.kernel.specification import Specification, Through, one_by_one
 from comitia.protocols.zab.messages import Txn, counter_of, epoch_of
+from comitia.protocols.zab.models import past
 from comitia.protocols.zab.zab import ZabServer
 from comitia.quorums import Majority
 from comitia.quorums.table import minimal_quorums
@@ -71,4 +72,5 @@ SPECIFICATION = Specification(
         "history",
         "committed",
     ),
+    past=past,
 )
