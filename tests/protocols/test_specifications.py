@@ -95,6 +95,7 @@ def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, setti
     ("name", "seed"),
     [
         pytest.param("caspaxos", 225, id="a proposer proposes for two keys in one step"),
+        pytest.param("pbft", 31, id="a replica's own vote ends its configuration"),
         pytest.param("pbft", 172, id="a new primary proposes a batch below its checkpoint"),
     ],
 )

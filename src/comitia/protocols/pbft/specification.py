@@ -9,7 +9,7 @@ from typing import Any
 from comitia.kernel import Node
 from comitia.kernel.specification import Specification, one_by_one
 from comitia.protocols.pbft.liars import Liar
-from comitia.protocols.pbft.messages import Batch, PrePrepare, digest
+from comitia.protocols.pbft.messages import Batch, Commit, PrePrepare, digest
 from comitia.protocols.pbft.models import Traitor
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.protocols.pbft.state import VIEWS
@@ -38,7 +38,7 @@ def text_of(batch: Batch) -> str:
     return digest(batch).hex()[:16]
 
 
-def triples(chosen: Iterable[PrePrepare]) -> set[tuple[int, int, str]]:
+def triples(chosen: Iterable[PrePrepare | Commit]) -> set[tuple[int, int, str]]:
     return {(each.view, each.sequence, each.digest.hex()[:16]) for each in chosen}
 
 
@@ -50,12 +50,17 @@ def variables(replica: Node, former: Mapping[str, Any]) -> dict[str, Any]:
         # The primary keeps no batch below its checkpoint, but its NEW-VIEW has proposed them.
         accepted |= triples(new.pre_prepares)
     prepared = triples(proof.pre_prepare for _, proof in replica.prepared.items())
+    configurations, now = former["configurations"], replica.configuration
     executed, archive = former["executed"], replica.archive
     if replica.executed.sequence > len(executed):
         # A checkpoint has replaced the batches before the archive.
         executed = former["decided"][: archive.first - 1]
-        executed += tuple(text_of(done.batch) for done in (*archive, *replica.unwritten))
-    configurations, now = former["configurations"], replica.configuration
+        batches = (*archive, *replica.unwritten)
+        executed += tuple(text_of(done.batch) for done in batches)
+        if now.since > len(former["executed"]):
+            # A new configuration has emptied the tables, but the proofs show this replica's votes.
+            own = triples(v for done in batches for v in done.commits if v.replica == replica.id)
+            accepted, prepared = accepted | own, prepared | own
     if now.epoch:
         known = ((now.since, frozenset(now.members)),)
         configurations = configurations[: now.epoch] + known + configurations[now.epoch + 1 :]
