@@ -65,6 +65,7 @@ SPACES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SPACES)
 def test_a_system_gives_the_report_of_one_process(name, divided, tmp_path):
     report = campaigns.search(SPACES[name], tmp_path, on=Inline(), jobs=2)

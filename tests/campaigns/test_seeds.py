@@ -40,6 +40,7 @@ def with_three(tokens, span):
     return found
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 40), st.integers(0, 6)), max_size=12))
 def test_ranges_are_a_set_that_refuses_to_count_twice(pieces):
     ranges, seeds = Ranges(), set()
@@ -57,6 +58,7 @@ def test_ranges_are_a_set_that_refuses_to_count_twice(pieces):
     assert missing == sorted(set(range(5, 30)) - seeds)
 
 
+@pytest.mark.slow
 def test_a_resumed_campaign_runs_the_gaps_and_ends_like_one_process(tokens, tmp_path):
     load, out, new = tokens("FAILS"), tmp_path / "out", Tally()
     campaigns.seeds(load, range(10, 20), CALM, jobs=1, out=out)
@@ -124,6 +126,7 @@ def test_a_folder_has_one_driver_and_holds_nothing_else(tmp_path):
         claimed(tmp_path, {}).__enter__()
 
 
+@pytest.mark.slow
 def test_a_seed_that_kills_its_process_is_named_and_the_others_are_run(tokens, tmp_path):
     guilty = with_three(tokens, range(12, 18))
     line = "tokens:DIES --first 12 --seeds 6 --faults delay --jobs 1 --out out"
@@ -196,6 +199,7 @@ class Unreliable(ThreadPoolExecutor):
         return answer
 
 
+@pytest.mark.slow
 def test_a_lost_worker_halves_its_range_and_a_task_that_ran_twice_counts_once(tokens):
     with Unreliable() as engine:
         results = campaigns.seeds(tokens("PASSES"), range(100), CALM, on=engine, jobs=1)
@@ -274,6 +278,7 @@ def hangs(mark):
 """
 
 
+@pytest.mark.slow
 def test_a_child_that_cannot_listen_is_killed_or_ends_by_an_alarm(tmp_path, monkeypatch):
     (tmp_path / "deaf.py").write_text(DEAF)
     monkeypatch.syspath_prepend(tmp_path)

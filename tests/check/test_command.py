@@ -22,6 +22,7 @@ def check(*arguments: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
+@pytest.mark.slow
 def test_a_protocol_is_checked_by_its_first_model_with_its_bounds_turned() -> None:
     code, text = check("raft", "elections", "--terms", "1", "--crashes=0")
     assert code == 0
@@ -63,6 +64,7 @@ def test_what_is_broken_gives_exit_status_1_and_a_trace(tmp_path: Path) -> None:
     assert all(cause is not None and events[cause].kind == "send" for cause in causes)
 
 
+@pytest.mark.slow
 def test_a_limit_gives_exit_status_3() -> None:
     code, text = check("raft", "--states", "5000")
     assert code == 3

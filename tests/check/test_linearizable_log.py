@@ -35,6 +35,7 @@ def test_a_log_of_one_leader_is_a_list() -> None:
     assert breadth_first(World(model)).outcome == Outcome.HOLDS
 
 
+@pytest.mark.slow
 def test_an_old_leader_that_asks_nobody_hides_what_a_client_has_appended() -> None:
     model = replace(
         reads(),

@@ -26,6 +26,7 @@ def after(model: Model, *lines: Line) -> Model:
     return replace(model, prologue=lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("symmetric", [False, True])
 def test_the_shortest_run_is_shorter_by_what_is_told(symmetric: bool) -> None:
     model = synod(proposer=Stubborn, symmetric=symmetric)
@@ -36,6 +37,7 @@ def test_the_shortest_run_is_shorter_by_what_is_told(symmetric: bool) -> None:
     assert "n4 timer propose fires" in str(rest.story.beats[5])
 
 
+@pytest.mark.slow
 def test_what_may_follow_is_a_part_of_what_can_be_reached() -> None:
     whole, rest = (
         World(model, drop_stale=False)

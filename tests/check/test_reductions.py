@@ -72,6 +72,7 @@ def test_every_reduction_gives_the_same_verdict_at_the_same_depth(
             assert len(report.story) == len(full.story)
 
 
+@pytest.mark.slow
 def test_symmetry_of_3_acceptors_leaves_a_sixth_of_the_states() -> None:
     assert breadth_first(World(synod(symmetric=True), drop_stale=False)).states == 5_489
 

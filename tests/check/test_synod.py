@@ -10,6 +10,7 @@ from comitia.kernel import Model, Network
 from .synod import Forgetful, Stubborn, synod
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "states"),
     [

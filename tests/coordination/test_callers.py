@@ -183,6 +183,7 @@ def take(lock: Block, session: Session) -> tuple[int, int]:
         return held.token, session.counter("c").next()
 
 
+@pytest.mark.slow
 def test_a_lock_can_be_sent_to_a_pool_of_processes(member: str, connect: Connect) -> None:
     session = connect(member)
     lock = session.lock("x", wait=20)

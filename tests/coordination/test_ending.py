@@ -46,6 +46,7 @@ threading.Thread(target=work).start()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("within", [HOLD, THREAD], ids=["main thread", "another thread"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_that_ends_a_program_frees_what_it_held(
@@ -58,6 +59,7 @@ def test_a_signal_that_ends_a_program_frees_what_it_held(
         pass
 
 
+@pytest.mark.slow
 def test_no_thread_works_on_when_its_lock_is_given_back(member: str, connect: Connect) -> None:
     """A thread that writes as fast as it can has written its last before others have the lock."""
     work = """

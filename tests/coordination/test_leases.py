@@ -112,6 +112,7 @@ def test_servers_are_asked_at_once_when_the_clock_was_set_right(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_renewal_that_fails_is_tried_again_until_the_time_is_over() -> None:
     tries: list[float] = []
 
@@ -281,6 +282,7 @@ class Occupied(Slow):
         return []
 
 
+@pytest.mark.slow
 def test_a_session_is_renewed_however_many_calls_wait() -> None:
     servers = Occupied()
     with Session(lambda: Queues("busy servers", servers.connect, 3)) as session:

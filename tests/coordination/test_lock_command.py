@@ -109,6 +109,7 @@ def stubborn(member: str, said: Path, terminal: int) -> tuple[subprocess.Popen[b
     return process, group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("typed", [False, True], ids=["in the background", "at a terminal"])
 def test_nothing_that_a_command_has_started_goes_on_when_its_lock_is_lost(
     member: str, connect: Connect, tmp_path: Path, typed: bool
@@ -145,6 +146,7 @@ def test_a_signal_that_comes_while_the_command_is_being_started_reaches_it(
     assert program.run({}) == 128 + signal.SIGTERM
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells")
 def test_the_lock_is_kept_until_all_that_was_terminated_has_ended(
     member: str, tmp_path: Path

@@ -77,6 +77,7 @@ def test_a_block_is_not_run_without_its_lock(url: str, connect: Connect) -> None
         pass
 
 
+@pytest.mark.slow
 def test_who_gives_up_is_told_whether_others_had_it(url: str, connect: Connect) -> None:
     with connect(url).lock("x"), pytest.raises(comitia.NotAcquired, match="others hold it"):
         connect(url).lock("x", wait=1).__enter__()
@@ -458,6 +459,7 @@ def test_leadership_ends_when_the_work_fails(url: str, connect: Connect) -> None
         pass
 
 
+@pytest.mark.slow
 def test_what_a_program_held_is_free_when_it_ends(url: str, connect: Connect) -> None:
     script = (
         "import comitia, sys\n"

@@ -39,6 +39,7 @@ def test_the_first_example_runs_again(
         scope["shop"].close()
 
 
+@pytest.mark.slow
 def test_the_run_is_the_one_that_the_checker_finds() -> None:
     report = breadth_first(space_of(models.no_token(), PROTOCOL.promises))
     assert report.story is not None

@@ -43,6 +43,7 @@ class Stock:
     def clear(self) -> None: ...
 
 
+@pytest.mark.slow
 def test_calls_of_a_replicated_object_show_what_they_take(
     replicas: Callable[..., list[Any]],
 ) -> None:

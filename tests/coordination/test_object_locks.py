@@ -45,6 +45,7 @@ def test_an_object_keeps_locks_whose_tokens_it_can_check(stock: Stock) -> None:
             assert other.members("workers") == ["a"]
 
 
+@pytest.mark.slow
 def test_what_a_dead_process_held_beside_an_object_is_free(stock: Stock, tmp_path: Path) -> None:
     script = f"""
 import comitia, os, sys

@@ -97,6 +97,7 @@ def test_the_leader_may_count_from_the_renewal_before(
     assert made.ttl_s == lasts_s
 
 
+@pytest.mark.slow
 def test_a_member_that_never_answers_a_connection_is_asked_again() -> None:
     """So does one that is just starting."""
     listening = socket.create_server(("127.0.0.1", 0))

@@ -207,6 +207,7 @@ def test_a_folder_that_holds_something_else_is_refused(tmp_path):
         assert renamed.put
 
 
+@pytest.mark.slow
 def test_who_waits_too_long_is_told_whether_it_was_executed(tmp_path):
     with comitia.open(Stock, tmp_path) as stock:
         member = access_to(stock).member
@@ -318,6 +319,7 @@ def test_the_program_around_it_is_left_alone(tmp_path, capfd):
     assert sum(file.stat().st_size for file in tmp_path.rglob("*") if file.is_file()) < 3 << 20
 
 
+@pytest.mark.slow
 def test_a_program_that_never_closes_it_ends_at_once(tmp_path):
     program = f"""
         import comitia

@@ -174,6 +174,7 @@ LARGE = "x" * 1_000_000
 """More than a socket takes while nobody reads."""
 
 
+@pytest.mark.slow
 def test_nobody_waits_for_ever_for_a_member_that_stands_still(tmp_path, monkeypatch):
     monkeypatch.setattr(asking, "GRACE_S", 0.1)
     with owner_of(tmp_path) as owner, comitia.open(Stock, tmp_path) as stock:
@@ -198,6 +199,7 @@ def test_nobody_waits_for_ever_for_a_member_that_stands_still(tmp_path, monkeypa
         assert stock.put("chair") == 2
 
 
+@pytest.mark.slow
 def test_a_time_limit_that_strikes_while_much_is_said_leaves_the_others_at_work(tmp_path):
     class TimeLimit(Exception):
         pass
@@ -239,6 +241,7 @@ asyncio.run(all())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", [THREADS, COROUTINES], ids=["threads", "coroutines"])
 def test_no_call_of_another_process_is_in_doubt_when_a_member_ends_cleanly(tmp_path, work):
     """As a worker does that has served its number of requests."""
@@ -359,6 +362,7 @@ def test_two_event_loops_that_take_turns_keep_their_connections(tmp_path):
         assert stock.of("chair") == 13
 
 
+@pytest.mark.slow
 def test_a_call_whose_process_is_killed_is_in_doubt_and_a_question_is_asked_again(tmp_path):
     with owner_of(tmp_path) as owner, comitia.open(Stock, tmp_path) as stock:
         assert stock.of("chair") == 1
@@ -387,6 +391,7 @@ def test_a_pool_of_forked_workers_shares_it(tmp_path):
         assert pooled.of("chair") == 41
 
 
+@pytest.mark.slow
 def test_an_object_among_the_arguments_of_other_processes_opens_itself_there(tmp_path):
     with comitia.open(Stock, tmp_path / "data") as stock:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:

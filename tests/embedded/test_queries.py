@@ -57,6 +57,7 @@ def test_what_a_query_has_changed_is_taken_back_and_the_query_is_named(tmp_path,
     assert caplog.text.count("is a query") == 1
 
 
+@pytest.mark.slow
 def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, monkeypatch, caplog):
     members[0].see("b")
     with monkeypatch.context() as blind:

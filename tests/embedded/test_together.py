@@ -39,6 +39,7 @@ def stocks(tmp_path_factory):
         comitia.close(stock)
 
 
+@pytest.mark.slow
 def test_every_member_takes_every_call_and_sees_what_others_did(stocks):
     for count, stock in enumerate(stocks, 1):
         assert stock.put("chair") == count
@@ -90,6 +91,7 @@ def test_a_member_that_hears_nothing_tells_nothing_old_unless_it_is_asked_to(sto
     assert deaf.of("sofa") == 2
 
 
+@pytest.mark.slow
 def test_a_clock_that_jumps_gives_nobody_what_another_holds(stocks, monkeypatch):
     with comitia.connect(stocks[0]) as one, comitia.connect(stocks[1]) as other:
         with one.lock("shop") as held:
@@ -103,6 +105,7 @@ def test_a_clock_that_jumps_gives_nobody_what_another_holds(stocks, monkeypatch)
             assert later.token > held.token
 
 
+@pytest.mark.slow
 def test_a_program_that_holds_the_interpreter_costs_no_election_and_is_named(stocks, caplog):
     stocks[0].put("lamp")
     hosts = [access_to(stock).member._host for stock in stocks]
@@ -192,6 +195,7 @@ def test_hosts_may_start_in_any_order_and_say_whom_they_wait_for(tmp_path):
         comitia.close(stock)
 
 
+@pytest.mark.slow
 def test_a_member_with_an_older_copy_of_its_folder_says_so_however_often_it_is_asked(tmp_path):
     members = addresses()
     one, *others = [opened(tmp_path, members, node) for node in members]
@@ -212,6 +216,7 @@ def test_a_member_with_an_older_copy_of_its_folder_says_so_however_often_it_is_a
         comitia.close(stock)
 
 
+@pytest.mark.slow
 def test_a_member_that_was_killed_has_what_it_had_before_it_meets_the_others(tmp_path):
     members = addresses()
     stocks = [opened(tmp_path, members, node) for node in members]

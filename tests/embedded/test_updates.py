@@ -72,6 +72,7 @@ def program(monkeypatch):
     return make
 
 
+@pytest.mark.slow
 def test_what_older_members_do_not_know_waits_until_all_run_the_new_code(tmp_path, program):
     old, new = program("old_shop", OLD), program("new_shop", NEW)
     members = {id: f"127.0.0.1:{ports.peer}" for id, ports in Ports.free(3).items()}

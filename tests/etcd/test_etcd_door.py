@@ -81,6 +81,7 @@ def test_unfinished_requests_cannot_fill_the_memory(stage, client, monkeypatch):
     until(lambda: not stage.door().connections)
 
 
+@pytest.mark.slow
 def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read(stage, client):
     commands = [
         [b"PUT", b"", encode({"key": b"%d" % n, "value": bytes(100_000)})] for n in range(500)

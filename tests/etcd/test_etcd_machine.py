@@ -120,6 +120,7 @@ def test_the_machine_compacts_a_history_that_needs_too_much_memory(monkeypatch):
     assert 90 <= machine.store.revision - machine.store.compacted <= 110
 
 
+@pytest.mark.slow
 def test_no_command_raises_whatever_it_carries():
     """etcd-io/etcd #6093: one request stopped every member."""
     dice, machine = random.Random(5), Etcd()

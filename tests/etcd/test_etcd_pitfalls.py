@@ -45,6 +45,7 @@ def watches(stage):
 # -- watches --
 
 
+@pytest.mark.slow
 def test_progress_never_overtakes_an_event(stage, client):
     """#15220."""
     last = fill(stage, 3000)
@@ -102,6 +103,7 @@ def test_a_quiet_watch_is_told_the_revision_regularly(client, monkeypatch):
     until(lambda: stream.receive()["header"]["revision"] == revision)
 
 
+@pytest.mark.slow
 def test_a_long_way_behind_leaves_other_clients_their_turns(stage, client):
     """#13156: the watch reads the history in pages, so the keepalive is answered between them."""
     last = fill(stage, 20_000, keys=10)
@@ -194,6 +196,7 @@ def test_watches_go_on_when_the_member_installs_a_snapshot(stage, client):
 # -- leases and locks --
 
 
+@pytest.mark.slow
 def test_a_lease_that_is_not_renewed_ends_with_all_its_keys_in_one_revision(client):
     lease, stream = client.call("LeaseGrant", TTL=600)["ID"], client.watch(b"k", range_end=b"l")
     client.put(b"stays", lease=lease)

@@ -23,6 +23,7 @@ def test_hints_reach_every_goal(lesson: Lesson) -> None:
     assert (before, begins) == (actions[: len(before)], moments[0])
 
 
+@pytest.mark.slow
 def test_without_a_hint_no_goal_is_reached_by_waiting() -> None:
     by_itself = {"raft-election", "zab-history", "raft-figure-8", "raft-own-term"}
     for lesson in LESSONS:
@@ -31,6 +32,7 @@ def test_without_a_hint_no_goal_is_reached_by_waiting() -> None:
         assert bool(lesson.reached(stage.told)) == (lesson.name in by_itself), lesson.name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lesson", LESSONS, ids=lambda lesson: lesson.name)
 def test_whoever_is_crashed_instead_the_lesson_goes_on(lesson: Lesson) -> None:
     actions, moments = lesson.solution()

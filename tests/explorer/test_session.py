@@ -34,6 +34,7 @@ def test_every_protocol_can_be_played_with(name: str) -> None:
     assert len(stage.told) > len(first.told)
 
 
+@pytest.mark.slow
 def test_going_back_and_on_again_gives_the_same_run() -> None:
     actions = [Action.parse(text) for text in ("150 write 1", "250 crash 2", "300 start 2")]
     session = Session(Scenario(protocol="raft", seed=4, loss=10))
@@ -44,6 +45,7 @@ def test_going_back_and_on_again_gives_the_same_run() -> None:
     assert told(Session(Scenario(protocol="raft", seed=4, loss=10)).at(700, actions)) == whole
 
 
+@pytest.mark.slow
 def test_going_back_runs_little_again(monkeypatch: pytest.MonkeyPatch) -> None:
     session, run = Session(Scenario(protocol="raft")), list[int]()
     session.at(3000)

@@ -61,6 +61,7 @@ def test_what_is_wrong_with_a_cluster_is_said_in_chinese() -> None:
         assert re.search(r"[\u4e00-\u9fff]", text), note
 
 
+@pytest.mark.slow
 def test_every_role_and_timer_has_a_chinese_name() -> None:
     timers = set[str]()
 

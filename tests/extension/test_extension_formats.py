@@ -22,6 +22,7 @@ PLAIN = plain(LEVEL)
 GET, SET = [b"GET", b"k"], [b"SET", b"k", b"v"]
 
 
+@pytest.mark.slow
 def test_damaged_requests_mean_what_they_mean_in_python(native) -> None:
     random, taken = Random(1), 0
     for _ in range(10_000):

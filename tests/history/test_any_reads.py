@@ -161,6 +161,7 @@ def recorded(rng: random.Random, found: list[Txn], outcomes: list[str]) -> list[
     return [*events, *busy.values()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("registers", [True, False], ids=["registers", "lists"])
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), count=st.integers(1, 3))

@@ -170,6 +170,7 @@ def test_record_keeps_what_the_clients_of_a_command_noted(tmp_path: Path) -> Non
     assert run("verify", str(out)).exit_code == 0
 
 
+@pytest.mark.slow
 def test_record_collects_from_many_processes_that_append(tmp_path: Path) -> None:
     client = tmp_path / "client.py"
     client.write_text(

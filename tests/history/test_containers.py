@@ -31,6 +31,7 @@ from .oracle import explains, linearizable
 MODELS = {"queue": Queue(), "stack": Stack(), "priority": PriorityQueue()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", MODELS)
 @settings(max_examples=700, deadline=None)
 @given(
@@ -50,6 +51,7 @@ def test_containers_agree_with_the_definition(kind: str, **shape: Any) -> None:
             explains(part.order, operations, model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", MODELS)
 @settings(max_examples=200, deadline=None)
 @given(
@@ -69,6 +71,7 @@ def test_containers_agree_with_the_search_on_longer_histories(kind: str, **shape
             explains(part.order, operations, model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", MODELS)
 @settings(max_examples=700, deadline=None)
 @given(seed=st.integers(0, 2**32), items=st.integers(1, 5))
@@ -121,6 +124,7 @@ def test_a_long_history_of_many_clients_is_judged_by_items(kind: str) -> None:
     explains(verdict.parts[0].order, operations, MODELS[kind])
 
 
+@pytest.mark.slow
 @settings(max_examples=1000, deadline=None)
 @given(
     seed=st.integers(0, 2**32),
@@ -181,6 +185,7 @@ def test_twenty_clients_share_a_queue_of_repeated_items() -> None:
     explains(verdict.parts[0].order, operations, Queue())
 
 
+@pytest.mark.slow
 def test_an_item_lost_among_twenty_clients_of_a_queue_is_found_out() -> None:
     right = history(5, "queue", clients=20, length=600, values=3)
     assert check(right, Queue()).ok

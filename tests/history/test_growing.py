@@ -48,6 +48,7 @@ def drawn(seed: int, length: int, answers: bool, freely: bool) -> list[Operation
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=2000, deadline=None)
 @given(
     seed=st.integers(0, 2**32),

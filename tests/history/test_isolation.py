@@ -135,6 +135,7 @@ def serial(order: tuple[Txn, ...]) -> bool:
     return True
 
 
+@pytest.mark.slow
 @settings(max_examples=600, deadline=None)
 @given(seed=st.integers(0, 2**32), count=st.integers(1, 5))
 def test_a_history_is_called_serializable_exactly_when_some_order_explains_it(

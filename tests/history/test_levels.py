@@ -251,6 +251,7 @@ def test_a_value_written_twice_is_refused_by_name() -> None:
         isolation(run((w("x", 1),), (w("x", 1),)))
 
 
+@pytest.mark.slow
 def test_thousands_of_transactions_on_registers_are_judged() -> None:
     rng = random.Random(1)
     state: dict[str, int] = {}

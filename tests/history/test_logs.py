@@ -71,6 +71,7 @@ def test_what_is_called_a_contradiction_is_one_whatever_the_others_did(**shape: 
         assert not linearizable(rest, AppendLog())
 
 
+@pytest.mark.slow
 @settings(max_examples=500, deadline=None)
 @given(length=st.integers(0, 8), values=st.integers(1, 3), **SHAPES)
 def test_a_log_with_equal_items_agrees_with_the_definition(**shape: Any) -> None:
@@ -93,6 +94,7 @@ def test_a_long_log_with_few_items_is_decided_at_a_few_looks(spoiled: bool) -> N
     assert check(operations, AppendLog(), expired=lambda: next(looks) > 9).ok is not spoiled
 
 
+@pytest.mark.slow
 @settings(max_examples=700, deadline=None)
 @given(length=st.integers(0, 8), values=st.integers(1, 3), **SHAPES)
 def test_a_store_with_equal_appends_agrees_with_the_definition(**shape: Any) -> None:

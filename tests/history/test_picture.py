@@ -72,6 +72,7 @@ def test_the_page_loads_nothing_and_runs_nothing_from_the_history() -> None:
     assert "<iframe" in stale()._repr_html_()
 
 
+@pytest.mark.slow
 def test_a_contradiction_of_thousands_is_cut_with_a_count() -> None:
     many = tuple(Operation(n, "add", "x" * 100_000, None, 2 * n, 2 * n + 1) for n in range(5000))
     why = "; ".join(f"reason {n} {'y' * 1000}" for n in range(5000))
@@ -89,6 +90,7 @@ def test_a_contradiction_of_thousands_is_cut_with_a_count() -> None:
     assert len(drawn) < 1_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.peer("chromium")
 def test_a_browser_draws_it_in_the_light_and_in_the_dark(tmp_path: Path) -> None:
     playwright = pytest.importorskip("playwright.sync_api")

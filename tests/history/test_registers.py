@@ -45,6 +45,7 @@ def test_the_sweep_agrees_with_the_definition(**shape: Any) -> None:
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=500, deadline=None)
 @given(length=st.integers(8, 40), values=st.integers(1, 6), **SHAPES)
 def test_the_sweep_agrees_with_the_search_on_longer_histories(**shape: Any) -> None:
@@ -57,6 +58,7 @@ def test_the_sweep_agrees_with_the_search_on_longer_histories(**shape: Any) -> N
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(
     seed=st.integers(0, 2**32),
@@ -164,6 +166,7 @@ def test_zones_agree_with_the_definition(**shape: Any) -> None:
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=500, deadline=None)
 @given(length=st.integers(8, 60), **SHAPES)
 def test_zones_agree_with_the_sweep_on_longer_histories(**shape: Any) -> None:
@@ -175,6 +178,7 @@ def test_zones_agree_with_the_sweep_on_longer_histories(**shape: Any) -> None:
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=500, deadline=None)
 @given(length=st.integers(0, 8), **SHAPES)
 def test_what_zones_call_a_contradiction_is_one_by_itself(**shape: Any) -> None:
@@ -186,6 +190,7 @@ def test_what_zones_call_a_contradiction_is_one_by_itself(**shape: Any) -> None:
         assert not linearizable(relaxed, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(length=st.integers(0, 30), values=st.integers(1, 6), **SHAPES)
 def test_a_narrow_beam_agrees_with_the_sweep(**shape: Any) -> None:
@@ -198,6 +203,7 @@ def test_a_narrow_beam_agrees_with_the_sweep(**shape: Any) -> None:
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(length=st.integers(1, 8), values=st.integers(1, 4), unique=st.booleans(), **SHAPES)
 def test_the_smallest_contradiction_is_one_and_none_of_it_can_go(**shape: Any) -> None:
@@ -218,6 +224,7 @@ def _relaxed(o: Operation) -> Operation:
     return Operation(o.process, o.f, o.value, UNKNOWN, o.call, None) if o.end is not None else o
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(length=st.integers(0, 9), values=st.integers(1, 3), **SHAPES)
 def test_members_of_a_set_are_registers(**shape: Any) -> None:

@@ -86,6 +86,7 @@ def test_thirty_clients_count_together(amounts: tuple[int, ...]) -> None:
     explains(verdict.parts[0].order, found, Counter())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("amounts", [(1,), (1, 2, 3, 4, 5), tuple(range(1, 101))])
 def test_an_update_lost_among_thirty_clients_is_shown_by_few_operations(
     amounts: tuple[int, ...],

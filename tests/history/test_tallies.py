@@ -137,6 +137,7 @@ def bag(rng: random.Random, length: int, values: int, lost: float) -> list[Opera
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=700, deadline=None)
 @given(
     seed=st.integers(0, 2**32),

@@ -261,6 +261,7 @@ def found_in_any_order(kind: type[Admission], seed: int) -> int:
     return len({member.papers.cluster for member in members.values()} - {b""})
 
 
+@pytest.mark.slow
 def test_a_cluster_is_founded_by_all_or_not_at_all() -> None:
     clusters = [found_in_any_order(Admission, seed) for seed in range(1000)]
     assert max(clusters) == 1

@@ -32,6 +32,7 @@ CODEC = StableCodec(Replica)
 ENTRIES = st.lists(st.builds(Entry, st.integers(0, 9), st.binary(max_size=3)), max_size=4)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_replaying_the_differences_gives_every_state_back(data: st.DataObject) -> None:
     node = Replica()

@@ -194,6 +194,7 @@ def calls(draw: st.DrawFn) -> list[bytes]:
     return [name.encode(), *args]
 
 
+@pytest.mark.slow
 @given(sequence=st.lists(calls(), min_size=1, max_size=30))
 @settings(
     max_examples=150,

@@ -137,6 +137,7 @@ CHANGES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(CHANGES, st.lists(CHANGES, max_size=12))
 def test_a_snapshot_shows_its_moment_whatever_is_changed_between_its_chunks(
     before: list[Callable[[Redis], object]], between: list[list[Callable[[Redis], object]]]

@@ -20,6 +20,7 @@ def _short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streams, "ROOM", 100)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CALLS)
 def test_a_restored_member_answers_as_one_that_never_was(kind: str) -> None:
     every = calls(kind, 1200, 2)
@@ -31,6 +32,7 @@ def test_a_restored_member_answers_as_one_that_never_was(kind: str) -> None:
         other.restore([*one.snapshot()])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CALLS)
 def test_a_snapshot_shows_its_moment_whatever_comes_between_its_chunks(kind: str) -> None:
     every = calls(kind, 1200, 3)
@@ -46,6 +48,7 @@ def test_a_snapshot_shows_its_moment_whatever_comes_between_its_chunks(kind: str
         assert restored.digest() == want
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CALLS)
 def test_no_call_raises(kind: str) -> None:
     """It would stop every member, and again at each start."""

@@ -113,6 +113,7 @@ BATCHES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(BATCHES, BATCHES)
 @settings(max_examples=40)
 def test_a_restored_replica_equals_and_stays_equal(
@@ -148,6 +149,7 @@ def test_the_digest_tells_any_two_states_apart() -> None:
     assert len(digests) == len(lines) + 1
 
 
+@pytest.mark.slow
 def test_replies_and_digest_do_not_depend_on_the_hash_seed() -> None:
     program = """
 from comitia.machines.redis import Redis

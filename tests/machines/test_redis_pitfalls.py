@@ -141,6 +141,7 @@ def test_each_pitfall_and_each_use_has_its_test(subject: str) -> None:
         assert f"\ndef {name}" in (TESTS / path).read_text(), test
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CALLS)
 def test_a_reply_stays_as_it_was_whatever_comes_later(kind: str) -> None:
     """Slow clients and sessions keep replies as values."""

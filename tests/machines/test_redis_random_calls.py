@@ -159,6 +159,7 @@ def assert_alike(peer: Peer, kind: str, count: int, seed: int, version: int) -> 
     assert found is None, f"{kind}, seed {seed}, RESP{version}:\n{found}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("kind", CALLS)
 def test_calls_drawn_at_random_are_answered_alike(

@@ -263,6 +263,7 @@ return out
 ITEMS = ". %a %d %s [ab] [^a] [%d-] (a) (.-) () (b*) %1 %b() %f[%a] $ ^ x ( %) % [ ] - * + ? %% []]"
 
 
+@pytest.mark.slow
 def test_patterns_match_alike_where_somebody_counts(
     machine: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -361,6 +362,7 @@ def drawn(dice: Random, depth: int = 0) -> str:
     return "{" + ", ".join(items) + "}"
 
 
+@pytest.mark.slow
 def test_whatever_a_script_returns_or_raises_is_a_reply(machine: Redis) -> None:
     """An exception would stop all members, and again at each start."""
     dice = Random(1)
@@ -394,6 +396,7 @@ print(replies, machine.digest().hex())
 """
 
 
+@pytest.mark.slow
 def test_every_process_gives_the_same_state_and_replies() -> None:
     outputs = [
         subprocess.run(

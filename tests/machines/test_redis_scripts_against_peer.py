@@ -387,6 +387,7 @@ WRAPPED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("kind", CALLS)
 def test_commands_of_scripts_return_the_same(
@@ -428,6 +429,7 @@ return {cjson.encode(value), packed, cmsgpack.pack(cmsgpack.unpack(packed))}
 """
 
 
+@pytest.mark.slow
 def test_values_are_encoded_and_decoded_alike_and_in_the_same_order(
     peer: Callable[[], Peer],
 ) -> None:

@@ -49,6 +49,7 @@ def removed(made: Series[int], model: list[int], a: int, b: int) -> None:
 CHANGES = [appended, prepended, inserted, replaced, removed]
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_all_that_was_copied_stays_as_it_was(data: st.DataObject) -> None:
     both: list[tuple[Series[int], list[int]]] = [(Series(), [])]

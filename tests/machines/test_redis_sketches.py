@@ -36,6 +36,7 @@ def test_dense_registers_hold_what_they_were_given() -> None:
     assert dense.registers() == registers[:77] + bytes([60]) + registers[78:]
 
 
+@pytest.mark.slow
 def test_a_sparse_sketch_becomes_a_dense_one_with_the_same_registers() -> None:
     machine = Redis(LEVEL)
     for number in range(3000):
@@ -60,6 +61,7 @@ def test_a_string_that_only_looks_like_a_sketch_is_refused(body: bytes) -> None:
         assert reply == Failure("INVALIDOBJ Corrupted HLL object detected")
 
 
+@pytest.mark.slow
 def test_a_search_finds_every_place_inside() -> None:
     dice = Random(2)
     places = [(dice.uniform(-EAST, EAST), dice.uniform(-NORTH, NORTH)) for _ in range(2000)]

@@ -83,6 +83,7 @@ def test_a_backup_tells_what_it_holds(sealed: Path) -> None:
     assert "cluster old (raft, voters n1, n2, n3), after slot 5" in said
 
 
+@pytest.mark.slow
 def test_one_flipped_bit_anywhere_is_found_and_named(sealed: Path) -> None:
     sound = sealed.read_bytes()
     for place in range(len(sound)):
@@ -93,6 +94,7 @@ def test_one_flipped_bit_anywhere_is_found_and_named(sealed: Path) -> None:
     assert reading(sealed).keys == 3
 
 
+@pytest.mark.slow
 def test_a_backup_cut_off_anywhere_is_refused(sealed: Path) -> None:
     sound = sealed.read_bytes()
     for length in range(len(sound)):
@@ -260,6 +262,7 @@ def run(directory: Path, scene: Any, **options: Any) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_member_that_reaches_no_quorum_does_not_say_that_it_has_caught_up(
     tmp_path: Path,
 ) -> None:

@@ -215,6 +215,7 @@ def signed(folder: Path, authority: str = USAGE, node: str = HOSTS) -> Path:
     return folder / "certs" / "n1"
 
 
+@pytest.mark.slow
 @pytest.mark.peer("openssl")
 def test_the_page_makes_certificates_with_openssl_that_everybody_accepts(tmp_path: Path) -> None:
     type_in(tmp_path, of_the_page("certificates"))

@@ -57,6 +57,7 @@ def test_a_wrong_clock_changes_nothing_and_is_named(tmp_path: Path, protocol: st
     asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not clocks.BOOT.exists(), reason="this system does not name its boots")
 @pytest.mark.parametrize("wrong_ms", [HOUR, -HOUR])
 def test_a_cluster_that_starts_again_goes_on_with_the_time(tmp_path: Path, wrong_ms: int) -> None:
@@ -74,6 +75,7 @@ def test_a_cluster_that_starts_again_goes_on_with_the_time(tmp_path: Path, wrong
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_what_is_kept_of_the_time_counts_only_since_this_boot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -96,6 +98,7 @@ def test_what_is_kept_of_the_time_counts_only_since_this_boot(
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_time_is_never_before_what_the_log_has_seen(tmp_path: Path) -> None:
     async def run() -> None:
         cluster = Machines(tmp_path)

@@ -87,6 +87,7 @@ def hello(address: tuple[str, int]) -> socket.socket:
     return client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optional", [False, True])
 def test_many_who_come_at_once_take_one_turn_each_and_the_last_goes_first(
     tmp_path: Path, optional: bool

@@ -12,6 +12,7 @@ from comitia.cli.events import told
 from comitia.net.operators.events import KEPT, Events, Happening, read
 
 
+@pytest.mark.slow
 def test_elections_members_and_disks_are_told_after_a_restart_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -107,6 +107,7 @@ def test_a_mark_that_fell_with_its_leader_is_proposed_again(tmp_path: Path) -> N
     assert asyncio.run(life()) == [[8], [8], [8, 1]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in served() if keeps_log(load(name))])
 def test_no_member_is_told_again_what_was_before_the_state(tmp_path: Path, name: str) -> None:
     """Nor is one that has its state long before another."""

@@ -66,6 +66,7 @@ def test_members_of_a_cluster_that_was_given_up_stop_when_they_meet_its_successo
     run(tmp_path, True, scene)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_was_only_backed_up_goes_on_and_both_say_that_there_are_two(
     tmp_path: Path,
 ) -> None:

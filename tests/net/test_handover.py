@@ -93,6 +93,7 @@ async def served_by_another(cluster: Cluster, former: Host) -> None:
     assert former.handover.count == 1
 
 
+@pytest.mark.slow
 @every_log
 @pytest.mark.usefixtures("hasty")
 def test_in_every_log_a_leader_without_room_hands_over_and_leadership_stays_there(
@@ -138,6 +139,7 @@ def test_in_every_log_another_leads_when_a_leader_has_stopped(
     asyncio.run(life())
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("hasty")
 def test_a_leader_whose_disk_is_slow_under_load_hands_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

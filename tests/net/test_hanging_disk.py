@@ -59,6 +59,7 @@ async def told_of(cluster: Cluster, host: Host) -> None:
         assert HANGS in outlook.troubles[host.id]
 
 
+@pytest.mark.slow
 @every_log
 def test_a_leader_whose_disk_hangs_says_so_and_another_leads(tmp_path: Path, protocol: str) -> None:
     async def life() -> None:
@@ -103,6 +104,7 @@ def test_a_member_without_leader_says_that_its_disk_hangs(tmp_path: Path, protoc
     asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_clients_that_may_ask_as_well_are_known_when_the_disk_answers_again(tmp_path: Path) -> None:
     admitted: list[Clients] = []
 

@@ -89,6 +89,7 @@ def run(directory: Path, play: Callable[[Cluster], Any], **options: Any) -> Clus
     return asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_three_hosts_elect_replicate_and_find_their_data_again(tmp_path: Path) -> None:
     values = [b"%d" % number for number in range(20)]
 
@@ -105,6 +106,7 @@ def test_three_hosts_elect_replicate_and_find_their_data_again(tmp_path: Path) -
     run(tmp_path, lambda cluster: life(cluster, values, []))
 
 
+@pytest.mark.slow
 def test_a_host_keeps_both_laws_through_elections_writes_and_restarts(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         cluster.host_type = CheckedHost
@@ -169,6 +171,7 @@ def test_clients_that_were_answered_are_read_before_the_turn_goes_on(tmp_path: P
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_slow_disks_sync_in_a_thread_and_the_cluster_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -196,6 +199,7 @@ def test_slow_disks_sync_in_a_thread_and_the_cluster_loses_nothing(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("thread", [False, True], ids=["syncs in the loop", "syncs in a thread"])
 def test_a_node_that_is_stopped_under_load_ends_its_log_with_the_mark_of_it(
     tmp_path: Path, thread: bool
@@ -233,6 +237,7 @@ def test_a_node_that_is_stopped_under_load_ends_its_log_with_the_mark_of_it(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 @every_log
 def test_a_cluster_that_nobody_uses_writes_nothing(tmp_path: Path, protocol: str) -> None:
     async def scene(cluster: Cluster) -> None:
@@ -254,6 +259,7 @@ def test_a_cluster_that_nobody_uses_writes_nothing(tmp_path: Path, protocol: str
     run(tmp_path, scene, protocol=load(protocol))
 
 
+@pytest.mark.slow
 def test_an_idle_leader_takes_no_turn_for_the_answers_to_its_heartbeats(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         await cluster.start_all()
@@ -315,6 +321,7 @@ def test_an_operator_moves_the_leader_and_adds_and_removes_a_member(tmp_path: Pa
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_log_is_compacted_and_a_lagging_member_gets_the_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -353,6 +360,7 @@ def test_a_log_is_compacted_and_a_lagging_member_gets_the_snapshot(
     run(tmp_path, again, trailing_entries=4, trailing_bytes=4000)
 
 
+@pytest.mark.slow
 @every_log
 def test_a_slow_member_is_sent_the_state_once_while_clients_go_on_writing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
@@ -393,6 +401,7 @@ def test_a_slow_member_is_sent_the_state_once_while_clients_go_on_writing(
     asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_a_log_is_shortened_when_clients_have_done_writing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -418,6 +427,7 @@ def test_a_log_is_shortened_when_clients_have_done_writing(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_member_that_lags_does_not_take_its_own_slowness_for_a_pause_of_clients(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -438,6 +448,7 @@ def test_a_member_that_lags_does_not_take_its_own_slowness_for_a_pause_of_client
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_transfer_goes_on_where_a_broken_connection_left_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -474,6 +485,7 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
     run(tmp_path, scene, trailing_entries=4, trailing_bytes=4000)
 
 
+@pytest.mark.slow
 def test_a_member_with_a_full_disk_refuses_and_catches_up_when_there_is_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -546,6 +558,7 @@ def test_what_follows_a_value_that_could_not_be_applied_is_not_applied_either(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 @every_log
 def test_who_is_told_much_at_once_does_it_in_slices_and_in_order(
     tmp_path: Path, protocol: str, monkeypatch: pytest.MonkeyPatch
@@ -573,6 +586,7 @@ def test_who_is_told_much_at_once_does_it_in_slices_and_in_order(
     run(tmp_path, scene, protocol=load(protocol))
 
 
+@pytest.mark.slow
 def test_a_large_snapshot_is_left_to_the_next_start_where_somebody_sees_to_that(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -598,6 +612,7 @@ def test_a_large_snapshot_is_left_to_the_next_start_where_somebody_sees_to_that(
     run(tmp_path, scene, trailing_entries=4, trailing_bytes=4000)
 
 
+@pytest.mark.slow
 def test_a_node_whose_state_shows_what_was_not_decided_starts_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -47,6 +47,7 @@ def test_who_waits_for_a_quorum_is_told_so_when_the_node_stops(tmp_path: Path) -
     asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_a_client_that_reads_no_backup_holds_up_no_stop(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -64,6 +64,7 @@ async def copy_one_after_another(cluster: Cluster) -> None:
     await replace_by_copies(cluster)
 
 
+@pytest.mark.slow
 @every_log
 def test_copies_of_one_moment_start_again_and_go_on(tmp_path: Path, protocol: str) -> None:
     async def scene(cluster: Cluster) -> None:
@@ -79,6 +80,7 @@ def test_copies_of_one_moment_start_again_and_go_on(tmp_path: Path, protocol: st
     run(tmp_path, protocol, scene)
 
 
+@pytest.mark.slow
 @every_log
 def test_the_later_copy_of_a_disk_decides_nothing_with_a_majority_of_earlier_ones(
     tmp_path: Path, protocol: str
@@ -98,6 +100,7 @@ def test_the_later_copy_of_a_disk_decides_nothing_with_a_majority_of_earlier_one
     run(tmp_path, protocol, scene)
 
 
+@pytest.mark.slow
 def test_copies_of_different_moments_that_start_together_all_stop(tmp_path: Path) -> None:
     """Before they decide anything without what only one of them has."""
 
@@ -117,6 +120,7 @@ REQUESTS: dict[str, Callable[[bytes | None], Request]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", REQUESTS)
 def test_a_register_written_after_a_restart_wins_over_what_a_later_copy_holds(
     tmp_path: Path, protocol: str

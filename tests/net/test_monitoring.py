@@ -116,6 +116,7 @@ def firing(folder: Path, at: str, values: dict[str, str]) -> set[str]:
     return {f"{job}: {name}" for name, job in found}
 
 
+@pytest.mark.slow
 @pytest.mark.peer("promtool")
 def test_a_cluster_that_is_down_as_a_whole_raises_an_alert_within_a_minute_and_for_good(
     tmp_path: Path,

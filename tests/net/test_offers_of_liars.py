@@ -179,6 +179,7 @@ def test_a_snapshot_that_could_not_be_read_is_sent_when_it_can(
     assert arrived == [(3, True)]
 
 
+@pytest.mark.slow
 def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -> None:
     """As it is with who was sent the same state by another meanwhile, and is behind again."""
     arrived: list[Any] = []

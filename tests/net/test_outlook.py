@@ -132,6 +132,7 @@ def test_who_was_removed_by_a_clock_that_was_ahead_is_added_again(tmp_path: Path
     asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_not_asked(
     tmp_path: Path,
 ) -> None:

@@ -49,6 +49,7 @@ def test_a_cluster_begins_when_its_last_founder_comes(tmp_path: Path) -> None:
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_empty_disks_found_nothing_beside_a_survivor(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         await start_together(cluster)
@@ -112,6 +113,7 @@ def test_a_member_whose_log_is_gone_does_not_begin_with_an_empty_one(tmp_path: P
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_second_process_with_a_copied_disk_is_sent_away_while_the_first_runs(
     tmp_path: Path,
 ) -> None:
@@ -158,6 +160,7 @@ def test_a_node_that_starts_again_in_its_process_is_not_taken_for_a_second_one(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         await start_together(cluster)

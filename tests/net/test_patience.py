@@ -66,6 +66,7 @@ def on_slow_lines(
     asyncio.run(life())
 
 
+@pytest.mark.slow
 @every_log
 def test_a_leader_keeps_its_office_while_a_large_value_is_on_its_way(
     tmp_path: Path, protocol: str
@@ -89,6 +90,7 @@ def test_a_leader_keeps_its_office_while_a_large_value_is_on_its_way(
     on_slow_lines(tmp_path, scene, protocol)
 
 
+@pytest.mark.slow
 @every_log
 def test_no_slow_disk_costs_a_leader_its_office_while_it_goes_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
@@ -154,6 +156,7 @@ def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path
     on_slow_lines(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_peer_that_reads_for_long_is_not_dialled_anew(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

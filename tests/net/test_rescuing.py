@@ -59,6 +59,7 @@ def found(directory: Path, making: Path) -> list[str]:
     return Remains((directory,), making).lines()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [name for name in CHANGING if name != "viewstamped"])
 def test_a_learner_is_enough_for_a_new_cluster(tmp_path: Path, protocol: str) -> None:
     left(protocol, tmp_path / "old", frozenset({1, 2, 3}), frozenset({4}))
@@ -67,6 +68,7 @@ def test_a_learner_is_enough_for_a_new_cluster(tmp_path: Path, protocol: str) ->
     assert "what n1, n2, n3 had acknowledged and n4 never got" in lines[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [name for name in CHANGING if name != "zab"])
 @pytest.mark.parametrize("survivor", [1, 3])
 def test_a_change_of_members_that_was_under_way_hinders_no_rescue(
@@ -78,6 +80,7 @@ def test_a_change_of_members_that_was_under_way_hinders_no_rescue(
     assert f"3 keys are left with n{survivor}" in lines[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", CHANGING)
 def test_the_newest_copy_is_kept_whole_though_older_ones_outnumber_it(
     tmp_path: Path, protocol: str

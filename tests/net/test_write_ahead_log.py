@@ -38,6 +38,7 @@ def change(number: int, size: int = 20) -> Batch:
     return [(CHANGE, bytes([number]) * size)]
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60, suppress_health_check=[HealthCheck.too_slow])
 @given(lives=st.lists(st.lists(batches, max_size=8), min_size=1, max_size=3))
 def test_every_frame_comes_back_in_order_across_segments_and_lives(
@@ -177,6 +178,7 @@ def test_a_new_log_is_small_and_grows_by_larger_segments_that_all_count(tmp_path
     assert wal.used_bytes == wal.end < used
 
 
+@pytest.mark.slow
 def test_a_clean_end_can_be_marked_however_full_the_segment_and_the_disk_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

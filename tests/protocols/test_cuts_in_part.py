@@ -18,6 +18,7 @@ CASES = tuple(permutations(range(1, 6), 3))
 QUICK = {(1, 2, 5), (5, 1, 4), (3, 5, 1)}
 
 
+@pytest.mark.slow
 @every_log
 @pytest.mark.parametrize(
     "case",

@@ -54,6 +54,7 @@ def explored(path: Path, states: int) -> Report:
     return report
 
 
+@pytest.mark.slow
 @each_file
 def test_a_specification_keeps_its_own_invariants(path: Path) -> None:
     assert explored(path, 1_000).states > 80, "one that does nothing keeps all of them"
@@ -86,6 +87,7 @@ def conform(protocol: Protocol, seeds: range, settings: Settings) -> None:
         assert failure is None, failure
 
 
+@pytest.mark.slow
 @each_simulated
 def test_steps_in_the_simulator_are_allowed_by_the_specification(protocol, settings) -> None:
     conform(protocol, range(4), replace(settings, steps=400))

@@ -52,6 +52,7 @@ def test_a_system_too_large_to_list_is_analysed_all_the_same() -> None:
     assert "from 16" in shown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["png", "svg"])
 def test_a_picture_is_written(tmp_path: Path, ending: str) -> None:
     picture = tmp_path / f"grid.{ending}"

@@ -13,11 +13,13 @@ from quorums.expressions import MEMBERS, expressions, satisfying, subsets
 A, B, C, D = members_of(range(1, 5))
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_the_dual_of_the_dual_means_the_same(expression: Expression) -> None:
     assert equivalent(expression.dual.dual, expression)
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_the_dual_holds_for_exactly_the_sets_that_meet_every_quorum(expression: Expression) -> None:
     quorums = satisfying(expression)
@@ -31,6 +33,7 @@ def test_a_condition_that_holds_keeps_holding_when_more_answer(expression: Expre
     assert all(quorum | {member} in quorums for quorum in quorums for member in MEMBERS)
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_knowing_about_a_member_leaves_the_condition_on_the_others(expression: Expression) -> None:
     for who in subsets(MEMBERS[1:]):
@@ -38,6 +41,7 @@ def test_knowing_about_a_member_leaves_the_condition_on_the_others(expression: E
         assert expression.given(1, False).holds(who) == expression.holds(who)
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_what_is_shown_is_parsed_back_to_the_same_expression(expression: Expression) -> None:
     assert parse(repr(expression)) == expression

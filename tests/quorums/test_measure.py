@@ -17,6 +17,7 @@ from quorums.expressions import MEMBERS, expressions, minimal, satisfying, subse
 chances = st.fractions(0, 1, max_denominator=7)
 
 
+@pytest.mark.slow
 @given(expressions, st.lists(chances, min_size=5, max_size=5))
 def test_availability_is_the_chance_of_all_sets_that_hold(
     expression: Expression, ups: list[Fraction]
@@ -31,6 +32,7 @@ def test_availability_is_the_chance_of_all_sets_that_hold(
     assert availability(expression, up) == total
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_resilience_is_the_most_failures_that_always_leave_a_quorum(expression: Expression) -> None:
     survived = resilience(expression)
@@ -45,6 +47,7 @@ def test_resilience_is_the_most_failures_that_always_leave_a_quorum(expression: 
     )
 
 
+@pytest.mark.slow
 @given(expressions, st.lists(st.integers(0, 9), min_size=5, max_size=5))
 def test_the_cheapest_quorum_is_the_least_of_all(expression: Expression, costs: list[int]) -> None:
     cost = dict(zip(MEMBERS, costs, strict=True))
@@ -55,6 +58,7 @@ def test_the_cheapest_quorum_is_the_least_of_all(expression: Expression, costs: 
     assert expression.holds(found.quorum)
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_minimal_quorums_are_those_without_a_quorum_inside(expression: Expression) -> None:
     quorums = minimal_quorums(expression)
@@ -62,6 +66,7 @@ def test_minimal_quorums_are_those_without_a_quorum_inside(expression: Expressio
     assert list(quorums) == sorted(quorums, key=lambda q: (len(q), sorted(q)))
 
 
+@pytest.mark.slow
 @given(expressions, st.integers(1, 2))
 def test_sets_asked_for_f_failures_hold_whichever_f_fail(expression: Expression, f: int) -> None:
     lasting = {

@@ -86,6 +86,7 @@ def test_no_strategy_on_a_fine_raster_is_better_and_some_is_as_good(text: str) -
     assert best <= on_a_raster(system, workload, 12) <= best + Fraction(1, 24)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(
     systems,
@@ -112,6 +113,7 @@ def test_exact_and_floating_optima_agree_and_beat_asking_all_quorums_alike(
     assert value <= goal.value(alike, system, workload)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(systems, st.sampled_from(["load", "latency", "network"]), st.booleans())
 def test_quorums_found_as_they_are_needed_give_the_same_optimum_as_all_of_them(

@@ -27,6 +27,7 @@ def test_no_two_systems_visited_mean_the_same(n: int, count: int) -> None:
     assert all(e.members == tuple(members) for e in visited)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kinds",
     [[[1, 2, 3, 4]], [[1, 2], [3, 4]], [[1, 2, 3], [4]], [[1], [2], [3, 4]], [[1, 2, 3, 4, 5]]],

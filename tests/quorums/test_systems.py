@@ -30,6 +30,7 @@ from comitia.quorums.overlap import TooLittleShared, least_overlap
 from quorums.expressions import MEMBERS, expressions, satisfying, subsets
 
 
+@pytest.mark.slow
 @given(expressions, expressions)
 def test_a_system_is_accepted_iff_its_reads_meet_its_writes(
     reads: Expression, writes: Expression
@@ -46,6 +47,7 @@ def test_a_system_is_accepted_iff_its_reads_meet_its_writes(
         assert not read & write
 
 
+@pytest.mark.slow
 @given(expressions, expressions)
 def test_the_least_overlap_is_the_least_of_all_pairs(first: Expression, second: Expression) -> None:
     found = least_overlap(first, second)
@@ -83,6 +85,7 @@ def test_a_majority_and_its_expression_agree(n: int) -> None:
         assert majority.is_write_quorum(who) == majority.writes.holds(who)
 
 
+@pytest.mark.slow
 @given(expressions, st.sampled_from([Majority((1, 2, 3)), Majority((3, 4, 5))]))
 def test_a_joint_quorum_is_one_in_both(expression: Expression, new: Majority) -> None:
     old = ReadWrite(expression)

@@ -33,6 +33,7 @@ def test_a_table_compares_servers_load_by_load(port: int) -> None:
     assert all(("x" in line.split(at)[1]) is (n % 2 == 1) for n, line in enumerate(lines[1:]))
 
 
+@pytest.mark.slow
 def test_json_has_rates_percentiles_and_errors(port: int) -> None:
     rows = json.loads(bench("--target", f"127.0.0.1:{port}", "-o", "json"))
     assert [row["load"] for row in rows] == ["set 4", "get 4", "set 4 x 16", "get 4 x 16"]

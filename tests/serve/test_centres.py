@@ -58,6 +58,7 @@ async def move(centre: Centre, amount: int) -> tuple[int, int]:
     raise AssertionError
 
 
+@pytest.mark.slow
 def test_transfers_in_all_centres_at_once_lose_no_money(tmp_path: Path) -> None:
     async def story(centres: Centres) -> None:
         seen = await asyncio.gather(*(move(centre, 1) for centre in [*centres.values()] * 2))
@@ -66,6 +67,7 @@ def test_transfers_in_all_centres_at_once_lose_no_money(tmp_path: Path) -> None:
     tell(tmp_path, story)
 
 
+@pytest.mark.slow
 def test_a_centre_that_was_away_catches_up_without_the_home(tmp_path: Path) -> None:
     async def story(centres: Centres) -> None:
         await centres.stop(3)

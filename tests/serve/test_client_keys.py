@@ -57,6 +57,7 @@ async def told(client: Client, part: str) -> str:
             return str(error.value)
 
 
+@pytest.mark.slow
 def test_a_program_hears_whose_key_is_missing_where(tmp_path: Path) -> None:
     keys, more, other = tmp_path / "keys", tmp_path / "more", tmp_path / "other"
     generate(keys, [*MEMBERS, CLIENT])

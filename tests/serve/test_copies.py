@@ -157,6 +157,7 @@ def test_too_many_copies_are_not_kept(connect: Callable[[], Peer]) -> None:
     assert [each[-3:-2] for each in told[1:]] == [b"a", b"b"]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not hasattr(DefaultParser, "set_invalidation_push_handler"),
     reason="this redis-py has no cache beside hiredis",

@@ -62,6 +62,7 @@ def proposed(stage: Stage, count: int = 1) -> None:
 # -- the client stops sending --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 50_000])
 def test_what_a_client_sent_before_it_stopped_sending_is_executed_and_answered(
     count: int, connect: Callable[[], Peer]
@@ -89,6 +90,7 @@ def test_a_client_that_stops_sending_while_it_waits_is_answered(
 # -- the member starts --
 
 
+@pytest.mark.slow
 def test_until_the_state_is_restored_clients_are_told_so(stage: Stage) -> None:
     stage.run(stage.front.wait(stage.listen))
     client = Peer(stage.port)
@@ -145,6 +147,7 @@ def test_a_node_that_is_no_member_yet_does_not_ask_without_a_pause(
 # -- the member stops --
 
 
+@pytest.mark.slow
 def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
@@ -167,6 +170,7 @@ def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
     assert stage.host.service.sessions.machine.read([[b"GET", b"n"]]) == [b"20"]
 
 
+@pytest.mark.slow
 def test_a_stop_does_not_wait_for_a_client_that_does_not_read(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
@@ -180,6 +184,7 @@ def test_a_stop_does_not_wait_for_a_client_that_does_not_read(
 # -- a command is given up --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [b"INCR n\r\n", b"GET n\r\n", b"WATCH n\r\n"])
 def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
     first: bytes, stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
@@ -202,6 +207,7 @@ def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
     assert client.call(b"INCR m\r\n") == b":1\r\n"  # it knows now
 
 
+@pytest.mark.slow
 def test_behind_a_command_of_unknown_outcome_nothing_is_executed(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
@@ -217,6 +223,7 @@ def test_behind_a_command_of_unknown_outcome_nothing_is_executed(
     assert client.call(INCR) == b":1\r\n"
 
 
+@pytest.mark.slow
 def test_a_client_that_is_never_silent_is_told_and_disconnected_and_nothing_more_is_executed(
     stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -263,6 +270,7 @@ def test_a_client_far_away_may_be_silent_for_longer_before_it_has_sent_all() -> 
     assert refusal.silence_s(cast(asyncio.Transport, Far())) == 1.0
 
 
+@pytest.mark.slow
 def test_a_transaction_whose_watch_was_refused_is_not_executed(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:

@@ -95,6 +95,7 @@ def test_a_machine_tells_which_sessions_were_renewed_since_it_was_asked(restored
     assert machine.apply([machine.expire(b"b", 2)]) == [1]
 
 
+@pytest.mark.slow
 def test_what_a_program_held_that_is_gone_goes_to_who_waits(
     connect: Callable[[], Peer],
 ) -> None:

@@ -196,6 +196,7 @@ def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
         runner.run(play())
 
 
+@pytest.mark.slow
 def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
     async def play() -> None:
         replicas = Replicas()
@@ -262,6 +263,7 @@ def test_a_read_that_a_quorum_does_not_answer_alike_is_ordered(lie: Any) -> None
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_who_is_kept_out_of_the_order_beside_a_silent_liar_denies_nobody_an_answer() -> None:
     """Berger, Reiser, Bessani 2021: a primary can keep f correct replicas from executing anything,
     so no quorum answers, to reads or to writes.
@@ -312,6 +314,7 @@ def test_a_request_that_was_lost_is_sent_again_and_executed_once() -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_what_waits_too_long_is_unknown_and_what_was_not_sent_is_not_executed() -> None:
     async def play() -> None:
         replicas = Replicas()

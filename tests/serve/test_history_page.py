@@ -21,6 +21,7 @@ def test_the_page_shows_threads_tasks_and_a_command() -> None:
     assert [next(word for word in told if word in example) for example in RECORDED] == [*told]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(len(RECORDED)))
 def test_recorded_clients_work_as_the_page_shows(port: int, tmp_path: Path, number: int) -> None:
     script = tmp_path / "my_clients.py"

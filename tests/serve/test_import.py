@@ -332,6 +332,7 @@ def test_large_keys_of_a_redis_server_move_in_by_migrate(
     assert sorted(client.keys("*")) == ["hash", "list"]
 
 
+@pytest.mark.slow
 def test_a_large_payload_is_refused_where_a_small_one_is(port: int, client: redis.Redis) -> None:
     machine = Redis(LEVEL)
     machine.apply([[b"RPUSH", b"l", *ELEMENTS]])

@@ -51,6 +51,7 @@ def test_what_was_written_arrives_whole_and_in_order(pipe: tuple[int, int]) -> N
     assert lines(reader, expected[-1]) == expected
 
 
+@pytest.mark.slow
 def test_a_reader_that_stalls_holds_up_nothing_and_hears_later_how_much_it_missed(
     pipe: tuple[int, int],
 ) -> None:
@@ -89,6 +90,7 @@ def taken(client: redis.Redis) -> bool:
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gone", [True, False], ids=["gone", "stalled"])
 def test_a_node_whose_log_nobody_takes_serves_and_stops(
     tmp_path: Path, pipe: tuple[int, int], gone: bool

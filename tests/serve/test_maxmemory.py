@@ -68,6 +68,7 @@ def test_only_keys_with_a_deadline_go_if_it_is_to_be_so_and_the_first_before_oth
     eventually(lambda: refused(client))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ways", ["one by one", "in transactions"])
 def test_keys_that_somebody_reads_stay_and_others_go(client: redis.Redis, ways: str) -> None:
     client.config_set("maxmemory-policy", "allkeys-lru")

@@ -26,6 +26,7 @@ def uncollected() -> Iterator[None]:
     gc.enable()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "said",
     [
@@ -49,6 +50,7 @@ def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: 
     assert [each for each in gc.get_objects() if type(each) is Connection] == []
 
 
+@pytest.mark.slow
 def test_a_process_of_a_node_never_collects_all_and_leaves_other_programs_alone() -> None:
     program = """
 import gc
@@ -106,6 +108,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "caspaxos"])
 def test_of_a_node_that_starts_again_in_its_process_nothing_is_left(
     tmp_path: Path, protocol: str

@@ -65,6 +65,7 @@ SCENES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.peer("redis-server")
 @pytest.mark.parametrize("version", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)

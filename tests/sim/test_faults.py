@@ -48,6 +48,7 @@ def test_a_checksum_that_does_not_cover_the_place_would_miss_it(
     assert not all(disk.misdirects(host, 5, Dice(seed, "test")) for seed in range(100))
 
 
+@pytest.mark.slow
 def test_damaged_disks_leave_enough_good_ones_that_nothing_is_ever_lost() -> None:
     settings = Settings(faults=("crash", "sync", "rot", "misdirected"), steps=2000)
     dead = 0
@@ -69,6 +70,7 @@ def upgraded(seed: int) -> list[tuple[int, str]]:
     ]
 
 
+@pytest.mark.slow
 def test_an_upgrade_reaches_every_member_one_after_the_other() -> None:
     said = next(said for seed in range(20) if (said := upgraded(seed)))
     assert sorted(node for node, _ in said[:3]) == [1, 2, 3]
@@ -87,6 +89,7 @@ def test_members_of_different_wire_versions_do_not_hear_each_other() -> None:
     assert not any(sim.blocked)
 
 
+@pytest.mark.slow
 def test_an_option_in_which_members_must_agree_is_left_alone_by_an_upgrade() -> None:
     settings = Settings(faults=("upgrade",))
     differ = replace(DURABLE, stress={"leader": (1, 2)}, make=led)

@@ -13,6 +13,7 @@ from comitia.sim.simulation import Simulation
 from comitia.sim.workload import Op
 
 
+@pytest.mark.slow
 @every_log
 def test_a_log_keeps_its_promises_and_recovers_under_all_faults(protocol: str) -> None:
     served = 0
@@ -49,6 +50,7 @@ def test_a_log_that_is_cut_whoever_needs_it_is_noticed(
     assert failure.promise == "CatchesUp"
 
 
+@pytest.mark.slow
 def test_after_all_has_healed_clients_ask_members_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seed 8078 of `viewstamped`: of 7 nodes one was left in the group, and a client of the
     others, which forwarded what it wrote and never heard of it, was not served in time."""

@@ -47,6 +47,7 @@ def test_the_tutorials_last_claim_fails_with_liveness(tutorial: pytest.Pytester)
     assert "Liveness is broken" in story_of(result.outlines)[0]
 
 
+@pytest.mark.slow
 def test_the_replay_line_runs_that_seed_alone(tutorial: pytest.Pytester) -> None:
     lines = story_of(run(tutorial, "test_primary.py::test_primary").outlines)
     seed = lines[-1].rsplit(" ", 1)[1]

@@ -58,6 +58,7 @@ def test_ctrl_c_names_the_step_that_never_ends(monkeypatch: pytest.MonkeyPatch) 
     assert "in the middle of a step: Spins.on_message raised KeyboardInterrupt" in result.output
 
 
+@pytest.mark.slow
 def test_messages_that_breed_for_ever_end_the_run() -> None:
     settings = Settings(faults=(), nodes=2, clients=1, steps=1)
     failure = simulate(with_nodes(Storms), 0, settings).failure
@@ -89,6 +90,7 @@ def test_a_model_that_exits_does_not_hold(
     assert "SystemExit: 0" in result.output
 
 
+@pytest.mark.slow
 def test_a_seed_is_replayed_with_the_order_of_sets_that_it_had(tmp_path: Path) -> None:
     code = tutorial_code() + (
         "\n\nclass Picks(Durable):\n"

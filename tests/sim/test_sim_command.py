@@ -116,6 +116,7 @@ def test_the_line_that_replays_says_options_as_they_are_read_again() -> None:
     assert dict(map(_option, said)) == settings.options
 
 
+@pytest.mark.slow
 def test_a_protocol_of_ones_own_is_simulated_from_the_current_folder(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

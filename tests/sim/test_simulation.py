@@ -41,6 +41,7 @@ def test_a_seed_gives_the_recorded_trace_on_every_machine_and_python(seed: int) 
     assert digest(seed) == DIGESTS[seed]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["raft", "pbft", "caspaxos"])
 def test_neither_pythons_hash_seed_nor_its_memory_changes_a_trace(protocol: str) -> None:
     command = (
@@ -64,6 +65,7 @@ def test_neither_pythons_hash_seed_nor_its_memory_changes_a_trace(protocol: str)
     assert len(said) == 1, said
 
 
+@pytest.mark.slow
 def test_a_protocol_without_a_mistake_passes_and_serves_its_clients() -> None:
     outcomes = [simulate(DURABLE, seed, Settings(faults=CALM)) for seed in range(30)]
     assert [o.failure for o in outcomes if o.failure] == []
@@ -89,6 +91,7 @@ def test_a_shrunk_story_is_the_same_every_time() -> None:
     assert str(story(FORGETFUL, failure, settings)) == str(story(FORGETFUL, failure, settings))
 
 
+@pytest.mark.slow
 def test_a_promise_made_before_the_disk_is_broken_by_a_crash() -> None:
     class TellsTooEarly(Durable):  # type: ignore[misc]
         def append(self, value: bytes, out: Any) -> None:
@@ -103,6 +106,7 @@ def test_a_promise_made_before_the_disk_is_broken_by_a_crash() -> None:
     assert not any(simulate(DURABLE, seed, settings).failure for seed in range(100))
 
 
+@pytest.mark.slow
 def test_when_one_step_is_written_apart_a_crash_may_fall_between() -> None:
     class Counts(Durable):  # type: ignore[misc]
         stable = ("log", "count")
@@ -141,6 +145,7 @@ def test_a_value_changed_in_place_is_noticed() -> None:
     assert {failure.promise for failure in found if failure} == {"LawOfValues"}
 
 
+@pytest.mark.slow
 def test_who_cannot_go_on_without_one_member_fails_liveness_with_fewer_faults() -> None:
     settings = Settings(faults=("loss", "minority", "crash"), steps=200)
     failure = next(f for seed in range(50) if (f := simulate(DURABLE, seed, settings).failure))
@@ -154,6 +159,7 @@ def test_who_cannot_go_on_without_one_member_fails_liveness_with_fewer_faults() 
     assert told.events[-1].kind == "violation"
 
 
+@pytest.mark.slow
 def test_what_keeps_a_cluster_from_recovering_is_shrunk_to_its_cause() -> None:
     class DeafAfterARestart(Durable):  # type: ignore[misc]
         deaf = False

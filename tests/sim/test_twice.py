@@ -122,6 +122,7 @@ def test_what_is_no_matter_of_chance_is_judged_as_before(protocol: Any) -> None:
     assert any(o.failure for o in outcomes) == (protocol is FORGETFUL)
 
 
+@pytest.mark.slow
 def test_the_option_of_pytest_runs_every_seed_twice(pytester: pytest.Pytester) -> None:
     code = tutorial_code().replace(
         "class Durable(Primary):", "class Durable(Primary):\n    lucky=0"

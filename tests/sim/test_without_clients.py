@@ -75,6 +75,7 @@ IDLE = replace(RING, make=Idle)
 CALM = parse_faults("network,pause,clock,-duplicate")
 
 
+@pytest.mark.slow
 def test_a_protocol_without_clients_is_simulated_and_its_promises_are_held() -> None:
     for seed in range(10):
         outcome = simulate(RING, seed, Settings(faults=CALM))
@@ -86,6 +87,7 @@ def test_a_protocol_without_clients_is_simulated_and_its_promises_are_held() -> 
     assert failure.promise == "Exclusion"
 
 
+@pytest.mark.slow
 def test_faults_of_operators_do_not_reach_who_serves_nobody() -> None:
     """A token is not made for crashes, but nothing else may go wrong."""
     found = {simulate(RING, seed, Settings(faults=ALL)).failure for seed in range(20)}

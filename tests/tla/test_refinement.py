@@ -33,6 +33,7 @@ def changed(tmp_path: Path):
     return written
 
 
+@pytest.mark.slow
 def test_the_specification_that_comes_with_a_protocol_needs_no_name() -> None:
     code, said = run("check", "paxos", "agreement", "--refines", "--states", 300)
     assert (code, "nothing broken until 300 states" in said) == (3, True), said
@@ -81,6 +82,7 @@ def test_a_specification_may_not_ask_all_of_a_set_without_end(changed) -> None:
     assert "Mine.tla, line 29, column 6: this set has no end" in said
 
 
+@pytest.mark.slow
 def test_a_protocol_of_ones_own_is_compared_as_the_page_says(tmp_path, monkeypatch) -> None:
     root = Path(__file__).parents[2]
     readme, page = (root / "README.md").read_text(), (root / "docs/tla.md").read_text()

@@ -345,6 +345,7 @@ Spec == x = 0 /\\ [][x' = x + 1 \\/ x' = 0]_x /\\ [][x' < 4]_x
     assert (report.outcome, report.states) == ("holds", 4)
 
 
+@pytest.mark.slow
 def test_an_action_may_choose_a_value_for_many_variables(spec):
     names = [f"x{n}" for n in range(45)]
     body = f"VARIABLES {', '.join(names)}\nInit == /\\ "

@@ -17,6 +17,7 @@ SIZES = st.sampled_from([None, None, 0, 100, 4096])
 HEADERS = st.lists(st.tuples(NAMES, VALUES, st.booleans()), max_size=5)
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=60)
 @given(st.lists(st.tuples(HEADERS, st.booleans(), SIZES), max_size=5))
 def test_blocks_of_the_library_are_decoded_also_when_they_repeat(blocks):

@@ -173,6 +173,7 @@ FRAMES = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=150)
 @given(st.lists(FRAMES, max_size=8))
 def test_any_frames_are_handled_or_are_a_violation(frames):

@@ -79,6 +79,7 @@ def test_every_message_means_the_same_to_the_library_as_bytes_and_as_json(seed):
             assert oracles()[name](**message.from_json(spelled)) == theirs
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=300)
 @given(
     st.sampled_from(["TxnRequest", "WatchRequest", "UserAddRequest"]),

@@ -102,6 +102,7 @@ def test_a_restarted_program_need_not_wait_long_for_its_old_node(
     assert patiently(lambda: Raw(alone.port, timeout_ms=1)).timeout_ms == 1000
 
 
+@pytest.mark.slow
 def test_a_session_is_called_expired_only_when_its_nodes_are_gone(
     alone: Alone, client: Raw, other: Raw, top: str
 ) -> None:

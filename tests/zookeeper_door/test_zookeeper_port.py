@@ -103,6 +103,7 @@ def test_the_requests_that_need_no_path(client: Raw, other: Raw, top: str) -> No
     assert [each.error for each in client.all((16, b""), (102, b""), PING)] == [-123, -6, 0]
 
 
+@pytest.mark.slow
 def test_the_leader_removes_a_node_whose_time_to_live_is_over(client: Raw, top: str) -> None:
     client.do(children(top, watch=True), create_ttl(f"{top}/brief", 1))
     until(lambda: client(exists(f"{top}/brief")).error == -101)
@@ -125,6 +126,7 @@ def test_bytes_that_ask_for_no_session_end_the_connection(alone: Alone, data: by
     assert said(alone.port, data) == b""
 
 
+@pytest.mark.slow
 def test_damaged_requests_get_an_error_or_a_reply_and_harm_nothing(client: Raw, top: str) -> None:
     dice, node = random.Random(1), f"{top}/node"
     acl = [(31, "ip", "127.0.0.0/8"), (1, "digest", "a:b")]

@@ -22,6 +22,7 @@ def first_failure(protocol, seeds: int, settings: Settings):
     return next((outcome.failure for outcome in outcomes if outcome.failure), None)
 
 
+@pytest.mark.slow
 def test_registers_are_linearizable_and_everybody_is_served_after_the_faults() -> None:
     assert first_failure(PROTOCOL, 60, Settings(steps=500)) is None
 
@@ -55,6 +56,7 @@ WORKING = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", WORKING.values(), ids=WORKING)
 def test_any_quorum_system_will_do(system: ReadWrite) -> None:
     # Without liveness: these systems stand still with one member down, as they must.

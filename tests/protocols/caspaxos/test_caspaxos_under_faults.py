@@ -18,12 +18,14 @@ from comitia.sim.faults import parse_faults
 from comitia.sim.run import Settings, simulate
 
 
+@pytest.mark.slow
 def test_registers_are_linearizable_and_everybody_is_served_after_the_faults() -> None:
     for seed in range(40):
         outcome = simulate(PROTOCOL, seed, Settings(steps=500))
         assert outcome.failure is None, outcome.failure
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.__name__)
 def test_the_simulator_kills(mutant) -> None:
     hasty = Settings(liveness=False, options={"collect_ms": (5, 20), "retry_ms": (20, 40)})
@@ -104,6 +106,7 @@ STILL = Settings(nodes=4, liveness=False, faults=("loss", "delay", "crash", "par
 FOUR = members_of((1, 2, 3, 4))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "system",
     [threshold((1, 2, 3, 4), 3, 2), ReadWrite(reads=grid((FOUR[:2], FOUR[2:])))],

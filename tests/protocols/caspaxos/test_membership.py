@@ -34,6 +34,7 @@ def write(story: Story, id: int, value: bytes, key: bytes = b"k") -> None:
     assert story.answers[asked] == b"OK"
 
 
+@pytest.mark.slow
 def test_from_three_to_five_and_back_and_nothing_is_lost() -> None:
     story = Story((1, 2, 3), spares=(4, 5))
     for number in range(200):

@@ -37,6 +37,7 @@ def test_three_phase_commit_splits_when_messages_are_late() -> None:
     assert (report.outcome, report.property) == (Outcome.BROKEN, "Consistency"), report
 
 
+@pytest.mark.slow
 def test_paxos_commit_is_consistent_with_three_acceptors_and_a_second_leader() -> None:
     report = explore(models.paxos_commit())
     assert report.outcome is Outcome.HOLDS, report.story

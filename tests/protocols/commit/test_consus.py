@@ -21,11 +21,12 @@ def explore(model: Model) -> Report:
     return breadth_first(space_of(model, codec=CONSUS.codec), Limits(states=100_000))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [
-        pytest.param(models.consus, marks=pytest.mark.slow),
-        pytest.param(models.consus_take_over, marks=pytest.mark.slow),
+        models.consus,
+        models.consus_take_over,
         partial(models.consus, centres=2, taker=2, refuser=0, crashes=1),
         partial(models.consus_conflict, taker=2),
     ],
@@ -122,7 +123,8 @@ def test_the_simulator_and_the_specification_kill(mutant: Mutant) -> None:
     assert fails(mutant.infect(CONSUS), range(failure.seed, 300), SHORT)
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 20), marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(3), range(3, 20)])
 def test_all_faults_leave_transactions_serializable_and_clients_served(seeds: range) -> None:
     for seed in seeds:
         failure = simulate(CONSUS, seed, Settings(steps=1_000)).failure

@@ -175,6 +175,7 @@ def run(seed: int, make: type[Transactions] = Transactions, **options: bool) -> 
     raise AssertionError(f"seed {seed}: {world.unfinished()} parts have not ended")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("two_phase", [False, True], ids=["Paxos Commit", "two-phase commit"])
 def test_all_parts_of_a_transaction_end_alike_and_all_end(two_phase: bool) -> None:
     ends: set[str] = set()

@@ -221,6 +221,7 @@ def test_a_seed_that_once_found_a_mistake_finds_none(seed: int) -> None:
     assert simulate(PROTOCOL, seed, with_their_disks).failure is None
 
 
+@pytest.mark.slow
 def test_in_every_order_of_events_one_command_is_chosen_for_a_slot() -> None:
     report = breadth_first(space_of(agreement(), PROTOCOL.promises))
     assert report.outcome == "holds", report.story

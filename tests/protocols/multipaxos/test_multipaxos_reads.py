@@ -112,6 +112,7 @@ def test_a_lease_needs_a_majority() -> None:
     assert unanswered(world, 7)
 
 
+@pytest.mark.slow
 def test_rounds_that_begin_faster_than_they_are_answered_give_a_lease() -> None:
     """200 ms away a leader took itself for cut off, too, and ballot followed ballot."""
     world = PaxosWorld()
@@ -316,6 +317,7 @@ def test_a_new_leader_serves_no_read_before_it_has_performed_what_others_may_hav
     assert world.answer(7) == 1
 
 
+@pytest.mark.slow
 def test_too_many_reads_at_once_are_refused() -> None:
     world = PaxosWorld(leader=0)
     for token in range(1025):

@@ -25,6 +25,7 @@ def first_failure(protocol, seeds: int, settings: Settings = SHORT) -> Failure |
     return next((outcome.failure for outcome in outcomes if outcome.failure), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [PROTOCOL, FAST_PAXOS], ids=lambda p: p.name)
 def test_one_value_is_chosen_and_everybody_who_asks_learns_it(protocol) -> None:
     assert first_failure(protocol, 40, Settings(steps=300)) is None

@@ -137,6 +137,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.__name__)
 def test_the_model_checker_kills(mutant) -> None:
     report = explore(MUTANTS[mutant]())

@@ -53,9 +53,8 @@ def clean(seeds: range, settings: Settings) -> int:
     return served
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(3), pytest.param(range(3, 20), marks=pytest.mark.slow)], ids=["some", "more"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(3), range(3, 20)], ids=["some", "more"])
 @pytest.mark.parametrize("attack", ATTACKS)
 def test_as_many_liars_as_are_borne_neither_split_nor_stop_the_others(
     attack: str, seeds: range
@@ -107,6 +106,7 @@ TOO_MANY = pytest.mark.parametrize(("nodes", "liars"), [(3, 1), (4, 2)])
 EQUIVOCATING = Settings(parse_faults("none"), attacks=("equivocate",))
 
 
+@pytest.mark.slow
 @TOO_MANY
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_with_one_liar_too_many_correct_replicas_execute_different_requests(
@@ -118,6 +118,7 @@ def test_with_one_liar_too_many_correct_replicas_execute_different_requests(
     assert failure.promise in ("ExecutedAgree", "Agreement"), str(failure)
 
 
+@pytest.mark.slow
 @TOO_MANY
 def test_the_story_of_one_liar_too_many_is_short(nodes: int, liars: int) -> None:
     settings = replace(EQUIVOCATING, nodes=nodes, liars=liars)

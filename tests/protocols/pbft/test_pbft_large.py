@@ -16,6 +16,7 @@ MIB = 1 << 20
 EACH_WAY = pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 
 
+@pytest.mark.slow
 @EACH_WAY
 @pytest.mark.parametrize(
     ("size", "before"), [(4, [MIB, MIB // 2]), (4, [MIB // 3] * 5), (7, [10])], ids=str
@@ -34,6 +35,7 @@ def weighed(request: ClientRequest) -> int:
     return 10 + crc32(request.operation) % 580
 
 
+@pytest.mark.slow
 @EACH_WAY
 def test_requests_of_all_sizes_find_their_place_among_liars_and_faults(
     authenticator: str, monkeypatch: pytest.MonkeyPatch

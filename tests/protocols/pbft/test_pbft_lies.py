@@ -84,6 +84,7 @@ def test_votes_for_places_beyond_the_window_are_not_kept() -> None:
 # Clients.
 
 
+@pytest.mark.slow
 def test_a_client_cannot_have_others_wait_for_more_than_they_can_order() -> None:
     """Else each request would cost a primary its place, and any number of them the memory."""
     cluster = world()
@@ -260,6 +261,7 @@ class Censored(HandWorld):
             super().fly(src, to, message)
 
 
+@pytest.mark.slow
 def test_a_primary_that_serves_all_clients_but_one_is_replaced() -> None:
     cluster = Censored(PROTOCOL, 4)
     cluster.propose(3, "x")

@@ -101,6 +101,7 @@ class Disks(HandWorld):
                 self.fire(id, "status")
 
 
+@pytest.mark.slow
 def test_who_has_forgotten_learns_the_state_and_votes_from_the_next_view_on() -> None:
     world = Disks()
     world.propose(4, "x")  # so it may not use the same timestamp again
@@ -163,6 +164,7 @@ def test_who_has_forgotten_changes_views_only_when_it_can_tell_what_has_prepared
     assert world.nodes[4].forgotten
 
 
+@pytest.mark.slow
 def test_who_has_left_a_view_alone_is_joined_so_that_the_next_crash_stops_nobody() -> None:
     world = Disks()
     world.step(4, lambda out: world.nodes[4].start_view_change(1, out))

@@ -51,6 +51,7 @@ X, Y = rules.batch("x"), rules.batch("y")
 # What holds with signatures holds without.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [
@@ -80,9 +81,8 @@ def test_a_rule_holds_without_signatures(
     rule()
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(2), pytest.param(range(2, 10), marks=pytest.mark.slow)], ids=["some", "more"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(2), range(2, 10)], ids=["some", "more"])
 @pytest.mark.parametrize("attack", ATTACKS)
 def test_as_many_liars_as_are_borne_neither_split_nor_stop_the_others(
     attack: str, seeds: range

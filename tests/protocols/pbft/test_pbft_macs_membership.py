@@ -37,6 +37,7 @@ W = batch(WISH.decode() + "anything")
 """It may change the members, as far as can be seen before it is executed."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [
@@ -136,6 +137,7 @@ def test_who_was_away_believes_the_last_members_that_it_has_heard_of() -> None:
     assert cluster.values(4) == ["x"]
 
 
+@pytest.mark.slow
 def test_a_new_view_begins_among_new_members_with_what_they_have_accepted() -> None:
     cluster = world(5)
     cluster.propose(1, "x")

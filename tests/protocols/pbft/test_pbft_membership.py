@@ -66,6 +66,7 @@ def test_a_cluster_grows_and_shrinks_and_its_quorum_follows(
         assert (cluster.nodes[id].members, cluster.nodes[id].quorum) == (tuple(members), quorum)
 
 
+@pytest.mark.slow
 def test_one_member_alone_changes_nothing_and_takes_its_wish_back() -> None:
     cluster = world()
     change(cluster, (1, 2, 3), asked=[4])
@@ -100,6 +101,7 @@ def test_a_change_is_over_when_a_quorum_of_the_new_members_has_begun() -> None:
     assert len(cluster.nodes[1].lineage) == 1, "who was removed may be gone, and signs it no more"
 
 
+@pytest.mark.slow
 def test_who_is_removed_has_no_vote_and_is_told_so() -> None:
     cluster = world(5)
     change(cluster, (1, 2, 3, 4), asked=[1, 5])
@@ -116,6 +118,7 @@ def test_who_is_removed_has_no_vote_and_is_told_so() -> None:
     assert cluster.values(1) == []
 
 
+@pytest.mark.slow
 def test_a_newcomer_has_the_state_before_it_counts() -> None:
     cluster = world()
     cluster.propose(1, "x")
@@ -127,6 +130,7 @@ def test_a_newcomer_has_the_state_before_it_counts() -> None:
     assert cluster.nodes[5].members == (1, 2, 3, 4)
 
 
+@pytest.mark.slow
 def test_a_newcomer_gets_a_proved_snapshot_where_no_batches_are_left() -> None:
     cluster = world()
     cluster.propose(1, "x")
@@ -168,6 +172,7 @@ def test_what_old_members_have_committed_behind_the_end_is_void() -> None:
         assert node.is_prepared(Prepared(chosen, (), prepares)) is proves
 
 
+@pytest.mark.slow
 def test_who_was_away_during_changes_learns_of_them_in_order() -> None:
     cluster = world()
     cluster.start(5)

@@ -177,6 +177,7 @@ def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states
     assert report.states > states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "replica", "mutant", "steps"),
     [

@@ -50,6 +50,7 @@ class Hosts:
             self.writing[id] = kept[0].slot, self.batches + self.speeds[id]
 
 
+@pytest.mark.slow
 def test_logs_end_although_hosts_are_not_equally_fast() -> None:
     hosts = Hosts(1, 2, 3, 5)
     hosts.more(20)
@@ -86,6 +87,7 @@ def passed(last: int, step: int = 1, share: int = 1) -> Moments:
     return moments
 
 
+@pytest.mark.slow
 def test_who_has_time_for_less_takes_what_others_take_as_well() -> None:
     for step in (1, 3, 50):
         taken = [

@@ -393,6 +393,7 @@ BY_RULE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutant", "rule"),
     [

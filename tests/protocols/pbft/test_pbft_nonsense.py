@@ -53,6 +53,7 @@ class Babble:
         return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 @pytest.mark.parametrize("seed", range(12))
 def test_nothing_that_decodes_stops_a_replica(seed: int, authenticator: str) -> None:

@@ -85,6 +85,7 @@ def lying(nodes: int = 4) -> Settings:
     return Settings(faults, nodes, steps=1000, liars=(nodes - 1) // 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [4, 5, 7])
 def test_every_quorum_knows_what_was_executed(nodes: int) -> None:
     for seed in range(2):
@@ -98,6 +99,7 @@ ONLY_EXECUTED = replaced(
 )
 
 
+@pytest.mark.slow
 def test_what_is_executed_here_alone_would_not_be_enough(monkeypatch: pytest.MonkeyPatch) -> None:
     print(kill(ASKED, ONLY_EXECUTED, 50, lying()))
     dies_by(

@@ -77,6 +77,7 @@ def view_change(member: NodeId, *proofs: Prepared, view: int = 1) -> ViewChange:
 # The normal case.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5, 6, 7, 10])
 def test_what_one_member_is_asked_for_all_execute_in_one_order(size: int) -> None:
     cluster = world(size)
@@ -191,6 +192,7 @@ def test_what_is_large_has_the_time_to_arrive_before_it_is_said_again(authentica
     assert not any(copies[:10]) and sum(map(bool, copies)) == 3
 
 
+@pytest.mark.slow
 def test_a_new_view_with_large_batches_has_the_time_to_arrive() -> None:
     cluster = world()
     cluster.propose(2, "x" * (1000 * BYTES_A_MS), settle=False)
@@ -546,6 +548,7 @@ def test_a_silent_primary_is_replaced_and_what_committed_stays() -> None:
     assert {cluster.nodes[id].view for id in (2, 3, 4)} == {1}
 
 
+@pytest.mark.slow
 def test_two_primaries_in_a_row_may_be_silent_among_seven() -> None:
     cluster = world(7)
     cluster.crash(1, 2)
@@ -821,6 +824,7 @@ def test_a_snapshot_is_expected_only_ahead_and_with_the_signatures_of_f_plus_one
     assert node.expected(1, State(ahead, proof, b"root")) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("authenticator", ["signatures", "macs"])
 def test_who_lags_catches_up_as_fast_as_it_executes(authenticator: str) -> None:
     """One batch fits into a message.  At one for each STATUS this would take 15 seconds."""

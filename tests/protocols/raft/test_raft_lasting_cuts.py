@@ -69,6 +69,7 @@ def mirrored(cut: Iterable[Link]) -> tuple[Link, ...]:
     return tuple(sorted((other[a], other[b]) for a, b in cut))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cut",
     [pytest.param(cut, marks=[pytest.mark.slow] if mirrored(cut) < cut else []) for cut in CUTS],
@@ -80,6 +81,7 @@ def test_no_lasting_cut_makes_elections_endless(cut: tuple[Link, ...]) -> None:
     works_where_somebody_can_lead(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [1, 2])
 def test_where_only_one_server_can_talk_to_the_others_it_leads(leader: NodeId) -> None:
     world = after(STAR, size=5, leader=leader)
@@ -103,6 +105,7 @@ def test_who_lacks_what_most_others_hold_cannot_lead_though_nobody_else_reaches_
     assert world.leaders() == []
 
 
+@pytest.mark.slow
 def test_without_pre_vote_and_check_quorum_a_cut_makes_elections_endless() -> None:
     """In 38 of the 64 cuts; these two show that the tests above can fail, and need not."""
 

@@ -124,18 +124,21 @@ def with_mutant(model: Model, mutant: Mutant) -> Model:
     return replace(model, nodes=servers, sometimes={})
 
 
+@pytest.mark.slow
 def test_elections_keep_every_promise_in_every_order_with_a_crash() -> None:
     report = explore(elections())
     assert report.outcome == "holds", report.story
     assert report.states > 10_000
 
 
+@pytest.mark.slow
 def test_replication_keeps_every_promise_in_every_order() -> None:
     report = explore(replication(terms=1))
     assert report.outcome == "holds", report.story
     assert report.states > 1_000
 
 
+@pytest.mark.slow
 def test_when_timers_are_slow_enough_somebody_leads_in_the_end() -> None:
     for model in (elects(), elects(terms=2), elects(servers=4)):
         report = explore(model)
@@ -181,11 +184,12 @@ def test_a_later_leader_keeps_what_an_earlier_one_committed_in_every_order(crash
     assert report.states > (10_000_000 if crashes else 600_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutant", "model"),
     [
         (m.FORGETS_ITS_VOTE, elections()),
-        pytest.param(m.FORGETS_ITS_TERM, elections(), marks=pytest.mark.slow),
+        (m.FORGETS_ITS_TERM, elections()),
         (m.ANSWERS_VOTES_EARLY, elections()),
         (m.VOTES_TWICE, elections(crashes=0)),
         (
@@ -244,6 +248,7 @@ def cut_before(model: Model, step: Line) -> Model:
     return replace(model, prologue=model.prologue[: model.prologue.index(step)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [

@@ -215,6 +215,7 @@ def test_a_lease_counts_from_before_its_round_was_sent_not_from_the_answers() ->
     assert world.answers == []
 
 
+@pytest.mark.slow
 def test_rounds_that_begin_faster_than_they_are_answered_give_a_lease() -> None:
     world = led()
     for beat in range(1, 200):
@@ -274,6 +275,7 @@ def test_the_only_voter_reads_alone_in_both_modes() -> None:
         assert world.answer(1) == 2
 
 
+@pytest.mark.slow
 def test_reads_that_wait_are_bounded() -> None:
     world = World()
     for token in range(1030):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from raft_world import World
 
 from comitia.kernel import Log, Propose
@@ -292,6 +293,7 @@ def test_a_probe_sends_one_message_until_it_is_answered() -> None:
     assert len(world.find(AppendEntries, to=2)) == 1
 
 
+@pytest.mark.slow
 def test_back_off_skips_whole_terms_not_single_entries() -> None:
     """n3 has 50 entries of a dead leader's term: a handful of messages, not 50."""
     world = led()
@@ -355,6 +357,7 @@ def test_what_a_deposed_leader_had_not_committed_is_unknown_not_refused() -> Non
     assert (world.answers, world.refusals) == ([], [])
 
 
+@pytest.mark.slow
 def test_a_follower_that_was_away_for_long_catches_up() -> None:
     world = led(max_append_bytes=100)
     world.crash(3)

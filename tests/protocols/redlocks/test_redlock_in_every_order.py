@@ -17,11 +17,13 @@ def explore(model: Model) -> Report:
     return breadth_first(space_of(model, PROTOCOL.promises))
 
 
+@pytest.mark.slow
 def test_while_no_time_passes_one_client_holds_the_lock() -> None:
     report = explore(models.no_time_passes())
     assert report.outcome is Outcome.HOLDS, report.story
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [
@@ -29,7 +31,7 @@ def test_while_no_time_passes_one_client_holds_the_lock() -> None:
         models.one_round,
         models.pause,
         models.no_token,
-        pytest.param(models.forgetful_master, marks=pytest.mark.slow),
+        models.forgetful_master,
     ],
 )
 def test_what_is_known_to_be_wrong_is_found(model: Callable[[], Model]) -> None:
@@ -37,6 +39,7 @@ def test_what_is_known_to_be_wrong_is_found(model: Callable[[], Model]) -> None:
     assert (report.outcome, report.property) == (Outcome.BROKEN, model().breaks), report.story
 
 
+@pytest.mark.slow
 def test_a_master_that_forgets_gives_the_lock_to_a_second_client() -> None:
     report = breadth_first(space_of(models.forgetful_master(), ()))
     assert (report.outcome, report.property) == (Outcome.BROKEN, "OneHolder"), report.story

@@ -60,6 +60,7 @@ def test_state_transfer_loses_nothing_in_any_order_of_what_follows() -> None:
     assert report.states > 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", [FEW_COMMIT, FEW_START_A_VIEW], ids=str)
 def test_a_mutant_is_caught_by_exhaustive_search(mutant: Mutant) -> None:
     broken = type("Broken", (Impatient,), mutant.attributes)

@@ -200,6 +200,7 @@ def test_who_changed_its_mind_about_an_older_view_has_not_agreed_to_leave_this()
     assert world.find(StartViewChange, src=3) == []
 
 
+@pytest.mark.slow
 def test_a_backup_that_lacks_much_is_told_to_ask_for_it_and_sent_nothing_else() -> None:
     world = VR(max_uncommitted_bytes=10)
     world.isolate(3)
@@ -249,6 +250,7 @@ def play(replica: type[ViewstampedReplica]) -> VR:
     return world
 
 
+@pytest.mark.slow
 def test_prepares_overtake_the_disk_of_the_primary_and_nothing_that_promises_does() -> None:
     said = set()
     for replica in (ViewstampedReplica, InMemoryReplica):

@@ -116,6 +116,7 @@ def test_a_new_primary_answers_no_read_with_less_than_its_log_at_the_start() -> 
     assert world.answer(7) == 1
 
 
+@pytest.mark.slow
 def test_a_primary_begins_rounds_faster_than_they_are_answered_and_is_heard_all_the_same() -> None:
     """Far from its backups it took itself for cut off, and gave up view after view."""
     world = VR()

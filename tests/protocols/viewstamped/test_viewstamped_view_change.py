@@ -267,6 +267,7 @@ def test_a_primary_that_restarts_never_goes_on_in_its_view() -> None:
     assert world.view(1) == 1
 
 
+@pytest.mark.slow
 def test_start_view_carries_only_what_the_receiver_lacks() -> None:
     world = VR()
     for number in range(50):

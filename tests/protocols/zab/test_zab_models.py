@@ -86,6 +86,7 @@ def test_two_epochs_from_the_start_and_with_a_history_keep_every_promise(bigger:
 BARE = Model(nodes={})
 
 
+@pytest.mark.slow
 def test_a_promise_that_is_forgotten_in_a_crash_is_caught() -> None:
     servers = dict.fromkeys((1, 2, 3), ForgetsItsPromise)
     report = explore(model(servers, (2, 3), replace(BARE, crashes=1)))

@@ -40,6 +40,7 @@ def test_a_lease_counts_from_before_its_round_was_sent() -> None:
         world.answer(1)
 
 
+@pytest.mark.slow
 def test_rounds_that_begin_faster_than_they_are_answered_give_a_lease() -> None:
     world = led()
     for _ in range(200):
