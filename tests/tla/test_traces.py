@@ -14,7 +14,7 @@ from comitia import tla
 from comitia.cli import main
 from comitia.tla.reasons import Reasons
 from comitia.tla.traces import equals, follow, read_trace
-from comitia.tla.values import Function, ModelValue
+from comitia.tla.values import Function, ModelValue, value_of
 
 PAGE = (Path(__file__).parents[2] / "docs/tla.md").read_text()
 MAILER = next(
@@ -175,3 +175,20 @@ def test_a_file_that_is_no_text_is_refused(outbox) -> None:
     Path("n1.steps").write_bytes(b"\x80\x04")
     words = ["trace", "check", "n1.steps", "--spec", "Outbox.tla", "--constant", "Messages={a}"]
     assert "is no text" in CliRunner().invoke(main, words).output
+
+
+def test_arguments_alone_need_a_step_that_has_them(spec) -> None:
+    counter = spec("VARIABLE x\nInit == x = 0\nSet(v) == x' = v\nNext == \\E v \\in 1..2 : Set(v)")
+    assert follow(counter, read_trace(['{"v": 1}', '{"v": 2}'])).refused is None
+    assert follow(counter, read_trace(['{"v": 1}', '{"v": 7}'])).refused.number == 2
+    assert follow(counter, read_trace(['{"v": 7}'])).refused.number == 1
+
+
+def test_truth_values_are_keys_as_json_writes_them() -> None:
+    assert equals(value_of({True: 1, False: 0}), {"true": 1, "false": 0})
+
+
+def test_a_trace_may_begin_with_a_byte_order_mark(outbox) -> None:
+    Path("run.jsonl").write_text(json.dumps(SEND), encoding="utf-8-sig")
+    words = ["trace", "check", "run.jsonl", "--spec", "Outbox.tla", "--constant", "Messages={a}"]
+    assert CliRunner().invoke(main, words).exit_code == 0

@@ -95,7 +95,7 @@ def check(
     spec = loaded(recording(path, config, constants, (), ()))
     try:
         # The specification may print.
-        with click.open_file(trace, encoding="utf-8") as lines, redirect_stdout(sys.stderr):
+        with click.open_file(trace, encoding="utf-8-sig") as lines, redirect_stdout(sys.stderr):
             found = follow(spec, read_trace(lines))
     except SpecError as error:
         raise click.UsageError(str(error)) from error

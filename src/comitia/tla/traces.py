@@ -133,7 +133,7 @@ class Follower:
             unknown |= dict.fromkeys(a for a in line.arguments if not self._is_parameter(a, line))
             known = any(self._is_parameter(name, line) for name in line.arguments)
             told = told or known or bool(line.event or line.state)
-            if found.lines == 0 and line.event is None:
+            if found.lines == 0 and not self._names_step(line):
                 after = [state for state in possible if not self.differs(line, state)]
             else:
                 after = self._after(line, possible)
@@ -182,11 +182,17 @@ class Follower:
         events = self.parameters if line.event is None else (line.event,)
         return any(name in self.parameters[e] or name in self.chosen[e] for e in events)
 
+    def _names_step(self, line: Line) -> bool:
+        """Does `line` name an action, or hold nothing to compare but the arguments of one?"""
+        return line.event is not None or (
+            not line.state and any(self._is_parameter(name, line) for name in line.arguments)
+        )
+
     def _after(self, line: Line, possible: list[State]) -> list[State]:
         """Return the states in which `line` may end."""
         found: dict[State, None] = {}
         for state in possible:
-            if line.event is None and not self.differs(line, state):
+            if not self._names_step(line) and not self.differs(line, state):
                 found[state] = None  # a line may tell that nothing has changed
             for action, arguments, chosen, after in self.steps(line.event, state):
                 if (
@@ -218,7 +224,7 @@ class Follower:
     def _why(self, line: Line, state: State, first: bool) -> list[str]:
         """Say why `line` is not possible in `state`: each action is impossible there, or leads to
         other values."""
-        if first and line.event is None:
+        if first and not self._names_step(line):
             return self._other_values(line, "the specification begins with", state)
         nearest: dict[str, tuple[int, list[str]]] = {}
         for action, arguments, chosen, after in self.steps(line.event, state):
@@ -282,4 +288,6 @@ def equals(value: Any, recorded: Any) -> bool:
 
 def key_of(key: Any) -> str:
     """Return the key of a JSON object for an element of a function's domain."""
+    if isinstance(key, Truth):
+        return json.dumps(bool(key))
     return key if isinstance(key, str) else show(key)
