@@ -63,3 +63,12 @@ def test_a_prime_on_a_recursive_definition_of_LET_is_refused(spec):
 def test_a_prime_on_the_former_value_of_EXCEPT_is_refused(spec, value):
     with pytest.raises(SpecError, match=r"line \d+, column \d+: Comitia cannot prime @"):
         spec(f"{HEAD}Next == Any3 /\\ [<<x>> EXCEPT ![1] = {value}] # <<>>").check()
+
+
+@pytest.mark.parametrize("body", ["F(x + 1)", "\\A i \\in {1} : F(x + i)", "Pass(F)"])
+def test_a_lambda_may_give_a_variable_its_value(spec, body):
+    counter = spec(
+        f"VARIABLE x\nPass(G(_)) == G(x + 1)\nDo(F(_)) == {body}\n"
+        "Init == x = 0\nNext == Do(LAMBDA v : x' = v)"
+    )
+    assert [step.state["x"] for step in counter.next({"x": 4})] == [5]

@@ -389,6 +389,8 @@ class Actions:
                 return any(self.may_branch(arm, scope) for arm in [*arms, node.other] if arm)
             case s.Let():
                 return True
+            case s.Lambda():
+                return self.may_branch(node.body, scope)
             case s.Apply(name="=>"):
                 return self.may_branch(node.arguments[1], scope)
             case s.Apply() if node.name in CONDITIONS:
@@ -510,9 +512,7 @@ class Actions:
             meaning, _ = compiler.meaning(node, scope)
             if isinstance(meaning, ByName) and not node.arguments:
                 return self.branch(meaning.node, here.within(meaning.scope))
-            if isinstance(meaning, ByName) and isinstance(meaning.node, s.Apply):
-                found, _ = compiler.meaning(meaning.node, meaning.scope)
-                meaning = found if isinstance(found, Operator) else meaning
+            meaning = compiler.resolved(meaning) or meaning
             if isinstance(meaning, Operator) and meaning.definition.function is None:
                 body = meaning.definition.body
                 if not compiler.is_recursive(meaning) and (

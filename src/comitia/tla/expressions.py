@@ -422,7 +422,7 @@ class Compiler:
         except SpecError:
             return found
         if self.primes(meaning, node.arguments, scope):
-            called = self._resolved(meaning)
+            called = self.resolved(meaning)
             assert called is not None
             fits = len(called.definition.parameters) == len(node.arguments)
             if fits and not self.is_recursive(called):
@@ -482,16 +482,16 @@ class Compiler:
 
     def primes(self, meaning: Meaning, arguments: list[s.Node], scope: Scope) -> set[int]:
         """Return the places of the arguments that `meaning` asks for in the next state."""
-        called = self._resolved(meaning) if arguments else None
+        called = self.resolved(meaning) if arguments else None
         if called is None:
             return set()
         for parameter, argument in zip(called.definition.parameters, arguments, strict=False):
-            handed = self._resolved(ByName(argument, scope)) if parameter.arity else None
+            handed = self.resolved(ByName(argument, scope)) if parameter.arity else None
             if handed is not None and self._primed_parameters(handed):
                 return set(range(len(arguments)))  # it may be applied to any of them
         return self._primed_parameters(called)
 
-    def _resolved(self, meaning: Meaning) -> Operator | None:
+    def resolved(self, meaning: Meaning) -> Operator | None:
         """Return the definition or the LAMBDA for which `meaning` stands."""
         match meaning:
             case Operator():
@@ -501,7 +501,7 @@ class Compiler:
                 return Operator(definition, meaning.scope)
             case ByName(node=s.Apply(arguments=[]) as node):
                 with suppress(SpecError):
-                    return self._resolved(self.meaning(node, meaning.scope)[0])
+                    return self.resolved(self.meaning(node, meaning.scope)[0])
         return None
 
     def _primed_parameters(self, operator: Operator) -> set[int]:
