@@ -139,3 +139,10 @@ def test_a_model_value_equals_only_itself(spec):
 def test_a_wrong_configuration_is_refused_with_the_cause(spec, config, says):
     with pytest.raises(SpecError, match=says):
         spec("CONSTANT N\nASSUME N > 0\nVARIABLE x\nInit == x = N\nNext == x' = x", config)
+
+
+def test_files_may_have_a_byte_order_mark_and_comments_in_another_encoding(write):
+    path = write("CONSTANT a")
+    path.write_text(path.read_text(), encoding="utf-8-sig")
+    path.with_suffix(".cfg").write_bytes(b"\xef\xbb\xbfCONSTANT a = 1 \\* caf\xe9")
+    assert load(path).value("a") == 1

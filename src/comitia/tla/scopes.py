@@ -146,7 +146,7 @@ class Library:
 def read(path: Path) -> s.Module:
     """Return the module in a file.  Raises SpecError."""
     try:
-        return parse(path.read_text(encoding="utf-8", errors="replace"), path.name)
+        return parse(path.read_text(encoding="utf-8-sig", errors="replace"), path.name)
     except OSError as error:
         raise SpecError(f"{path}: {error.strerror}") from error
 

@@ -355,7 +355,8 @@ def load(
         beside = Path(config) if config is not None else path.with_suffix(".cfg")
         if beside.exists() or config is not None:
             try:
-                config = read_config(beside.read_text(encoding="utf-8"), beside.name)
+                text = beside.read_text(encoding="utf-8-sig", errors="replace")
+                config = read_config(text, beside.name)
             except OSError as error:
                 raise SpecError(f"{beside}: {error.strerror}") from error
         else:
