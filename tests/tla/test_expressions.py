@@ -188,3 +188,27 @@ def test_equal_functions_have_one_hash_however_they_were_made():
 
 def test_a_string_is_shown_without_control_characters():
     assert show('ä"\\\n\x00\x1b[2J') == r'"ä\"\\\n\x00\x1b[2J"'
+
+
+def test_a_string_is_read_as_it_is_shown(value):
+    assert value(show('\\"\t\n\f\r')) == '\\"\t\n\f\r'
+
+
+def test_a_number_of_thousands_of_digits_is_shown(value):
+    assert value("ToString(-(16^5000))") == "-\\h1" + "0" * 5000
+
+
+def test_a_set_is_called_infinite_only_if_that_is_certain(value):
+    assert value("<<IsFiniteSet(Seq({})), IsFiniteSet(Seq({1}))>>") == (True, False)
+    with pytest.raises(SpecError, match="cannot tell whether a part of Nat is finite"):
+        value("IsFiniteSet({n \\in Nat : n < 3})")
+
+
+def test_a_record_names_each_field_once(value):
+    with pytest.raises(SpecError, match="names a field twice"):
+        value("[a |-> 1, a |-> 2]")
+
+
+def test_too_deep_an_expression_is_refused_with_its_place(value):
+    with pytest.raises(SpecError, match=r"line 5, .* nested too deeply"):
+        value("IF FALSE THEN 0 ELSE " * 1000 + "1")

@@ -72,7 +72,10 @@ STOP = "stop"
 def parse(text: str, file: str) -> s.Module:
     """Return the module in `text`.  Raises SpecError, with the place and what was expected."""
     parser = Parser(tokens(text, file))
-    return parser.module()
+    try:
+        return parser.module()
+    except RecursionError:
+        raise SpecError("this expression is nested too deeply", parser.peek().place) from None
 
 
 class Parser:
@@ -483,6 +486,8 @@ class Parser:
         if self.peek().kind in ("name", "keyword") and self.peek(1).text in ("|->", ":"):
             mark = self.peek(1).text
             fields = self.several(lambda: self.field(mark))
+            if len(dict(fields)) < len(fields):
+                raise SpecError("this record names a field twice", place)
             self.expect("]")
             return s.RecordOf(place, fields, mark == ":")
 

@@ -46,6 +46,17 @@ class Builtin:
     """Does it say the same whenever it is asked?"""
 
 
+def is_finite(values: Any) -> bool:
+    """`IsFiniteSet(values)`.  A set that is made from an infinite one may still be finite."""
+    if isinstance(values, Infinite):
+        return False
+    if isinstance(values, Sequences):
+        return is_finite(values.of) and size(values.of) == 0
+    if is_infinite(values):
+        raise EvalError(f"a checker cannot tell whether {show(values)} is finite")
+    return is_set(values)
+
+
 def number(value: Any) -> int:
     if type(value) is not int:
         raise EvalError(f"{show(value)} is no number")
@@ -304,7 +315,7 @@ SEQUENCES = table(
     ),
 )
 FINITE_SETS = table(
-    ("IsFiniteSet", lambda values: is_set(values) and not is_infinite(values), 1),
+    ("IsFiniteSet", is_finite, 1),
     ("Cardinality", size, 1),
 )
 TLC = table(

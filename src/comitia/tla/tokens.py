@@ -62,6 +62,7 @@ PART = re.compile(
     re.X,
 )
 BASES = {"b": 2, "o": 8, "h": 16}
+ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
 TAB = 8
 
 
@@ -130,7 +131,7 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
         elif kind == "number" and word.startswith("\\"):
             word = str(int(word[2:], BASES[word[1].lower()]))
         elif kind == "string":
-            word = re.sub(r"\\(.)", lambda m: {"n": "\n", "t": "\t"}.get(m[1], m[1]), word[1:-1])
+            word = re.sub(r"\\(.)", lambda m: ESCAPED.get(m[1], m[1]), word[1:-1])
         yield Token(kind, SAME.get(word, word) if kind == "symbol" else word, place)
         if kind == "end":
             open_modules -= 1

@@ -574,4 +574,6 @@ def show(value: Any) -> str:
         return f"{{{', '.join(map(show, ordered(value)))}}}"
     if isinstance(value, range):
         return f"{value.start}..{value.stop - 1}"
+    if isinstance(value, int) and value.bit_length() > 14_000:  # Python refuses so many digits
+        return f"{value:#x}".replace("0x", "\\h")
     return repr(value)
