@@ -81,6 +81,8 @@ class Verbs(click.Group):
         if not args and not options:  # the program itself, not a call from another one
             _open_streams()
             _choose_hashes(sys.argv[1:])
+            if any(word.endswith(".tla") for word in sys.argv[1:]):
+                sys.setrecursionlimit(10_000)  # TLA+ has no loops, so specifications recurse
         return super().main(*args, **options)
 
 

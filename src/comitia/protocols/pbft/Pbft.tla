@@ -97,7 +97,8 @@ Execute(r, d) ==
          ELSE IsCommitted(Len(configurations), n, d) /\ decided' = Append(decided, d)
   /\ UNCHANGED <<view, accepted, prepared, configurations>>
 
-\* The batch that was decided last has named the members M.
+\* The batch that was decided last has named the members M.  Which batches do so
+\* is up to the state machine, and the operator must keep the liars few.
 ChangeMembers(M) ==
   /\ configurations' = Append(configurations, <<Len(decided), M>>)
   /\ Len(decided) > configurations[Len(configurations)][1]
@@ -112,7 +113,8 @@ Next ==
 
 Spec == Init /\ [][Next]_vars
 
-\* Section 4.5.1, safety: no two batches commit with one sequence number.
+\* Section 4.5.1, safety: no two batches commit with one sequence number in one
+\* configuration.  Execute heeds only one configuration for each number.
 Agreement ==
   \A e \in DOMAIN configurations, n \in Sequence : \A c, d \in Digest :
     IsCommitted(e, n, c) /\ IsCommitted(e, n, d) => c = d

@@ -86,8 +86,14 @@ NextIndex(r) == Len(r[3]) + Cardinality(Created(r[1])) + 1
 \* The changes in the log of the leader elected by r.
 ChangesOf(r) == ChangesIn(r[3]) \cup {c \in changes : c[1] = r[1]}
 
-\* The servers that have the entry of term t at index n.
-Holders(n, t) == {i \in Server : IF n <= Len(log[i]) THEN log[i][n][1] = t ELSE FALSE}
+Has(l, n, t) == IF n <= Len(l) THEN l[n][1] = t ELSE FALSE
+
+\* The servers that have the entry of term t at index n.  A server that has voted
+\* in a later term for a log without it got the entry too late, and does not count.
+Holders(n, t) ==
+  {i \in Server :
+    /\ Has(log[i], n, t)
+    /\ \A r \in requests : r[1] > t /\ <<r[1], r[2]>> \in votes[i] => Has(r[3], n, t)}
 
 \* Section 3.5: the leader appends to its log.  Its messages may overtake its
 \* disk (section 10.2.1), so another server can be the first to have the entry.
@@ -127,7 +133,7 @@ AppendEntry(i) ==
        /\ \E e \in EntryAt(r, Len(log[i]) + 1) : log' = [log EXCEPT ![i] = Append(@, e)]
   /\ UNCHANGED <<currentTerm, votes, commitIndex, requests, entries, changes, committed>>
 
-\* Section 3.5, step 3: a server removes an entry that conflicts with the
+\* Figure 3.1, step 3: a server removes an entry that conflicts with the
 \* leader's, and all that follow it.
 RemoveConflict(i) ==
   /\ log[i] # <<>>

@@ -95,16 +95,21 @@ Fetch(r, n) ==
   /\ log' = [log EXCEPT ![r] = SubSeq(committed, 1, n) \o SubSeq(@, n + 1, Len(@))]
   /\ UNCHANGED <<view, lastNormal, commitNumber, left, started, prepared, committed>>
 
-\* Section 4.1, step 5: f + 1 replicas that have come as far as r have its log
-\* up to n.
+Begins(l, ops) == IF Len(ops) <= Len(l) THEN SubSeq(l, 1, Len(ops)) = ops ELSE FALSE
+
+\* Replica q has the ops in view v or a later one.  It does not count if it has
+\* told a later primary of a log without them.
+Holds(q, v, ops) ==
+  /\ lastNormal[q] >= v /\ Begins(log[q], ops)
+  /\ \A m \in left : m[2] = q /\ m[1] > v => m[3] >= v /\ Begins(m[4], ops)
+
+\* Section 4.1, step 5: f + 1 replicas have the log of r up to n.
 Commit(r, n) ==
   /\ commitNumber' = [commitNumber EXCEPT ![r] = n]
   /\ n > commitNumber[r] /\ n <= Len(log[r])
   /\ IF n <= Len(committed)
        THEN committed[n] = log[r][n] /\ UNCHANGED committed
-       ELSE /\ \E Q \in Quorum : \A q \in Q :
-                 /\ lastNormal[q] >= lastNormal[r]
-                 /\ Len(log[q]) >= n /\ log[q][n] = log[r][n]
+       ELSE /\ \E Q \in Quorum : \A q \in Q : Holds(q, lastNormal[r], SubSeq(log[r], 1, n))
             /\ committed' = SubSeq(log[r], 1, n)
   /\ UNCHANGED <<view, lastNormal, log, left, started, prepared>>
 

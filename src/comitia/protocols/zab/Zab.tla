@@ -97,16 +97,21 @@ Install(f, n) ==
   /\ history' = [history EXCEPT ![f] = SubSeq(committed, 1, n)]
   /\ UNCHANGED <<accepted, current, delivered, reports, begun, proposed, committed>>
 
-\* Steps l.3.2 and f.3.2: a quorum that has taken over f's epoch, or a later one,
-\* has logged the transactions up to n.
+Has(h, n, t) == IF n <= Len(h) THEN h[n] = t ELSE FALSE
+
+\* Server q has logged the transaction t at place n, in epoch e or a later one.
+\* It does not count if it has told a later leader of a history without it.
+Logged(q, e, n, t) ==
+  /\ current[q] >= e /\ Has(history[q], n, t)
+  /\ \A r \in reports : r[3] = q /\ r[1] > e => r[4] >= e /\ Has(r[5], n, t)
+
+\* Steps l.3.2 and f.3.2: a quorum has logged the transactions up to n.
 Deliver(f, n) ==
   /\ delivered' = [delivered EXCEPT ![f] = n]
   /\ n > delivered[f] /\ n <= Len(history[f])
   /\ IF n <= Len(committed)
        THEN committed[n] = history[f][n] /\ UNCHANGED committed
-       ELSE /\ \E Q \in Quorum : \A q \in Q :
-                 /\ current[q] >= current[f]
-                 /\ Len(history[q]) >= n /\ history[q][n] = history[f][n]
+       ELSE /\ \E Q \in Quorum : \A q \in Q : Logged(q, current[f], n, history[f][n])
             /\ committed' = SubSeq(history[f], 1, n)
   /\ UNCHANGED <<accepted, current, history, reports, begun, proposed>>
 
