@@ -51,6 +51,7 @@ class Port(Generic[C]):
         self.since_s = time.monotonic()
         self._stalled: dict[int, C] = {}
         self._server: asyncio.Server | Entrance | None = None
+        self._closed = False
         self._last_id = 0
         intake.on_room(self._proceed)
 
@@ -79,7 +80,11 @@ class Port(Generic[C]):
         self.port = listen.getsockname()[1]
         _keep_alive(listen)
         if self.tls is None:
-            self._server = await loop.create_server(self.connection, sock=listen, backlog=1024)
+            # In two steps, so that `close` finds the server even if this call is cancelled.
+            self._server = server = await loop.create_server(
+                self.connection, sock=listen, backlog=1024, start_serving=False
+            )
+            await server.start_serving()
         else:
             self._server = Entrance(
                 listen, self.connection, self.tls, self.tls_optional,
@@ -97,6 +102,7 @@ class Port(Generic[C]):
         """
         if self._server is None:
             return
+        self._closed = True
         self._server.close()
         for connection in list(self.connections.values()):
             connection.finish()
@@ -114,6 +120,9 @@ class Port(Generic[C]):
 
     def welcome(self, connection: C, transport: asyncio.Transport) -> None:
         """A client has connected."""
+        if self._closed:  # the loop accepted it just before
+            connection.close()
+            return
         if len(self.connections) >= self.max_clients and self.strangers:
             oldest = next(iter(self.strangers.values()))
             self.goodbye(oldest)

@@ -34,6 +34,7 @@ class Switchboard(Protocol):
     nonce: bytes
     strangers: dict[Inbound, None]
     bad_bytes: int
+    closed: bool
 
     def greet(self, to: NodeId, nonce: bytes) -> bytes:
         """Return a greeting for `to`."""
@@ -126,6 +127,9 @@ class Inbound(Sending):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do not inherit from asyncio's.
         self.transport = transport = cast(asyncio.Transport, transport)
+        if self._links.closed:  # the loop accepted it just before
+            transport.abort()
+            return
         no_delay(transport)
         strangers = self._links.strangers
         if len(strangers) >= STRANGERS:  # peers speak at once: the longest silent one goes

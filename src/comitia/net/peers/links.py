@@ -119,6 +119,8 @@ class Links:
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
         self._paused = False
+        self.closed = False
+        """Whether no connection is made or accepted any more."""
 
     async def start(self, listen: Address | socket.socket | None, receiver: Receiver) -> None:
         """Listen, and dial all nodes in the book.  Raises OSError if the port is taken.
@@ -132,7 +134,11 @@ class Links:
             self._server = Entrance(listen, lambda: Inbound(self), tls, self.keyring.optional)
         elif listen is not None:
             loop = asyncio.get_running_loop()
-            self._server = await loop.create_server(lambda: Inbound(self), sock=listen)
+            # In two steps, so that `close` finds the server even if this call is cancelled.
+            self._server = server = await loop.create_server(
+                lambda: Inbound(self), sock=listen, start_serving=False
+            )
+            await server.start_serving()
         self.dial(receiver)
 
     def dial(self, receiver: Receiver) -> None:
@@ -195,6 +201,7 @@ class Links:
 
     async def close(self) -> None:
         """Close every connection and stop listening."""
+        self.closed = True
         tasks = list(self._dialling.values())
         for task in tasks:
             task.cancel()
@@ -209,7 +216,7 @@ class Links:
     def _dial_everyone(self) -> None:
         for place in self.book.places:
             known = place.id in self._dialling or place.id == self.identity.node
-            if not known and not place.gone:
+            if not known and not place.gone and not self.closed:
                 self._dialling[place.id] = asyncio.create_task(self._dial(place.id))
 
     async def _dial(self, peer: NodeId) -> None:

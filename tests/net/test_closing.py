@@ -1,0 +1,103 @@
+"""A node may start again in the same process: its earlier ports and links leave nothing behind."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from itertools import count
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from net_cluster import bound
+
+from comitia.net.disk.segment import Identity
+from comitia.net.peers.book import Address, Book, Place
+from comitia.net.peers.connections import Inbound
+from comitia.net.peers.links import Links
+from comitia.service.connection import Connection
+from comitia.service.port import Port
+
+
+def links_in(directory: Path) -> Links:
+    return Links(Identity("demo", 1, "raft", 1), Book(directory / "book", []))
+
+
+def port() -> Port:
+    made = Port(Mock(), max_clients=10)
+    made.connection = lambda: Connection(made)
+    return made
+
+
+@pytest.mark.parametrize("kind", ["peers", "clients"])
+def test_a_start_that_is_cancelled_at_any_moment_leaves_the_loop_intact(
+    tmp_path: Path, kind: str
+) -> None:
+    """If a socket is closed behind the loop's back, the next one with its number is never heard."""
+
+    async def scene() -> None:
+        loop = asyncio.get_running_loop()
+        for turns in count():
+            with bound() as listen:
+                number = listen.fileno()
+                owner = links_in(tmp_path) if kind == "peers" else port()
+                start = owner.start(listen, Mock()) if kind == "peers" else owner.start(listen)
+                starting = asyncio.create_task(start)
+                for _ in range(turns):
+                    await asyncio.sleep(0)
+                cancelled = starting.cancel()
+                await asyncio.wait([starting])
+                await owner.close()
+                assert not loop.remove_reader(number)
+            if not cancelled:
+                return
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize("kind", ["peers", "clients"])
+def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    """Otherwise the other side would stay with the stopped node, and never reach the next one."""
+
+    async def scene() -> None:
+        owner = links_in(tmp_path) if kind == "peers" else port()
+        arrivals: asyncio.Queue[tuple[asyncio.Task[None], bool]] = asyncio.Queue()
+
+        class Late(Inbound if kind == "peers" else Connection):
+            def __init__(self, owner) -> None:
+                super().__init__(owner)
+                self.stopping = asyncio.create_task(owner.close())
+
+            def connection_made(self, transport) -> None:
+                super().connection_made(transport)
+                arrivals.put_nowait((self.stopping, transport.is_closing()))
+
+        listen = bound()
+        if kind == "peers":
+            monkeypatch.setattr("comitia.net.peers.links.Inbound", Late)
+            await owner.start(listen, Mock())
+        else:
+            owner.connection = lambda: Late(owner)
+            await owner.start(listen)
+        with socket.create_connection(listen.getsockname()):
+            stopping, closed = await arrivals.get()
+        await stopping
+        assert closed
+
+    asyncio.run(scene())
+
+
+def test_a_member_that_becomes_known_while_the_links_close_is_not_dialled(tmp_path: Path) -> None:
+    async def scene(nobody: Address) -> None:
+        links = links_in(tmp_path)
+        links.book.learn([Place(2, nobody)])
+        await links.start(None, Mock())
+        asyncio.get_running_loop().call_soon(links.book.learn, [Place(3, nobody)])
+        await links.close()
+        assert links.book.place(3) is not None
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    with bound() as unheard:
+        asyncio.run(scene(Address(*unheard.getsockname())))
