@@ -98,7 +98,9 @@ def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Pat
     asyncio.run(scene())
 
 
-@pytest.mark.parametrize("writer", ["papers", "own snapshots", "received snapshots"])
+@pytest.mark.parametrize(
+    "writer", ["papers", "own snapshots", "received snapshots", "whole snapshots", "book", "clock"]
+)
 def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_there(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str
 ) -> None:
@@ -113,6 +115,9 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
             "papers": host.links.gate.beside,
             "own snapshots": host.compaction.beside,
             "received snapshots": host.transfers.files,
+            "whole snapshots": host.transfers.checking,
+            "book": host.links.book.beside,
+            "clock": host.clocks.beside,
         }[writer]
         beside.begin(answers.wait)
         monkeypatch.setattr(beside, "end", lambda within_s=0: Beside.end(beside, 0))
@@ -120,6 +125,34 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
         with pytest.raises(Locked):
             cluster.build(1)
         host.storage.wal.close()
+        os.close(host.storage.lock)
+
+    try:
+        asyncio.run(scene())
+    finally:
+        answers.set()
+
+
+def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reading, answers = threading.Event(), threading.Event()
+    end = Beside.end
+    monkeypatch.setattr("comitia.net.disk.threads.CLOSING_S", 0)
+    monkeypatch.setattr(Beside, "end", lambda beside, within_s=0: end(beside, 0))
+    monkeypatch.setattr(Host, "_load", lambda host: (reading.set(), answers.wait()))
+
+    async def scene() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        cluster.sockets[1].close()
+        host = cluster.build(1)
+        starting = asyncio.create_task(host.start(None))
+        await eventually(reading.is_set)
+        starting.cancel()
+        await asyncio.wait([starting])
+        await host.close()
+        with pytest.raises(Locked):
+            cluster.build(1)
         os.close(host.storage.lock)
 
     try:

@@ -82,7 +82,7 @@ class Clocks:
 
     def __init__(self, host: Running, directory: Path) -> None:
         self._host, self._path = host, directory / NAME
-        self._beside = Beside("clock")
+        self.beside = Beside("clock")
         self.wall_ms = wall_ms
         """This machine's wall clock."""
         self.known = asyncio.Event()
@@ -199,7 +199,7 @@ class Clocks:
             return
         kept = _encode(Kept(self._boot, elapsed, now))
         try:
-            self._beside.do(lambda: self._write(kept))
+            self.beside.do(lambda: self._write(kept))
         except OSError as error:  # the disk may be full: the next check tries again
             log.debug("time not kept", error=str(error))
         else:

@@ -97,6 +97,7 @@ class Host(Delivery):
         )
         self.compaction = Compaction(self, self._snapshots)
         self.clocks = Clocks(self, directory)
+        self._restoring = Beside("restoring")
         self._inbox: list[Input] = []
         self._pressing = False  # some of it may not wait for later inputs
         self._scheduled = self._turning = False
@@ -136,7 +137,7 @@ class Host(Delivery):
         Raises Outdated, and the exceptions of storage, snapshots and links.
         """
         # In a thread: meanwhile, clients and operators are told why they wait.
-        await Beside("restoring").finished(self._load)
+        await self._restoring.finished(self._load)
         self.storage.on_space = self._on_space
         self.storage.on_failure = self.fail
         self.storage.on_works = self.links.tell
@@ -245,7 +246,15 @@ class Host(Delivery):
             await asyncio.sleep(0.005)
         await self.links.close()
         papers = () if self.links.gate is None else (self.links.gate.beside,)
-        self.storage.close(self.compaction.beside, self.transfers.files, *papers)
+        self.storage.close(
+            self._restoring,
+            self.compaction.beside,
+            self.transfers.files,
+            self.transfers.checking,
+            self.links.book.beside,
+            self.clocks.beside,
+            *papers,
+        )
 
     # Requests to the node.
 

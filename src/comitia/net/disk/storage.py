@@ -371,7 +371,7 @@ class Storage:
             if timer is not None:
                 timer.cancel()
         stopping = self._disk.begin(self.wal.stop if self._recovered else lambda: None)
-        threads = self._spares, *others
+        threads = *others, self._spares  # last: a `recover` that is under way begins a spare
         if not (stopping.wait(CLOSING_S) and all(each.end(CLOSING_S) for each in threads)):
             log.error("stopped without waiting for the disk, which hangs")
             return  # files stay open: the thread still uses them

@@ -86,7 +86,7 @@ class Book:
         """Facts about this node itself that no other node needs."""
         self._places: dict[NodeId, Place] = {}
         self.on_change: Callable[[], None] = lambda: None
-        self._beside = Beside("address book")
+        self.beside = Beside("address book")
         if path.exists():
             self._places = {place.id: place for place in decode(path.read_bytes())}
         for place in configured:
@@ -159,7 +159,7 @@ class Book:
     def _save(self) -> None:
         places = self.places
         try:
-            self._beside.do(lambda: self._write(places))
+            self.beside.do(lambda: self._write(places))
         except OSError as error:  # the others know it, too, and repeat it after a restart
             log.warning("address book not kept", error=str(error))
 

@@ -138,7 +138,7 @@ class Transfers:
         self._done: dict[NodeId, tuple[Identification, bytes]] = {}  # with their digests
         self._tasks: set[asyncio.Task[None]] = set()
         self.files = Beside("pieces of snapshots")
-        self._checking = Beside("whole snapshots")
+        self.checking = Beside("whole snapshots")
 
     @property
     def receiving(self) -> bool:
@@ -188,7 +188,7 @@ class Transfers:
     async def _prove(self, to: NodeId, sending: Sending, file: BinaryIO) -> None:
         """Read the snapshot once, to prepare the proof of each piece."""
         try:
-            sending.tree = await self._checking.finished(partial(_tree_of, file))
+            sending.tree = await self.checking.finished(partial(_tree_of, file))
         except OSError as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
             self._close(sending.fd)
@@ -367,7 +367,7 @@ class Transfers:
                 lambda: os.pwrite(receiving.fd, chunk.data, chunk.offset)
             )
             if to_sync(chunk.offset, receiving.here - chunk.offset):
-                self._checking.begin(partial(_sync, receiving, os.dup(receiving.fd)))
+                self.checking.begin(partial(_sync, receiving, os.dup(receiving.fd)))
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             self._give_up(src, receiving)
@@ -381,7 +381,7 @@ class Transfers:
         which = receiving.offer.which
         path = self._received(src, which.slot)
         try:
-            await self._checking.finished(lambda: _finish(receiving, path))
+            await self.checking.finished(lambda: _finish(receiving, path))
         except (OSError, SnapshotError) as error:
             log.error("snapshot dropped", node=src, slot=which.slot, error=str(error))
             self._give_up(src, receiving)
