@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 import urllib.request
+from collections import deque
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from weakref import WeakSet
@@ -334,6 +335,35 @@ def test_threads_that_got_their_answers_together_call_again_together(clerk, monk
             assert len(numbers) == 4
             clerk.answer(numbers)
         assert [call.result() for call in calls] == [[b"1"] * 3] * 4
+
+
+def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forgotten(
+    clerk, monkeypatch
+):
+    monkeypatch.setattr(attached, "GATHER_MS", 0)
+    first, late = Ask("query", [b".of"], 60, lambda ask: None), Ask("query", [b".of"], 60)
+
+    class Gathered(deque):
+        """Lets another thread call just after the reader has counted the waiting questions."""
+
+        def __len__(self):
+            counted = super().__len__()
+            if threading.current_thread() is clerk.attached._reader and not first.over:
+                clerk.attached._expected = 2  # as after two answers that came together
+                caller = threading.Thread(target=clerk.attached.take_here, args=(late,))
+                caller.start()
+                caller.join()
+            return counted
+
+        def __bool__(self):
+            return super().__len__() > 0
+
+    clerk.attached._gathered = Gathered()
+    clerk.attached.take(first)
+    clerk.answer(clerk.questions(1))
+    clerk.visitor.settimeout(20)
+    clerk.answer(clerk.questions(1))
+    assert late.wait() == b"1"
 
 
 def test_a_thread_that_does_not_call_again_keeps_no_other_waiting(tmp_path):

@@ -224,7 +224,8 @@ class Attached:
         arriving, poll = Arriving(), select.poll()
         poll.register(self._socket, select.POLLIN)
         while True:
-            if self._expected and not poll.poll(GATHER_MS):
+            # A caller may have seen the earlier `_expected`, and left its question to wait.
+            if (self._expected or self._gathered) and not poll.poll(GATHER_MS):
                 self._expected = 0  # first: later callers send by themselves
                 self._send_gathered()
             if not (size := self._received(arriving.room())):
