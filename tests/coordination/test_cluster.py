@@ -11,8 +11,9 @@ import pytest
 
 import comitia
 from comitia.coordination.backend import Claim, Holder
-from comitia.coordination.cluster import Cluster
+from comitia.coordination.cluster import Cluster, Opened
 from comitia.coordination.errors import CoordinationError
+from comitia.coordination.lease import Lease, elapsed_s
 from comitia.coordination.redis_client import NoAnswer, Refused
 from comitia.coordination.session import Session
 from comitia.machines.coordination import Coordination
@@ -304,3 +305,21 @@ def test_a_cluster_that_was_taken_back_to_a_backup_ends_the_sessions_it_had_then
         assert "taken back to an earlier state" in claim.lease.why
 
     asyncio.run(main())
+
+
+def test_a_watcher_that_is_woken_for_nothing_just_as_its_session_ends_hears_of_the_end() -> None:
+    async def scene() -> None:
+        opened = Opened(Lease(3600, elapsed_s()))
+        opened.lease.on_end(opened, opened.fail)
+
+        class Member:
+            async def call(self, name: str, *args: str | int) -> Any:
+                if opened.numbers:
+                    opened.lease.end("it was not renewed")
+                return [(1, 7)]
+
+        cluster = Cluster(lambda patience_s: [Member()], 3600, "")
+        with pytest.raises(comitia.Lost, match="it was not renewed"):
+            await asyncio.wait_for(cluster._number(opened, 1, above=7), 20)
+
+    asyncio.run(scene())

@@ -190,6 +190,7 @@ class Cluster(Backend):
             self._spawn(self._listen(opened))
         try:
             while (number := await waiter) <= above:
+                opened.lease.check("the session")  # its end passes over a waiter that is done
                 waiter = opened.waiting[request] = asyncio.get_running_loop().create_future()
             return number
         finally:
