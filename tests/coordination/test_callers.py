@@ -8,7 +8,7 @@ import math
 import pickle
 import threading
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import CancelledError, ProcessPoolExecutor
 from multiprocessing import get_context
 
 import pytest
@@ -16,6 +16,7 @@ from test_locks import take_away
 
 import comitia
 from comitia.coordination.claims import Block
+from comitia.coordination.home import Home
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]
@@ -192,3 +193,19 @@ def test_a_lock_can_be_sent_to_a_pool_of_processes(member: str, connect: Connect
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
         token, number = pool.submit(take, lock, session).result()
     assert token > held.token and number == 1
+
+
+@pytest.mark.filterwarnings("ignore:coroutine 'sleep' was never awaited")
+@pytest.mark.parametrize("way", ["thread", "coroutine"])
+def test_a_call_that_comes_just_as_another_thread_closes_the_session_ends(way: str) -> None:
+    home = Home()
+
+    def call_and_close() -> None:
+        del home.loop.close
+        call = asyncio.sleep(0)
+        with pytest.raises(CancelledError):
+            home.wait(call) if way == "thread" else home.run(call).result()
+        home.loop.close()
+
+    home.loop.close = call_and_close  # the loop has stopped, and still accepts calls
+    home.close()

@@ -55,6 +55,7 @@ class Home:
         self.process = os.getpid()
         """The process that runs the thread; a forked child has a copy of this object without it."""
         self.loop = Loop()
+        self._closing = False  # callers look at this last: `close` ends the calls that came before
         self._thread = threading.Thread(
             target=self.loop.run_forever, name="comitia session", daemon=True
         )
@@ -62,7 +63,10 @@ class Home:
 
     def run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
         """Run `coroutine` here."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        running = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
+        if self._closing:
+            running.cancel()
+        return running
 
     def wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Run `coroutine` here, and return its result.
@@ -84,6 +88,8 @@ class Home:
 
         try:
             self.loop.call_soon_threadsafe(begin)
+            if self._closing:
+                raise CancelledError
             task = told.get()
         except BaseException:
             with contextlib.suppress(RuntimeError):  # a signal handler has closed the session
@@ -99,7 +105,8 @@ class Home:
 
     def close(self) -> None:
         """End everything that runs here."""
-        self.run(self._settle()).result(5)
+        self._closing = True
+        asyncio.run_coroutine_threadsafe(self._settle(), self.loop).result(5)
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(5)
         self.loop.close()
