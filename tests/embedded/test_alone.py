@@ -390,3 +390,16 @@ def test_mypy_knows_the_types_and_refuses_wrong_calls(tmp_path):
     assert 'incompatible type "int"; expected "str"' in errors[0]
     assert 'has no attribute "local"' in errors[1]
     assert "Too many arguments" in errors[2]
+
+
+def test_an_error_in_the_care_of_a_member_is_not_taken_for_a_clean_end(
+    tmp_path, monkeypatch, caplog
+):
+    def look(comparing, host):
+        raise OSError("out of order")
+
+    with comitia.open(Stock, tmp_path) as stock:
+        member = access_to(stock).member
+        monkeypatch.setattr(type(member._agreement.comparing), "look", look)
+        member._thread.join()
+    assert "out of order" in caplog.text and "the member stops" in caplog.text

@@ -273,6 +273,8 @@ class Member:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             if host.failure.done():
                 host.failure.result()
+            if caring.done():
+                caring.result()
             await self._leave_snapshot(host)
             await self._finish()
         finally:
