@@ -259,6 +259,7 @@ def test_a_file_is_as_large_as_its_unpacked_lines(pack, size, large, tmp_path, m
     assert _splitting.too_large(str(tmp_path / "h")) is large
 
 
+@pytest.mark.slow
 def test_a_file_beyond_the_memory_is_split_without_being_asked(tmp_path, monkeypatch):
     path, page = write_history(tmp_path / "h", registers(2, 300, wrong=9)), tmp_path / "page.html"
     expected = as_a_whole(path, how())[1]

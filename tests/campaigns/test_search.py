@@ -137,6 +137,7 @@ def test_the_command_goes_on_after_ctrl_c_and_after_a_kill(tmp_path):
     assert (code, "1,728 states, 5,185 generated, depth 34" in said) == (0, True), said
 
 
+@pytest.mark.slow
 def test_a_task_that_lacks_memory_is_halved_and_the_report_says_so(divided, tmp_path):
     engine = Inline(lambda number, _: "found that memory was short" * (number % 7 == 0))
     report, expected = campaigns.search(grid, tmp_path, on=engine, jobs=1), breadth_first(grid())

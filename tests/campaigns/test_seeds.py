@@ -161,6 +161,7 @@ def test_a_seed_that_hangs_is_ended_and_its_step_is_named(tokens, tmp_path, monk
     assert results.tally.seeds == 1
 
 
+@pytest.mark.slow
 def test_lost_seeds_are_tried_again_and_counted_once(tokens, tmp_path):
     def run(count):
         return campaigns.seeds(tokens("PASSES"), range(count), CALM, jobs=1, out=tmp_path / "out")

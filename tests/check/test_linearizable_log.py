@@ -22,6 +22,7 @@ class Hasty(Raft):
         self.serve(question, max(self.commit_index, self.term_start), out)
 
 
+@pytest.mark.slow
 def test_a_log_of_one_leader_is_a_list() -> None:
     asked = ((1, Propose(b"x")), (1, Read(1)))
     model = replace(

@@ -81,6 +81,7 @@ threading.Thread(target=work).start()
     assert int(written[0].split()[-1]) < acquired_ns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["before", "within"])
 def test_a_programs_own_handler_stays(member: str, connect: Connect, where: str) -> None:
     own = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))"
@@ -116,6 +117,7 @@ sys.exit(code)
 """
 
 
+@pytest.mark.slow
 def test_a_child_that_holds_nothing_is_ended_as_ever(member: str) -> None:
     with start(member, FORKED) as process:
         assert process.wait(30) == 1

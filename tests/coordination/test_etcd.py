@@ -39,6 +39,7 @@ def test_an_error_of_etcd_says_what_the_server_or_the_system_said(
     assert _told(error)[0] == says
 
 
+@pytest.mark.slow
 @pytest.mark.peer("etcd")
 def test_an_entry_that_is_added_after_it_was_removed_takes_no_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

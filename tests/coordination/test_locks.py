@@ -238,6 +238,7 @@ def test_a_task_that_is_cancelled_by_others_stays_cancelled(url: str, connect: C
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_process_can_end_when_it_loses_its_lock(url: str) -> None:
     script = (
         f"{ATTENTIVE}import comitia, sys, time\n"

@@ -50,6 +50,7 @@ def test_whatever_fails_in_the_copy_is_told():
         wait(copied(lambda: os._exit(1)))
 
 
+@pytest.mark.slow
 def test_a_member_with_a_large_object_goes_on_while_it_is_written_down(tmp_path, monkeypatch):
     monkeypatch.setattr(machines, "SMALL", 1)
     with comitia.open(Stock, tmp_path) as stock:

@@ -100,6 +100,7 @@ def test_a_child_that_lives_on_takes_over(tmp_path):
     os.waitpid(pid, 0)
 
 
+@pytest.mark.slow
 def test_another_process_opens_the_same_folder_and_exceptions_reach_it(tmp_path):
     program = f"""
 import comitia, stock
@@ -366,6 +367,7 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
     assert late.wait() == b"1"
 
 
+@pytest.mark.slow
 def test_a_thread_that_does_not_call_again_keeps_no_other_waiting(tmp_path):
     with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock, ThreadPoolExecutor(8) as pool:
         for callers in (8, 2, 8, 1, 8, 3):

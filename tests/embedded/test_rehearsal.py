@@ -13,6 +13,7 @@ import comitia
 from comitia.embedded.rehearsal import Differs, Replicas
 
 
+@pytest.mark.slow
 def test_members_agree_and_time_passes_when_it_is_told_to(replicas):
     one, other = replicas(Stock)
     assert one.put("chair") == 1

@@ -58,6 +58,7 @@ def test_who_listens_for_no_operators_names_no_address_for_them(stocks):
         assert {place.http for place in host_of(stock).links.book.places} == {None}
 
 
+@pytest.mark.slow
 def test_what_a_command_raises_leaves_the_members_equal_and_at_work(stocks):
     for count, stock in enumerate(stocks, 1):
         with pytest.raises(KeyError, match="x"):

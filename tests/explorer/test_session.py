@@ -188,6 +188,7 @@ def test_an_action_after_the_end_of_a_run_is_refused() -> None:
         play("two_generals", moments=100, actions="90 crash 1")
 
 
+@pytest.mark.slow
 def test_a_member_may_begin_to_lie_where_the_protocol_bears_it() -> None:
     usual = "40 write 1\n300 write 2"
     one = play("pbft", moments=1500, seed=2, actions=f"{usual}\n60 lie 1")
@@ -199,6 +200,7 @@ def test_a_member_may_begin_to_lie_where_the_protocol_bears_it() -> None:
         play("pbft", moments=90, actions="60 lie 1\n70 lie 1")
 
 
+@pytest.mark.slow
 def test_a_link_may_be_slow_lossy_or_double_until_it_is_fine_again() -> None:
     def arrivals(how: str) -> list[tuple[str, int]]:
         stage = play("raft", moments=400, seed=3, actions=f"100 {how} 1 3")

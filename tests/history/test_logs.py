@@ -59,6 +59,7 @@ def test_the_reason_names_items_and_not_places(operations: list[Operation], why:
     assert not linearizable(list(found.contradiction.operations), AppendLog())
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(length=st.integers(0, 8), unique=st.just(True), **SHAPES)
 def test_what_is_called_a_contradiction_is_one_whatever_the_others_did(**shape: Any) -> None:

@@ -28,6 +28,7 @@ def as_events(operations: list[Operation]) -> list[Event]:
     return [event for _, event in sorted(moments, key=lambda m: m[0])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @settings(max_examples=200, deadline=None)
 @given(

@@ -102,6 +102,7 @@ def test_a_value_is_written_again_to_hide_another_write_before_it() -> None:
         explains(answer, operations, Register())
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     length=st.integers(4, 30),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from .generate import history
 from .oracle import explains
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(seed=st.integers(0, 2**32), spoiled=st.booleans(), lie=st.integers(0, 5))
 def test_an_order_that_is_told_never_changes_the_answer(seed: int, spoiled: bool, lie: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -75,6 +76,7 @@ def test_appending_to_an_older_version_leaves_the_newer_one_alone() -> None:
     assert list(fork) == ["a", "c"]
 
 
+@pytest.mark.slow
 @given(ITEMS, st.integers(0, 9))
 def test_a_position_outside_is_an_index_error_never_another_item(items: list[int], at: int) -> None:
     log = Log(items, first=3)

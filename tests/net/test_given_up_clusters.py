@@ -46,6 +46,7 @@ def run(directory: Path, lost: bool, scene: Callable[[Cluster, Cluster], Awaitab
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_members_of_a_cluster_that_was_given_up_stop_when_they_meet_its_successor(
     tmp_path: Path,
 ) -> None:

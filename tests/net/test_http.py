@@ -112,6 +112,7 @@ def test_who_guesses_the_password_of_operators_is_told_to_wait(tmp_path: Path) -
     asyncio.run(life())
 
 
+@pytest.mark.slow
 def test_a_node_serves_while_its_digest_is_computed(tmp_path: Path) -> None:
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)

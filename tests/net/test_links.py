@@ -28,6 +28,7 @@ ME = Identity("demo", 1, "raft", 1)
 HELLO = Greeting(greeting.WIRE, replace(ME, node=2), 1, b"nonce", ())
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     payloads=st.lists(st.tuples(st.integers(1, 11), st.binary(max_size=300)), max_size=6),
@@ -191,6 +192,7 @@ def test_a_member_that_sends_what_no_codec_knows_is_cut_off_and_counted(tmp_path
     play(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_connections_that_never_say_who_they_are_are_few_and_short(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

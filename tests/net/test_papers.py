@@ -139,6 +139,7 @@ def test_a_second_process_with_a_copied_disk_is_sent_away_while_the_first_runs(
     run(tmp_path, scene)
 
 
+@pytest.mark.slow
 def test_a_node_that_starts_again_in_its_process_is_not_taken_for_a_second_one(
     tmp_path: Path,
 ) -> None:

@@ -141,6 +141,7 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
     assert patience.waits(host, "silence", 4)
 
 
+@pytest.mark.slow
 def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path) -> None:
     async def scene(cluster: Cluster, relay: Relay) -> None:
         leader = await cluster.leader()

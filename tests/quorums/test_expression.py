@@ -27,6 +27,7 @@ def test_the_dual_holds_for_exactly_the_sets_that_meet_every_quorum(expression: 
         assert expression.dual.holds(who) == all(who & quorum for quorum in quorums)
 
 
+@pytest.mark.slow
 @given(expressions)
 def test_a_condition_that_holds_keeps_holding_when_more_answer(expression: Expression) -> None:
     quorums = satisfying(expression)

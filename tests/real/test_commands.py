@@ -278,6 +278,7 @@ def get(url: str, data: bytes | None = None, host: str | None = None) -> tuple[i
         return error.code, error.read().decode()
 
 
+@pytest.mark.slow
 def test_serve_says_what_is_wrong_before_it_starts(tmp_path: Path) -> None:
     assert "no protocol 'nothing'" in comitia("serve", "--protocol", "nothing", code=2)
     assert "node" in comitia("serve", "--node", "0", code=2)
@@ -325,6 +326,7 @@ def test_without_a_cluster_status_says_how_to_start_one() -> None:
     assert "comitia up" in shown
 
 
+@pytest.mark.slow
 def test_the_first_process_of_a_container_ends_when_told_so_before_it_serves(
     tmp_path: Path,
 ) -> None:

@@ -109,6 +109,7 @@ def test_without_a_leader_a_cluster_is_healthy_and_says_that_nobody_leads(
     assert "NOT SERVING" in ask(cluster, "status", code=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["paxos", "commit", "two_generals", "byzantine"])
 def test_a_protocol_that_serves_no_clients_is_refused_with_those_that_do(name: str) -> None:
     done = subprocess.run(

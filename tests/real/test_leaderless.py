@@ -15,7 +15,7 @@ import pytest
 import redis
 from processes import ROOT, Cluster, wait
 
-pytestmark = pytest.mark.usefixtures("patience")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patience")]
 
 
 class Leaderless(Cluster):
@@ -222,7 +222,6 @@ def test_a_pipeline_is_answered_in_order(any_cluster: Leaderless) -> None:
     assert answers[1::2] == [b"%d" % number for number in range(100)]
 
 
-@pytest.mark.slow
 def test_members_come_and_go_by_command_under_load_and_every_increment_counts_once(
     tmp_path: Path,
 ) -> None:

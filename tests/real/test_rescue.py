@@ -157,6 +157,7 @@ def answered(client: redis.Redis) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_folders_that_hold_no_data_are_named(tmp_path: Path) -> None:
     said = comitia("rescue", str(tmp_path), "--data", str(tmp_path / "new"), "--yes", code=1)
     assert f"no node has left data in {tmp_path}" in said

@@ -77,6 +77,7 @@ def test_a_program_hears_whose_key_is_missing_where(tmp_path: Path) -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_a_program_hears_at_once_that_another_uses_its_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

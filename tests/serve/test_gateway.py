@@ -354,6 +354,7 @@ def test_what_only_reads_is_never_unknown() -> None:
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_what_is_large_has_the_time_to_arrive_unless_too_few_replicas_are_reached() -> None:
     async def play() -> None:
         replicas, large = Replicas(), 10_000 * BYTES_A_MS
@@ -370,6 +371,7 @@ def test_what_is_large_has_the_time_to_arrive_unless_too_few_replicas_are_reache
     asyncio.run(play())
 
 
+@pytest.mark.slow
 def test_clients_hear_why_replicas_do_not_talk_to_this_gateway() -> None:
     async def play() -> None:
         replicas = Replicas()

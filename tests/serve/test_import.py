@@ -92,6 +92,7 @@ def test_a_second_run_changes_nothing_unless_it_is_told_to(port: int, client: re
     assert client.get("string") == "v" and client.llen("list") == 11
 
 
+@pytest.mark.slow
 def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
     port: int, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -161,6 +161,7 @@ def test_behind_a_snapshot_nobody_stays_who_may_have_missed_something(
     assert other.reply().endswith(b"1\r\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["removed", "cut off"])
 def test_who_subscribes_is_not_left_at_a_member_that_hears_nothing(
     way: str, monkeypatch: pytest.MonkeyPatch

@@ -109,6 +109,7 @@ def rates(sim: Simulation) -> list[int]:
     return [host.rate for host in sim.hosts.values()]
 
 
+@pytest.mark.slow
 def test_some_clocks_are_fast_and_slow_by_turns() -> None:
     swung = 0
     for seed in range(10):

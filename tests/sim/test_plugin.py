@@ -73,6 +73,7 @@ def test_a_history_that_cannot_be_fails_the_fixture(pytester: pytest.Pytester) -
     result.stdout.fnmatch_lines(["*not linearizable*"])
 
 
+@pytest.mark.slow
 def test_a_history_without_operations_fails_the_fixture(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -51,6 +51,7 @@ class Counting(Durable):  # type: ignore[misc]
         super().on_timer(timer, out)
 
 
+@pytest.mark.slow
 def test_a_seed_run_twice_names_the_attribute_that_chance_has_written() -> None:
     protocol = replace(DURABLE, make=HiddenDice)
     assert certain(protocol, 1, CALM).failure is None, "nothing is wrong with one run"
@@ -115,6 +116,7 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
     assert "Careless.on_deliver raised AssertionError: assert not " in failure.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [DURABLE, FORGETFUL], ids=["right", "wrong"])
 def test_what_is_no_matter_of_chance_is_judged_as_before(protocol: Any) -> None:
     outcomes = [certain(protocol, seed, replace(CALM, twice=True)) for seed in range(4)]

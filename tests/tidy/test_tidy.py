@@ -54,6 +54,7 @@ def test_test_modules_have_different_names() -> None:
     )
 
 
+@pytest.mark.slow
 def test_no_docstring_begins_without_its_actor() -> None:
     begins = re.compile(r'^ *"""((?:Who|Whom|What|Whoever|Of)\b.*)', re.M)
     found = [

@@ -51,6 +51,7 @@ def test_a_step_that_is_not_allowed_is_shown_with_what_it_would_need(changed) ->
     )
 
 
+@pytest.mark.slow
 def test_a_failing_seed_can_be_repeated_with_the_specification(changed) -> None:
     strict = changed("/\\ b >= maxBal[a]\n", "/\\ b > maxBal[a]\n")
     code, said = run("sim", "paxos", "--seeds", 1, "--jobs", 1, "--refines", strict)

@@ -162,6 +162,7 @@ def test_a_read_is_a_command_too() -> None:
     assert (found, missing) == (RESULT.pack(0, 0) + fields(["zookeeper"]), RESULT.pack(0, -101))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_snapshot_shows_its_moment_and_a_copy_made_from_it_stays_equal(seed: int) -> None:
     dice, write = random.Random(seed), Writer()

@@ -25,5 +25,6 @@ def test_the_specification_refuses(mutant, settings, request) -> None:
     refused(PROTOCOL, mutant, (known("multipaxos", mutant, request) or 0, *range(300)), settings)
 
 
+@pytest.mark.slow
 def test_the_specification_refuses_acceptors_that_take_over_too_early() -> None:
     assert explored(PROTOCOL, window_not_kept(), 10_000).property == REFINEMENT

@@ -30,6 +30,7 @@ def test_the_specification_refuses(mutant) -> None:
     assert report.property == REFINEMENT, report
 
 
+@pytest.mark.slow
 def test_the_specification_refuses_the_value_of_a_lower_ballot() -> None:
     lowest = edited("the lowest vote counts", Proposer.accept, "max(self", "min(self")
     assert "Safe(b, v)" in refused(PROTOCOL, lowest, range(300)).text

@@ -190,6 +190,7 @@ def test_who_was_away_during_changes_learns_of_them_in_order() -> None:
     assert cluster.nodes[4].view // VIEWS == 2
 
 
+@pytest.mark.slow
 def test_requests_that_wait_when_members_change_are_ordered_by_the_new_ones() -> None:
     cluster = world(5)
     change(cluster, (1, 2, 3, 4), asked=[1], keys=())

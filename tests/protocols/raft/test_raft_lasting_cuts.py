@@ -90,6 +90,7 @@ def test_where_only_one_server_can_talk_to_the_others_it_leads(leader: NodeId) -
     assert who_could_lead(world) == [1]
 
 
+@pytest.mark.slow
 def test_who_lacks_what_most_others_hold_cannot_lead_though_nobody_else_reaches_them() -> None:
     """The constrained election of Omni-Paxos: a limit of Raft, and elections rest there, too."""
     world = World(5)

@@ -157,6 +157,7 @@ def test_where_votes_are_lost_or_not_given_nobody_need_lead() -> None:
         assert report.reason == "a fair run ends without it"
 
 
+@pytest.mark.slow
 def test_timers_that_are_faster_than_messages_elect_nobody() -> None:
     # With PreVote no term tells one attempt from the next: the run goes round for ever.
     options = replace_record(OPTIONS, pre_vote=True)

@@ -52,6 +52,7 @@ COMMITS_BEYOND_THE_PROOF goes wrong in none of the first 100,000 states of `figu
 test and the simulator catch it."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutant", "model"), CASES, ids=lambda value: str(value) if isinstance(value, Mutant) else ""
 )
