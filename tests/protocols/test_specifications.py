@@ -157,7 +157,7 @@ CHANGING = {
     "MultiPaxos.tla": (
         """CONSTANTS Acceptor = {1, 2} Founders = {1} Group = {{}, {2}} Window = 1
         Ballot = {1, 2} Slot = {1, 2} Value = {"v"} INVARIANTS Agreement Lasting""",
-        ("MayPropose(AcceptorsOf(d, s), b, s, c)", "MayPropose(Founders, b, s, c)"),
+        ("MayPropose(AcceptorsOf(d, s),", "MayPropose(Founders,"),
     ),
     "Pbft.tla": (
         """CONSTANTS Replica = {1, 2} Faulty = {} Founders = {1} Group = {{2}} Views = 2

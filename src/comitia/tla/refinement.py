@@ -314,6 +314,8 @@ def value_of(value: Any, former: Any = None) -> Any:
         return former[:same] + tuple(map(value_of, value[same:]))
     if kind is int or kind is str:
         return value
+    if (kind is tuple or kind is frozenset) and all(value_of(item) is item for item in value):
+        return value  # the same object, which the next comparison with `former` recognises
     if kind is bytes:
         return value.decode("latin-1")
     if value is int or value is str or value is frozenset:

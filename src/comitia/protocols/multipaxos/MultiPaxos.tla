@@ -36,11 +36,12 @@ AcceptorsOf(d, s) ==
 
 IsMajority(Q, A) == 2 * Cardinality(Q) > Cardinality(A)
 
+PValues(s) == {p \in UNION {accepted[a] : a \in Acceptor} : p[2] = s}
+
 \* Figure 6: the commands that a majority has accepted for slot s in one ballot.
 Decided(d, s) ==
   LET A == AcceptorsOf(d, s) IN
-    {p[3] : p \in {p \in UNION {accepted[a] : a \in A} :
-                     p[2] = s /\ IsMajority({a \in A : p \in accepted[a]}, A)}}
+    {p[3] : p \in {p \in PValues(s) : IsMajority({a \in A : p \in accepted[a]}, A)}}
 
 \* The decisions d, continued to slot s as far as it is decided.  A leader's
 \* messages may overtake its disk, so it can know more than any replica shows.
@@ -56,27 +57,27 @@ Adopt(a, b) ==
   /\ b > ballotNum[a]
   /\ UNCHANGED <<accepted, performed, decisions>>
 
-Before(Q, b, s) == UNION {{p \in accepted[a] : p[2] = s /\ p[1] < b} : a \in Q}
-
 \* Figure 7, pmax: a majority of A has adopted b, and c is the command of the highest
-\* ballot that it reports for the slot.  Without a report the leader is free.
-MayPropose(A, b, s, c) ==
+\* ballot that it reports among the slot's pvalues.  Without a report the leader is free.
+MayPropose(A, b, pvalues, c) ==
   \E Q \in SUBSET {a \in A : ballotNum[a] >= b} :
     /\ IsMajority(Q, A)
-    /\ LET reports == Before(Q, b, s) IN
+    /\ LET reports == {p \in pvalues : p[1] < b /\ \E a \in Q : p \in accepted[a]} IN
          reports = {} \/ \E p \in reports : p[3] = c /\ \A q \in reports : q[1] <= p[1]
 
 \* Figure 4, p2a: an acceptor accepts, unless it has adopted a higher ballot.
 \* A leader proposes one command for a slot (invariant C1), and only for a slot
 \* whose acceptors are known (invariant R5).
 Accept(a, b, s, c) ==
-  /\ accepted' = [accepted EXCEPT ![a] = @ \cup {<<b, s, c>>}]
-  /\ ballotNum' = [ballotNum EXCEPT ![a] = b]
   /\ b >= ballotNum[a]
-  /\ \A other \in Acceptor : \A p \in accepted[other] : p[1] = b /\ p[2] = s => p[3] = c
-  /\ LET d == Known(decisions, s - Window) IN
-       s <= Len(d) + Window /\ MayPropose(AcceptorsOf(d, s), b, s, c)
+  /\ ballotNum' = [ballotNum EXCEPT ![a] = b]
   /\ UNCHANGED <<performed, decisions>>
+  /\ accepted' = [accepted EXCEPT ![a] = @ \cup {<<b, s, c>>}]
+  /\ LET pvalues == PValues(s)
+         d == Known(decisions, s - Window)
+     IN /\ \A p \in pvalues : p[1] = b => p[3] = c
+        /\ s <= Len(d) + Window
+        /\ MayPropose(AcceptorsOf(d, s), b, pvalues, c)
 
 \* Figure 1: a replica performs the decision of its next slot.
 Perform(a, c) ==
