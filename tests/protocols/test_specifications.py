@@ -13,6 +13,7 @@ from comitia.check import Limits, Outcome, Report, World, on_all_cores
 from comitia.explorer.page import PAGES
 from comitia.kernel import Protocol
 from comitia.protocols.commit import CONSUS
+from comitia.protocols.multipaxos.specification import SPECIFICATION as MULTIPAXOS
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
@@ -35,6 +36,10 @@ SIMULATED = {name: (SPECIFIED[name], Settings()) for name in SPECIFIED if name !
 """Nobody asks the nodes of two-phase commit for a transaction in the simulator."""
 SIMULATED["consus"] = CONSUS, Settings()
 SIMULATED["signed"] = SPECIFIED["byzantine"], Settings(options={"messages": "signed"})
+SIMULATED["multipaxos with changes"] = (
+    replace(SPECIFIED["multipaxos"], specification=replace(MULTIPAXOS, spared=frozenset())),
+    Settings(options={"window": 4}),
+)
 
 each_file = pytest.mark.parametrize("path", FILES.values(), ids=FILES)
 each_simulated = pytest.mark.parametrize(

@@ -56,5 +56,7 @@ SPECIFICATION = Specification(
     constants,
     variables,
     shared=frozenset({"decisions"}),
+    # Each change fills WINDOW slots with no-ops, and the comparison of a run would take minutes.
+    spared=frozenset({"membership", "replace"}),
     watch=("configurations", "snapshot", "ballot_num", "accepted", "slot_out"),
 )
