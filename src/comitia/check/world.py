@@ -13,6 +13,7 @@ from typing import Any
 
 from comitia.check.cast import CRASH, STOP, Cast, Move
 from comitia.check.ends import asks_of_runs, is_expected
+from comitia.check.observers import FORGET
 from comitia.check.packing import MASK, Learning, Unlearnt
 from comitia.check.place import DOWN, Event, Seat, Step
 from comitia.check.prologue import NoSuchStep, Told, play
@@ -48,6 +49,7 @@ class World(Cast):
         self.sometimes, self.eventually = model.sometimes, model.eventually
         self.leads_to = model.leads_to
         self.dead_end: State | None = None
+        self._answers: dict[tuple[int, ...], tuple[bool, object]] = {}
         runs = asks_of_runs(model)
         self.width = (self._budget_shift + 16) // 8
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
@@ -270,7 +272,17 @@ class World(Cast):
         return [state + more for more in self._spare.get(state >> self._budget_shift, ())]
 
     def holds(self, property: Callable[[Mapping[NodeId, Any]], bool], state: State) -> bool:
-        return ask("sometimes, eventually or leads_to", property, self.nodes(state))
+        """Many states differ only in their messages, so the answers are remembered."""
+        asked: tuple[int, ...] = (id(property),)
+        for memo, shift in zip(self._faces, self._shifts, strict=False):
+            asked += (memo[state >> shift & MASK],)
+        known = self._answers.get(asked)
+        if known is None:
+            if len(self._answers) >= FORGET:
+                self._answers.clear()
+            answer = ask("sometimes, eventually or leads_to", property, self._up(asked[1:]))
+            known = self._answers[asked] = answer, property  # so that no other gets its id
+        return known[0]
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
         found: list[tuple[object, State | None]] = [
