@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from comitia.net import ports
-from comitia.net.ports import free_ports
+from comitia.net.ports import free_block, free_ports
 
 ASK = "from comitia.net.ports import free_ports; print(*free_ports(400))"
 
@@ -44,3 +44,14 @@ def test_a_port_in_use_is_passed_over_and_where_all_are_in_use_that_is_said(
         monkeypatch.setattr(ports, "_ANY", [])
         with pytest.raises(OSError, match=f"no 3 free ports on 127.0.0.1 from {used}"):
             free_ports(3)
+
+
+def test_a_block_that_is_passed_over_is_not_in_the_way_of_the_next(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    first = free_block(range(12))
+    while ports._held:
+        ports._held.pop().close()
+    monkeypatch.setattr(ports, "_candidates", lambda: iter(range(first, first + 2)))
+    with socket.create_server(("127.0.0.1", first)):
+        assert free_block([2, 0, 1]) == first + 1

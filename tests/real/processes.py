@@ -256,10 +256,12 @@ def values_of(client: redis.Redis, keys: list[str]) -> list[bytes | None]:
 def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:
     """Return what `condition` gives once that is true; AssertionError when it never is."""
     deadline_s = time.monotonic() + within_s
-    while not (result := condition()):
-        assert time.monotonic() < deadline_s, f"waited {within_s} s in vain for {what}"
+    while True:
+        last = time.monotonic() > deadline_s  # one look may outlast the deadline, and be outdated
+        if result := condition():
+            return result
+        assert not last, f"waited {within_s} s in vain for {what}"
         time.sleep(0.05)
-    return result
 
 
 def first_port() -> int:

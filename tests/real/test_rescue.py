@@ -125,7 +125,7 @@ def test_disks_copied_one_after_another_under_load_start_again_or_are_rescued(
         wait(
             lambda: (
                 any(process.poll() is not None for process in new.processes.values())
-                or all(answered(redis.Redis(port=ports.redis)) for ports in new.ports.values())
+                or all(map(answered, new.ports.values()))
             ),
             "nodes that serve, or end",
         )
@@ -143,15 +143,15 @@ def test_disks_copied_one_after_another_under_load_start_again_or_are_rescued(
 def assert_held(cluster: LocalCluster, pairs: dict[str, str]) -> None:
     """Each member serves `pairs`, once it knows a leader."""
     for ports in cluster.ports.values():
+        wait(lambda ports=ports: answered(ports), "an answer")
         client = redis.Redis(port=ports.redis)
-        wait(lambda client=client: answered(client), "an answer")
         for key, value in pairs.items():
             assert client.get(key) == value.encode()
 
 
-def answered(client: redis.Redis) -> bool:
+def answered(at: Ports) -> bool:
     try:
-        client.get("any")
+        redis.Redis(port=at.redis, retry=None).get("any")
     except redis.RedisError:
         return False
     return True

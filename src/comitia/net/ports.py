@@ -43,10 +43,13 @@ def free_block(distances: Collection[int]) -> int:
     Raises OSError if there is none.
     """
     for first in filter(None, _candidates()):
-        holders = list(takewhile(bool, (_hold(first + each) for each in distances)))
-        _held.extend(filter(None, holders))
+        tried = takewhile(bool, (_hold(first + each) for each in distances))
+        holders = list(filter(None, tried))
         if len(holders) == len(distances):
+            _held.extend(holders)
             return first
+        for holder in holders:  # otherwise they would be in the way of every following block
+            holder.close()
     raise OSError(f"no block of free ports on 127.0.0.1 from {LOWEST}")
 
 
