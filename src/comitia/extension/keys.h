@@ -127,6 +127,7 @@ static void prefetch(const Keyspace *db, const Key *keys, size_t count)
             __builtin_prefetch((const void *)address);
             if (step >= 4) /* the content of bytes follows their header */
                 __builtin_prefetch((const void *)(address + sizeof(PyBytesObject)));
+            __asm__ volatile(""); /* otherwise GCC finds no effect here, and drops the function */
         }
 }
 #else
