@@ -3,7 +3,8 @@
     python benchmarks/cluster.py [--rounds 6] [--quick]
 
 One redis-server syncs every write.  Another does too and has two replicas, and its clients send
-`WAIT 1 0` behind each SET.  `COMITIA_EXTENSION=off` measures the nodes without their extension.
+`WAIT 1 0` behind each SET.  GETs read the 100,000 keys that the SETs have stored.
+`COMITIA_EXTENSION=off` measures the nodes without their extension.
 
 Everything runs on this machine and shares its processors and its disk, one system at a time under
 load.  Rounds alternate, every second one backwards: a figure is the median of its rounds, a ratio
@@ -161,13 +162,11 @@ class Peers:
                 return port + int(found.stdout.strip().removeprefix("n"))
         raise SystemExit(f"no leader: {found.stderr}")
 
-    def redis(self, fsync: bool) -> int:
-        """Start one redis-server; return its port."""
-        port = self._port + (31 if fsync else 32)
-        command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
-        if fsync:
-            command += ["--appendonly", "yes", "--appendfsync", "always"]
-        self._start(f"redis-{fsync}", command)
+    def redis(self) -> int:
+        """Start one redis-server, which syncs every write; return its port."""
+        port = self._port + 31
+        flags = f"--port {port} --bind 127.0.0.1 --appendonly yes --appendfsync always"
+        self._start("redis", ["redis-server", "--save", "", *flags.split()])
         return port
 
     def replicated_redis(self) -> int:
@@ -222,8 +221,7 @@ class Peers:
 
 def measure(peers: Peers, scale: float, rounds: int) -> dict[str, list[Result]]:
     """Load every system in turn, `rounds` times."""
-    ours, synced, plain = peers.comitia(), peers.redis(True), peers.redis(False)
-    replicated = peers.replicated_redis()
+    ours, synced, replicated = peers.comitia(), peers.redis(), peers.replicated_redis()
     some, many = int(40_000 * scale), int(400_000 * scale)
     loads: dict[str, Callable[[], Result]] = {
         "comitia SET": lambda: redis_benchmark(ours, "set", some),
@@ -235,9 +233,9 @@ def measure(peers: Peers, scale: float, rounds: int) -> dict[str, list[Result]]:
         "comitia SET, own load": lambda: set_and_wait(ours, some // 2, waits=False),
         "redis SET and WAIT 1": lambda: set_and_wait(replicated, some // 2, waits=True),
         "comitia GET": lambda: redis_benchmark(ours, "get", 2 * some),
-        "redis GET": lambda: redis_benchmark(plain, "get", 2 * some),
+        "redis GET": lambda: redis_benchmark(synced, "get", 2 * some),
         "comitia GET x16": lambda: redis_benchmark(ours, "get", many, 16),
-        "redis GET x16": lambda: redis_benchmark(plain, "get", many, 16),
+        "redis GET x16": lambda: redis_benchmark(synced, "get", many, 16),
     }
     if shutil.which("etcd"):
         etcd = peers.etcd()

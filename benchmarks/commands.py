@@ -78,7 +78,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=".") as directory:
         peers = Peers(Path(directory).resolve(), arguments.port)
         try:
-            ours, theirs = peers.comitia(), peers.redis(True)
+            ours, theirs = peers.comitia(), peers.redis()
             name = f"n{ours - arguments.port}"
             costs = [
                 measured(port, peers.processes[who].pid, arguments.turns, arguments.rounds)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 import click
@@ -40,29 +41,20 @@ def command(nodes: tuple[str, ...], output: str) -> None:
 
 
 def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -> None:
-    from rich.console import Console
-    from rich.table import Table
-
     lookout, spare = outlook.lookout, outlook.tolerates
     last = max(status.committed for status in found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
-    console = Console(highlight=False)
     colour = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
+    verdict = _coloured(outlook.verdict, colour.get(outlook.verdict, "red"))
     failures = "failure" if spare == 1 else "failures"
     tolerates = f", tolerates {spare} {failures}" if spare >= 0 else ", no majority is well"
-    console.print(
-        f"cluster {lookout.cluster} · {lookout.protocol} · "
-        f"[{colour.get(outlook.verdict, 'red')}]{outlook.verdict}[/]{tolerates}"
-    )
-    table = Table(box=None, pad_edge=False, padding=(0, 1, 0, 0))
-    for name in ("", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99"):
-        table.add_column(name, no_wrap=name == "TERM")  # for pbft this file names the members
-    table.add_column("VERSION")
+    click.echo(f"cluster {lookout.cluster} · {lookout.protocol} · {verdict}{tolerates}")
+    rows = [["", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99", "VERSION"]]
     for id in sorted({*found, *failed, *outlook.members}):
         status = found.get(id)
         if status is None:
-            mark = "[red]✘[/]" if id in outlook.troubles else ""
-            table.add_row(mark, f"n{id}", *["-"] * 8)
+            mark = _coloured("✘", "red") if id in outlook.troubles else ""
+            rows.append([mark, f"n{id}", *["-"] * 8])
             continue
         leads = id == lookout.leader
         role = status.role.upper() if leads else status.role
@@ -74,23 +66,38 @@ def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -
             role += " (learner)"
         follows = status.led and status.outside is None
         well = id in outlook.members and id not in outlook.troubles and status.outside is None
-        table.add_row(
-            "" if well else "[yellow]![/]",
-            f"n{id}",
-            role,
-            str(status.epoch),
-            str(status.committed) if follows else "-",
-            str(status.applied) if follows else "-",
-            "-" if leads or not follows else str(last - status.applied),
-            "-" if leads or not follows else _ms(rtts.get(id)),
-            _ms(status.sync_p99_ms),
-            status.version,
+        rows.append(
+            [
+                "" if well else _coloured("!", "yellow"),
+                f"n{id}",
+                role,
+                str(status.epoch),
+                str(status.committed) if follows else "-",
+                str(status.applied) if follows else "-",
+                "-" if leads or not follows else str(last - status.applied),
+                "-" if leads or not follows else _ms(rtts.get(id)),
+                _ms(status.sync_p99_ms),
+                status.version,
+            ]
         )
-    console.print(table)
+    _print_aligned(rows)
     for line in extensions(found):
         click.echo(line)
     for note in outlook.notes:
         click.echo(f"! {note}")
+
+
+def _print_aligned(rows: list[list[str]]) -> None:
+    """Print a table; the import of `rich` would take longer than the nodes need to answer."""
+    lengths = [[len(click.unstyle(cell)) for cell in row] for row in rows]
+    widths = [max(column) for column in zip(*lengths, strict=True)]
+    for row, used in zip(rows, lengths, strict=True):
+        cells = (cell + " " * (width - n) for cell, width, n in zip(row, widths, used, strict=True))
+        click.echo(" ".join(cells).rstrip())
+
+
+def _coloured(text: str, colour: str) -> str:
+    return text if os.environ.get("NO_COLOR") else click.style(text, fg=colour)
 
 
 def _ms(value: float | None) -> str:
