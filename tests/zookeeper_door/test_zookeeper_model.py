@@ -118,7 +118,7 @@ def restored(s: Wires) -> ZooKeeper:
 def wires() -> System:
     def steps(s: Wires) -> Iterator[tuple[str, Wires]]:
         if not s.sender and len(s.made) < WRITES:
-            sender = SENDER.pack(s.name, s.attachment, s.serial, True)
+            sender = SENDER.pack(s.name, s.attachment, s.serial, True, False)
             under_way = (*s.under_way, sender)
             yield "create", s._replace(sender=sender, serial=s.serial + 1, under_way=under_way)
         for sender in s.under_way:
@@ -134,7 +134,7 @@ def wires() -> System:
             yield "come back", after._replace(sender=b"", reply=b"", **anew)
 
     def once(s: Wires) -> bool:
-        nodes = [path for path in restored(s).tree.children[b"/"] if path != b"/zookeeper"]
+        nodes = [b"/" + name for name in restored(s).tree.children(b"/") if name != b"zookeeper"]
         return len(s.made) < WRITES or sorted(nodes) == [*s.made]
 
     machine = ZooKeeper()

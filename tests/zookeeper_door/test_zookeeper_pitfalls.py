@@ -189,7 +189,7 @@ def test_sequence_numbers_wrap_as_in_java(alone: Alone, client: Raw, top: str) -
     def age() -> None:  # as after 2^31 - 1 creations and as many deletions
         tree = alone.door.machine.tree
         node = tree.get(top.encode())
-        tree._put(top.encode(), node[:-68] + STAT.pack(*stat_in(node)._replace(cversion=-2)), node)
+        tree._put(top.encode(), node[:-68] + STAT.pack(*stat_in(node)._replace(cversion=-2)))
 
     alone.inside(age)
     made = client.do(*[create(f"{top}/", flags=SEQUENTIAL)] * 3)

@@ -41,7 +41,9 @@ class Writer:
 
     def command(self, request: Request) -> list[bytes]:
         self.serial += 1
-        sender = SENDER.pack(self.name, self.attachment, self.serial - 1, False)
+        sender = SENDER.pack(
+            self.name, self.attachment, self.serial - 1, False, self.serial % 3 == 0
+        )
         return [WORDS[request[0]], sender, request[1], HERE]
 
     def __call__(self, *requests: Request) -> list[int]:
@@ -60,7 +62,7 @@ class Writer:
 
 def derived(machine: ZooKeeper) -> Any:
     tree = machine.tree
-    return tree.children, tree.ephemerals, tree.size, tree._ends, [*tree._queue]
+    return len(tree), tree.ephemerals, tree.size, tree._ends, [*tree._queue]
 
 
 @pytest.mark.parametrize(

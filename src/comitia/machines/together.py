@@ -26,7 +26,7 @@ _ESCAPED = MARK + b"\0"
 
 M = TypeVar("M")
 
-_name = itemgetter(0)
+_name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 
 class Together:
@@ -65,14 +65,19 @@ class Together:
         names = commands.names() if type(commands) is Packed else map(_name, commands)
         return self._names.isdisjoint(names)
 
-    def _runs(self, commands: Sequence[Command]) -> Iterator[tuple[bytes, list[Command]]]:
-        """Yield runs of consecutive commands for one machine, with its name; b"" is the
+    def _runs(self, commands: Sequence[Command]) -> list[tuple[bytes, list[Command]]]:
+        """Return runs of consecutive commands for one machine, with its name; b"" is the
         first machine.
         """
-        names = self._names
-        for name, group in groupby(commands, lambda each: each[0] if each[0] in names else b""):
-            run = list(group)
-            yield name, [each[1:] for each in run] if name else run
+        runs: list[tuple[bytes, list[Command]]] = []
+        for name, group in groupby(commands, _name):
+            if name in self._names:
+                runs.append((name, [*map(_rest, group)]))
+            elif runs and not runs[-1][0]:
+                runs[-1][1].extend(group)
+            else:
+                runs.append((b"", [*group]))
+        return runs
 
     def apply(
         self,
@@ -88,11 +93,12 @@ class Together:
             replies = []
             self.first.apply((), time_ms, origin)  # the first machine keeps the time
             for name, run in self._runs(commands):
-                self.used.update({name} if name else ())
+                if name:
+                    self.used.add(name)
                 machine = self.others[name] if name else self.first
                 replies += machine.apply(run, time_ms, origin, told)
-        for _, machine in self._each():
-            if machine.due(time_ms):
+        for name in self.used:  # in any order: they know nothing of each other
+            if (machine := self.others[name]).due(time_ms):
                 machine.apply((), time_ms, origin)
         return replies
 
@@ -111,7 +117,10 @@ class Together:
         """Would any data expire by `now_ms`?"""
         if self.first.due(now_ms):
             return True
-        return bool(self.used) and any(self.others[name].due(now_ms) for name in self.used)
+        for name in self.used:  # noqa: SIM110 - each turn with reads asks, and a generator is slow
+            if self.others[name].due(now_ms):
+                return True
+        return False
 
     def facts(self) -> Mapping[str, str]:
         """Return the amount of data stored by all machines."""

@@ -95,8 +95,12 @@ class Frames:
                 return []
             data = b"".join(self._pieces)
             self._pieces.clear()
-        requests: list[Request] = []
         at, size = 0, len(data)
+        if 12 <= size <= MAX_REQUEST:
+            length, xid, operation = _REQUEST(data)
+            if length + 4 == size:  # as usual, one whole request
+                return [(xid, operation, data[12:])]
+        requests: list[Request] = []
         self._missing = 0
         while size - at >= 12:
             length, xid, operation = _REQUEST(data, at)

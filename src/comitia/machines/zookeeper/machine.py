@@ -12,8 +12,9 @@
 A session's name, `seen` and `renewal` have 8 bytes, and `timeout` has 4; `sender` is a `SENDER`.
 A password ends with `cluster`, a mark of the cluster that opened the session.
 
-The machine hands out each reply before it executes the next command.  So a front door can answer
-the reads that a client sent between two writes from the tree, without any entry in the log.
+If a write is *prompt*, the machine hands out its reply before it executes the next command.  So a
+front door can answer the reads that a client sent between two writes from the tree, without any
+entry in the log.  The replies to other writes are handed out together, which costs less.
 """
 
 from __future__ import annotations
@@ -47,9 +48,9 @@ from comitia.machines.zookeeper.sessions import Session
 from comitia.machines.zookeeper.tree import DETACHED, TIME_BITS, Tree, session_name
 from comitia.machines.zookeeper.writes import WRITES
 
-SENDER: Final = struct.Struct(">8sqq?")
-"""The session, its attachment, the number of the write on this connection, and whether the client
-may be repeating a write: see `comitia.machines.zookeeper.sessions`.
+SENDER: Final = struct.Struct(">8sqq??")
+"""The session, its attachment, the number of the write on this connection, whether the client may
+be repeating a write (see `comitia.machines.zookeeper.sessions`), and whether the write is prompt.
 """
 ATTACHED: Final = struct.Struct(">8sq?")
 """The session, the number of its attachment, and whether it has open writes."""
@@ -86,28 +87,37 @@ class ZooKeeper:
         origin: int = 0,
         told: OnReplies | None = None,
     ) -> list[Reply]:
-        """Execute `commands` in order; `told` receives each reply before the next one begins."""
+        """Execute `commands` in order; `told` receives each reply after the changes up to it."""
         tree = self.tree
         tree.time_ms = max(time_ms, tree.zxid >> TIME_BITS)
-        self._remove_overdue()
+        if tree.overdue(tree.time_ms) is not None:
+            self._remove_overdue()
         replies: list[Reply] = []
+        handed = 0
         for command in commands:
+            prompt = True
             try:
                 if command[0] in WRITES:
-                    reply = self._write(*command)
+                    word, sender, request, tree.client = command
+                    name, attachment, serial, may_repeat, prompt = SENDER.unpack(sender)
+                    session = self._session(name, attachment, serial)
+                    reply = self._write(name, session, word, request, may_repeat)
                 else:
                     reply = _OF_SESSIONS[command[0]](self, *command[1:])
             except FAULTS as fault:
                 reply = RESULT.pack(tree.zxid, code_of(fault))
-            except (LookupError, TypeError):
+            except (LookupError, TypeError, ValueError):
                 if _is_command(command):
                     raise
                 reply = RESULT.pack(tree.zxid, MALFORMED)
             replies.append(reply)
-            if told is not None:
+            if prompt and told is not None:
                 self._pass_on()
-                told((reply,))
+                told(replies[handed:])
+                handed = len(replies)
         self._pass_on()
+        if told is not None and handed < len(replies):
+            told(replies[handed:])
         return replies
 
     def _pass_on(self) -> None:
@@ -143,15 +153,17 @@ class ZooKeeper:
         session.serial += 1
         return session
 
-    def _write(self, word: bytes, sender: bytes, request: bytes, client: bytes) -> bytes:
-        name, attachment, serial, may_repeat = SENDER.unpack(sender)
-        session, tree = self._session(name, attachment, serial), self.tree
+    def _write(
+        self, name: bytes, session: Session, word: bytes, request: bytes, may_repeat: bool
+    ) -> bytes:
+        tree = self.tree
         if session.seen:
             if may_repeat and (reply := session.repeated(tree, word, request)) is not None:
                 return reply
             session.seen = 0
-        zxid, first, tree.client = self._next_zxid(), len(tree.changes), client
-        reply = RESULT.pack(zxid, 0) + WRITES[word](request, 0)[0](tree, name)
+        zxid, first = self._next_zxid(), len(tree.changes)
+        decode, execute = WRITES[word]
+        reply = RESULT.pack(zxid, 0) + execute(tree, name, decode(request, 0))
         if changes := tree.changes[first:]:
             session.remember(zxid, word, request, reply, changes)
         return reply
@@ -195,7 +207,7 @@ class ZooKeeper:
         return b""
 
     def _close(self, sender: bytes) -> bytes:
-        name, attachment, serial, _ = SENDER.unpack(sender)
+        name, attachment, serial, _, _ = SENDER.unpack(sender)
         self._session(name, attachment, serial)
         self._end(name)
         return RESULT.pack(self.tree.zxid, 0)

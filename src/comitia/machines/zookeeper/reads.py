@@ -45,8 +45,7 @@ def _data(tree: Tree, path: bytes, client: bytes) -> bytes:
 
 def _children(tree: Tree, path: bytes, client: bytes) -> bytes:
     tree.find(path, client, access.READ)
-    start = len(path) + (path != b"/")
-    return strings([child[start:] for child in tree.children.get(path, ())])
+    return strings(tree.children(path))
 
 
 def _children_and_stat(tree: Tree, path: bytes, client: bytes) -> bytes:

@@ -106,13 +106,19 @@ def read_string(data: bytes, at: int) -> tuple[bytes, int]:
     return data[at:end], end
 
 
-def read_buffer(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read a buffer together with its length, which tells a missing one from an empty one."""
+def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
+    """Read a string and a buffer, which must not be the last field.
+
+    The buffer keeps its length, which tells a missing one from an empty one.
+    """
     size: int = _unpack(data, at)[0]
-    end = at + 4 + size if size > 0 else at + 4
-    if size < -1 or end > len(data):
+    at += 4
+    middle = at + size if size > 0 else at
+    size = _unpack(data, middle)[0]
+    if size < -1:
         raise Refused(MALFORMED)
-    return data[at:end], end
+    end = middle + 4 + size if size > 0 else middle + 4
+    return data[at:middle], data[middle:end], end
 
 
 def read_strings(data: bytes, at: int) -> tuple[list[bytes], int]:

@@ -65,8 +65,8 @@ class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return True
 
 
-def _mark(request: bytes) -> bytes:
-    return request if len(request) <= SHORT else blake2b(request, digest_size=16).digest()
+def _digest(request: bytes) -> bytes:
+    return blake2b(request, digest_size=16).digest()
 
 
 class Session(msgspec.Struct, array_like=True, gc=False):
@@ -100,14 +100,16 @@ class Session(msgspec.Struct, array_like=True, gc=False):
         for change in changes:
             size += 120 + len(change[2])
         if size <= KEPT:
-            self.writes.append(Write(zxid, word, _mark(request), reply, changes, size))
-            self.size += size
-            while self.size > KEPT:
-                self.size -= self.writes.pop(0).size
+            mark, writes = request if len(request) <= SHORT else _digest(request), self.writes
+            writes.append(Write(zxid, word, mark, reply, changes, size))
+            size += self.size
+            while size > KEPT:
+                size -= writes.pop(0).size
+            self.size = size
 
     def repeated(self, tree: Tree, word: bytes, request: bytes) -> bytes | None:
         """Return the reply to the open write that `request` repeats, if there is one."""
-        mark = _mark(request)
+        mark = request if len(request) <= SHORT else _digest(request)
         for write in self.writes:
             if write.zxid > self.seen and (write.word, write.request) == (word, mark):
                 if not write.stands(tree):

@@ -2,9 +2,10 @@
 
 Most nodes are stored as nothing but the reply to getData: the length of the data, the data, and the
 Stat.  A read copies these bytes, and the garbage collector has no object to examine.  A node that
-never changed is shorter still, because its whole Stat follows from its zxid.  The children of a
-node, the nodes of a session and the ends of containers follow from the nodes, so snapshots leave
-them out.
+never changed is shorter still, because its whole Stat follows from its zxid.  Each node lies under
+its name in the *directory* of its parent, so it needs no path of its own and no entry in a list of
+children.  The nodes of a session and the ends of containers follow from the nodes, so snapshots
+leave them out.
 
 Each rule makes its checks in ZooKeeper's order, so that a request with two faults gets the same
 error.
@@ -14,9 +15,9 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
 from typing import Final
-from zlib import crc32
 
 import msgspec
 from sortedcontainers import SortedList
@@ -30,13 +31,13 @@ from comitia.machines.zookeeper.records import (
     CHILDREN,
     CVERSION,
     EPHEMERAL_PARENT,
+    INT,
     LONG,
     MTIME,
     NO_AUTH,
     NO_NODE,
     NODE_EXISTS,
     NOT_EMPTY,
-    OWNER,
     PZXID,
     STAT,
     VERSION,
@@ -45,8 +46,6 @@ from comitia.machines.zookeeper.records import (
     wrapped,
 )
 
-SHARDS: Final = 1024
-_MASK: Final = SHARDS - 1
 CHUNK: Final = 256 << 10
 """The approximate bytes of a chunk of a snapshot."""
 APART: Final = 4096
@@ -56,7 +55,8 @@ TIME_BITS: Final = 20
 CONTAINER: Final = -1
 CONTAINER_MS: Final = 10_000
 """A container is removed this long after its last child."""
-RESERVED: Final = (b"/", b"/zookeeper", b"/zookeeper/config", b"/zookeeper/quota")
+CONFIG: Final = b"/zookeeper/config"
+RESERVED: Final = (b"/", b"/zookeeper", CONFIG, b"/zookeeper/quota")
 """These nodes exist from the start, and cannot be deleted."""
 
 # Kinds of changes; the first four are the types of ZooKeeper's events.
@@ -69,12 +69,15 @@ session takes the place of the path: its connection no longer counts.
 
 _HIGHEST: Final = 0x7FFF_FFFF
 # Views of a Stat that pass on, as bytes, the fields that a change of the data or children keeps.
-_OF_DATA: Final = struct.Struct(">8sq8sqi16si12s")
-_OF_CHILDREN: Final = struct.Struct(">36si16siq")
-_NO_VERSIONS: Final = bytes(12)
+_OF_DATA: Final = struct.Struct(">8s8x8s8xi16si12s").unpack_from
+_WITH_DATA: Final = struct.Struct(">8sq8sqi16si12s").pack
+_OF_CHILDREN: Final = struct.Struct(">36xi4x8s4xi8x").unpack_from
+_NEW_STAT: Final = struct.Struct(">8s8sqq12x8si4x8s").pack
+"""Takes czxid, mzxid, ctime, mtime, owner, length and pzxid."""
+_AROUND_CHILDREN: Final = struct.Struct(">36si16siq")
 _SHORT: Final = 0x80
 """Begins the short form of a node; no length of data begins with this byte."""
-_NO_OWNER: Final = bytes(8)
+NO_OWNER: Final = bytes(8)
 _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
 
@@ -90,12 +93,18 @@ class Special(msgspec.Struct, array_like=True, frozen=True, gc=False):
     negative: bool = False
     """Whether the numbers of sequential children have wrapped: the Stat lacks that bit."""
 
+    def __len__(self) -> int:
+        """Return the bytes that it has in a snapshot, roughly."""
+        return len(self.data) + len(self.acl) + 80
+
 
 Node = bytes | Special
-Shard = dict[bytes, Node]
+Directory = dict[bytes, Node]
+"""The children of one node, by name."""
 
+_NO_CHILDREN: Final[Directory] = {}
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Shard).decode
+_decode = msgspec.msgpack.Decoder(list[tuple[bytes, Directory]]).decode
 
 
 def node_of(
@@ -140,30 +149,13 @@ def is_path(path: bytes) -> bool:
     return path == b"/" or (path[:1] == b"/" and all(map(is_name, path[1:].split(b"/"))))
 
 
-def _shortened(node: Node) -> Node:
-    """Return a node as its shard keeps it.  Equal nodes get equal forms, as digests need."""
-    if not isinstance(node, bytes) or node[-36:-24] != _NO_VERSIONS:
-        return node
-    short = b"%c%b%b" % (_SHORT, node[-68:-60], node[4:-68])
-    return short if _whole(short) == node else node
-
-
 def _whole(short: bytes) -> bytes:
     """Return the node that has this short form."""
-    zxid, data = LONG.unpack_from(short, 1)[0], short[9:]
-    time_ms = zxid >> TIME_BITS
-    return string(data) + STAT.pack(zxid, zxid, time_ms, time_ms, 0, 0, 0, 0, len(data), 0, zxid)
-
-
-def _size(path: bytes, node: Node) -> int:
-    return len(path) + (len(node) - 72 if isinstance(node, bytes) else len(node.data) - 4)
-
-
-def _leave(index: dict[bytes, dict[bytes, None]], key: bytes, path: bytes) -> None:
-    paths = index[key]
-    del paths[path]
-    if not paths:
-        del index[key]
+    zxid, size = short[1:9], len(short) - 9
+    time_ms = LONG.unpack(zxid)[0] >> TIME_BITS
+    return (
+        INT.pack(size) + short[9:] + _NEW_STAT(zxid, zxid, time_ms, time_ms, NO_OWNER, size, zxid)
+    )
 
 
 def _check_version(wanted: int, version: int) -> None:
@@ -180,16 +172,15 @@ class Tree:
         """The identities of the client that writes."""
         self.changes: list[Change] = []
         """The changes that the machine has not passed on yet."""
-        self.children: dict[bytes, dict[bytes, None]] = {}
-        """The paths of the children of each node that has any."""
         self.ephemerals: dict[bytes, dict[bytes, None]] = {}
         """The paths of the nodes of each session that has any."""
         self.size = 0
         """The bytes of all paths and data."""
-        self._shards: list[Shard] = [{} for _ in range(SHARDS)]
-        self._frozen: dict[int, Shard] = {}  # the shards that a snapshot has yet to read
-        self._undo: list[tuple[bytes, Node | None]] | None = None
-        self._old_size = 0
+        self._count = 0
+        # By the path before the last slash: the root lies beside its children, with an empty name.
+        self._directories: dict[bytes, Directory] = {}
+        self._frozen: dict[bytes, Directory] = {}  # those that a snapshot has yet to read
+        self._undo: list[tuple[bytes, bytes, Node | None]] | None = None
         self._ends: dict[bytes, int] = {}  # of containers and nodes with a time to live
         self._queue: SortedList = SortedList()
 
@@ -198,23 +189,25 @@ class Tree:
         """Return the tree of a new cluster."""
         tree = cls()
         for path, children in zip(RESERVED, (1, 2, 0, 0), strict=True):
-            acl = access.READ_ONLY if path == b"/zookeeper/config" else OPEN
+            acl = access.READ_ONLY if path == CONFIG else OPEN
             stat = STAT.pack(0, 0, 0, 0, 0, -children, -1 if acl else 0, 0, 0, children, 0)
-            tree._put(path, node_of(string(b""), stat, acl), None)
+            tree._put(path, node_of(string(b""), stat, acl))
         return tree
 
     def __len__(self) -> int:
-        return sum(map(len, self._shards))
+        return self._count
 
     def get(self, path: bytes) -> Node | None:
         """Return the node at `path`, if there is one."""
-        node = self._shards[crc32(path) & _MASK].get(path)
+        above, slash, name = path.rpartition(b"/")
+        node = self._directories.get(above, _NO_CHILDREN).get(name) if slash else None
         return _whole(node) if isinstance(node, bytes) and node[0] == _SHORT else node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
         """Return the node at `path` if `client` has the permission for it; raises Refused."""
-        node = self._shards[crc32(path) & _MASK].get(path)
-        if node is None:
+        above, slash, name = path.rpartition(b"/")
+        node = self._directories.get(above, _NO_CHILDREN).get(name)
+        if node is None or not slash:
             raise Refused(NO_NODE)
         if isinstance(node, bytes):
             return _whole(node) if node[0] == _SHORT else node
@@ -222,84 +215,106 @@ class Tree:
             raise Refused(NO_AUTH)
         return node
 
+    def children(self, path: bytes) -> Collection[bytes]:
+        """Return the names of the children of a node."""
+        if path == b"/":
+            return [name for name in self._directories[b""] if name]
+        return self._directories.get(path, ()) if path else ()
+
     def below(self, path: bytes) -> Iterator[bytes]:
         """Yield the paths of all descendants of a node, each after its parent."""
         parents = [path]
         while parents:
-            for child in self.children.get(parents.pop(), ()):
-                yield child
-                if child in self.children:
+            parent = parents.pop()
+            start = parent.rstrip(b"/") + b"/"
+            for name in self.children(parent):
+                yield (child := start + name)
+                if child in self._directories:
                     parents.append(child)
 
     # -- the rules; each raises Refused before it changes anything --
 
     def create(
-        self, path: bytes, data: bytes, acl: bytes, sequential: bool, owner: int, life: int
-    ) -> tuple[bytes, bytes]:
-        """Create a node; return its path and Stat."""
+        self, path: bytes, data: bytes, acl: bytes, sequential: bool, owner: bytes, life: int
+    ) -> bytes:
+        """Create a node; return its path."""
         above, slash, name = path.rpartition(b"/")
-        if not slash or b"\0" in path:
+        if not slash or 0 in path:
             raise Refused(BAD_ARGUMENTS)
         acl = access.stored(acl, self.client) if acl else acl
         parent = self.find(above or b"/", self.client, access.CREATE)
-        stat = STAT.unpack(stat_of(parent))
+        cversion, parents_owner, children = _OF_CHILDREN(stat_of(parent))
         # cversion counts creations and deletions, and `children` is their difference.
-        number = (stat[CVERSION] + stat[CHILDREN] & 0xFFFF_FFFF) >> 1
+        number = (cversion + children & 0xFFFF_FFFF) >> 1
         if sequential:
             negative = not isinstance(parent, bytes) and parent.negative
             digits = b"%010d" % (number - 0x8000_0000 * negative)
             path, name = path + digits, name + digits
-        if self.get(path) is not None:
+        if name in self._directories.get(above, ()):
             raise Refused(NODE_EXISTS)
         if above == b"/" or not is_name(name):
             raise Refused(BAD_ARGUMENTS)
-        if stat[OWNER]:
+        if parents_owner != NO_OWNER:
             raise Refused(EPHEMERAL_PARENT)
-        zxid, time_ms = self.zxid, self.time_ms
-        made = STAT.pack(zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, len(data) - 4, 0, zxid)
-        self._put(path, node_of(data, made, acl, life), None)
-        self.changes.append((zxid, CREATED, path, acl))
+        zxid, time_ms, size = LONG.pack(self.zxid), self.time_ms, len(data) - 4
+        plain = owner == NO_OWNER and not (acl or life or data[0]) and len(data) <= APART
+        if plain and time_ms == self.zxid >> TIME_BITS:
+            self._put(path, b"%c%b%b" % (_SHORT, zxid, data[4:]))
+        else:
+            stat = _NEW_STAT(zxid, zxid, time_ms, time_ms, owner, size, zxid)
+            self._put(path, node_of(data, stat, acl, life))
+        self.changes.append((self.zxid, CREATED, path, acl))
         self._count_child(above or b"/", parent, 1, number == _HIGHEST)
-        return path, made
+        return path
 
     def delete(self, path: bytes, version: int) -> None:
         """Delete a node; the permission is that of its parent."""
-        if b"/" not in path or b"\0" in path or path in RESERVED:
+        above, slash, name = path.rpartition(b"/")
+        if not slash or 0 in path or path in RESERVED:
             raise Refused(BAD_ARGUMENTS)
-        self.find(parent_of(path), self.client, access.DELETE)
-        if (node := self.get(path)) is None:
+        parent = self.find(above or b"/", self.client, access.DELETE)
+        if (node := self._directories.get(above, _NO_CHILDREN).get(name)) is None:
             raise Refused(NO_NODE)
         if version != -1:
-            _check_version(version, STAT.unpack(stat_of(node))[VERSION])
-        if path in self.children:
+            short = isinstance(node, bytes) and node[0] == _SHORT
+            _check_version(version, 0 if short else STAT.unpack(stat_of(node))[VERSION])
+        if path in self._directories:
             raise Refused(NOT_EMPTY)
-        self.remove(path)
+        self._remove(path, node, above or b"/", parent)
 
     def remove(self, path: bytes) -> None:
         """Delete a node that exists and has no children, without any check."""
         above = parent_of(path)
         node, parent = self.get(path), self.get(above)
         assert node is not None and parent is not None, path
-        self._put(path, None, node)
+        self._remove(path, node, above, parent)
+
+    def _remove(self, path: bytes, node: Node, above: bytes, parent: Node) -> None:
+        self._put(path, None)
         self.changes.append((self.zxid, DELETED, path, acl_of(node)))
         self._count_child(above, parent, -1)
 
     def set_data(self, path: bytes, data: bytes, version: int) -> bytes:
         """Replace the data of a node; return its Stat."""
-        node = self._existing(path, access.WRITE)
-        czxid, _, ctime, _, was, others, length, rest = _OF_DATA.unpack(stat_of(node))
-        if version != -1:
-            _check_version(version, was)
+        above, slash, name = path.rpartition(b"/")
+        node = self._directories.get(above, _NO_CHILDREN).get(name)
+        if isinstance(node, bytes) and slash and node[0] != _SHORT:
+            czxid, ctime, was, others, length, rest = _OF_DATA(node, -68)
+        else:
+            node = self._existing(path, access.WRITE)
+            czxid, ctime, was, others, length, rest = _OF_DATA(stat_of(node))
+        if version != -1 and version != was:
+            raise Refused(BAD_VERSION)
         zxid, size = self.zxid, len(data) - 4
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
-        made = _OF_DATA.pack(czxid, zxid, ctime, self.time_ms, now, others, size, rest)
-        self.size += size - length
-        if isinstance(node, bytes) and size < APART:
-            self._put(path, data + made, node)
+        made = _WITH_DATA(czxid, zxid, ctime, self.time_ms, now, others, size, rest)
+        if isinstance(node, bytes) and size + 4 <= APART:
+            self._writable(above, name)[name] = data + made
+            self.size += size - length
             self.changes.append((zxid, DATA_CHANGED, path, OPEN))
         else:
             old = parts_of(node)
-            self._put(path, node_of(data, made, old.acl, old.life, old.negative), node)
+            self._put(path, node_of(data, made, old.acl, old.life, old.negative))
             self.changes.append((zxid, DATA_CHANGED, path, old.acl))
         return made
 
@@ -314,7 +329,7 @@ class Tree:
         _check_version(version, stat[AVERSION])
         stat[AVERSION] = wrapped(stat[AVERSION] + 1)
         made = STAT.pack(*stat)
-        self._put(path, node_of(parts.data, made, acl, parts.life, parts.negative), node)
+        self._put(path, node_of(parts.data, made, acl, parts.life, parts.negative))
         self.changes.append((self.zxid, ACL_CHANGED, path, acl))
         return made
 
@@ -332,22 +347,23 @@ class Tree:
 
     def _count_child(self, path: bytes, node: Node, more: int, wraps: bool = False) -> None:
         """The node at `path` has gained or lost a child."""
-        first, was, others, children, _ = _OF_CHILDREN.unpack(stat_of(node))
+        first, was, others, children, _ = _AROUND_CHILDREN.unpack(stat_of(node))
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
-        made = _OF_CHILDREN.pack(first, now, others, children + more, self.zxid)
+        made = _AROUND_CHILDREN.pack(first, now, others, children + more, self.zxid)
         if isinstance(node, bytes) and not wraps:
-            self._put(path, node[:-68] + made, node)
+            above, _, name = path.rpartition(b"/")
+            self._writable(above, name)[name] = node[:-68] + made
             self.changes.append((self.zxid, CHILDREN_CHANGED, path, OPEN))
         else:
             old = parts_of(node)
-            self._put(path, node_of(old.data, made, old.acl, old.life, old.negative ^ wraps), node)
+            self._put(path, node_of(old.data, made, old.acl, old.life, old.negative ^ wraps))
             self.changes.append((self.zxid, CHILDREN_CHANGED, path, old.acl))
 
     # -- all or nothing --
 
     def begin(self) -> int:
         """Remember the old nodes from now on; return the mark for `roll_back`."""
-        self._undo, self._old_size = [], self.size
+        self._undo = []
         return len(self.changes)
 
     def commit(self) -> None:
@@ -357,46 +373,61 @@ class Tree:
     def roll_back(self, mark: int) -> None:
         """Take back the changes since `begin`."""
         undo, self._undo = self._undo or [], None
-        for path, node in reversed(undo):
-            self._put(path, node, self.get(path))
-        self.size = self._old_size
+        for above, name, node in reversed(undo):
+            self._put(b"%b/%b" % (above, name), node)
         del self.changes[mark:]
 
-    # -- the only place that changes a shard, and all that follows from the nodes --
+    # -- the directories, and all that follows from the nodes --
 
-    def _put(self, path: bytes, node: Node | None, old: Node | None) -> None:
-        """Replace `old` by `node`; None stands for no node."""
-        index = crc32(path) & _MASK
-        shard = self._shards[index]
-        if self._frozen and self._frozen.get(index) is shard:
-            shard = self._shards[index] = shard.copy()
+    def _writable(self, above: bytes, name: bytes) -> Directory:
+        """Return the directory in which the node `name` is about to change."""
+        directory = self._directories.get(above)
+        if directory is None:
+            directory = self._directories[above] = {}
+        elif self._frozen and self._frozen.get(above) is directory:
+            directory = self._directories[above] = directory.copy()
         if self._undo is not None:
-            self._undo.append((path, old))
-        if node is None:
-            assert old is not None
-            del shard[path]
-            self._unlink(path, old)
-        else:
-            shard[path] = _shortened(node)
-            if old is None:
-                self._link(path, node)
+            self._undo.append((above, name, directory.get(name)))
+        return directory
+
+    def _put(self, path: bytes, node: Node | None) -> None:
+        """Store `node`, which may be in the short form; None stands for no node."""
+        above, _, name = path.rpartition(b"/")
+        directory = self._writable(above, name)
+        old = directory.get(name)
         if self._ends and path in self._ends:
             self._queue.remove((self._ends.pop(path), path))
-        if isinstance(node, Special) and node.life:
-            self._time(path, node)
+        if node is None:
+            del directory[name]
+            if not directory:
+                del self._directories[above]
+        else:
+            directory[name] = node
+            self._account(path, node, 1, old is None)
+            if isinstance(node, Special) and node.life:
+                self._time(path, node)
+        if old is not None:
+            self._account(path, old, -1, node is None)
 
-    def _link(self, path: bytes, node: Node) -> None:
-        self.size += _size(path, node)
-        if path != b"/":
-            self.children.setdefault(parent_of(path), {})[path] = None
-        if (owner := stat_of(node)[44:52]) != _NO_OWNER:
-            self.ephemerals.setdefault(owner, {})[path] = None
-
-    def _unlink(self, path: bytes, node: Node) -> None:
-        self.size -= _size(path, node)
-        _leave(self.children, parent_of(path), path)
-        if (owner := stat_of(node)[44:52]) != _NO_OWNER:
-            _leave(self.ephemerals, owner, path)
+    def _account(self, path: bytes, node: Node, more: int, for_good: bool) -> None:
+        """Count a node in or out; unless that is `for_good`, another one has its place."""
+        if not isinstance(node, bytes):
+            size, owner = len(node.data) - 4, node.stat[44:52]
+        elif node[0] == _SHORT:
+            size, owner = len(node) - 9, NO_OWNER
+        else:
+            size, owner = len(node) - 72, node[-24:-16]
+        self.size += more * (len(path) + size)
+        self._count += more
+        if owner == NO_OWNER or not for_good:
+            return
+        paths = self.ephemerals.setdefault(owner, {})
+        if more > 0:
+            paths[path] = None
+        else:
+            del paths[path]
+            if not paths:
+                del self.ephemerals[owner]
 
     def _time(self, path: bytes, node: Special) -> None:
         """Note when a container, or a node with a time to live, is removed unless it changes."""
@@ -421,22 +452,20 @@ class Tree:
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the nodes in chunks; the tree must not change meanwhile."""
-        for shard in self._shards:
-            yield from _cut(shard)
+        return _chunks(self._directories.items())
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the present nodes in chunks, while the tree changes; one snapshot at a time."""
-        self._frozen = dict(enumerate(self._shards))
-        return _thawing(self._frozen)
+        self._frozen = self._directories.copy()
+        return _chunks(_thawing(self._frozen))
 
     def restore(self, chunk: bytes, acls: dict[bytes, bytes]) -> None:
         """Add the nodes of a chunk; `acls` has one object for each ACL of the chunks so far."""
-        for path, node in _decode(chunk).items():
-            if isinstance(node, Special):
-                node = msgspec.structs.replace(node, acl=acls.setdefault(node.acl, node.acl))
-            elif node[:1] == bytes((_SHORT,)):
-                node = _whole(node)
-            self._put(path, node, None)
+        for above, nodes in _decode(chunk):
+            for name, node in nodes.items():
+                if isinstance(node, Special):
+                    node = msgspec.structs.replace(node, acl=acls.setdefault(node.acl, node.acl))
+                self._put(b"%b/%b" % (above, name), node)
 
 
 def session_name(number: int) -> bytes:
@@ -444,23 +473,34 @@ def session_name(number: int) -> bytes:
     return LONG.pack(number)
 
 
-def _thawing(frozen: dict[int, Shard]) -> Iterator[bytes]:
+def _thawing(frozen: dict[bytes, Directory]) -> Iterator[tuple[bytes, Directory]]:
     try:
-        for index in range(SHARDS):
-            yield from _cut(frozen[index])
-            del frozen[index]
+        for above in [*frozen]:
+            yield above, frozen[above]
+            del frozen[above]
     finally:
         frozen.clear()  # an abandoned snapshot keeps no memory alive
 
 
-def _cut(shard: Shard) -> Iterator[bytes]:
-    part: Shard = {}
-    size = 0
-    for path, node in shard.items():
-        part[path] = node
-        size += len(path) + (len(node) if isinstance(node, bytes) else len(node.data) + 128)
-        if size > CHUNK:
-            yield _encode(part)
-            part, size = {}, 0
-    if part:
-        yield _encode(part)
+def _pieces(directory: Directory) -> Iterator[tuple[Directory, int]]:
+    """Yield copies of the parts of a directory, with their approximate bytes."""
+    items = iter(directory.items())
+    while piece := dict(islice(items, 256)):
+        if (size := sum(map(len, piece)) + sum(map(len, piece.values()))) <= CHUNK:
+            yield piece, size
+        else:
+            yield from (({name: node}, len(name) + len(node)) for name, node in piece.items())
+
+
+def _chunks(directories: Iterable[tuple[bytes, Directory]]) -> Iterator[bytes]:
+    chunk: list[tuple[bytes, Directory]] = []
+    room = CHUNK
+    for above, directory in directories:
+        for piece, size in _pieces(directory):
+            chunk.append((above, piece))
+            room -= 256 + len(above) + size  # small pieces take time too
+            if room < 0:
+                yield _encode(chunk)
+                chunk, room = [], CHUNK
+    if chunk:
+        yield _encode(chunk)

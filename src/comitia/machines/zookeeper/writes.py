@@ -1,15 +1,13 @@
 """The requests that change the tree, from their bytes to those of their replies.
 
-A request is decoded into a step before it is executed: a multi must be understood as a whole before
-its first step has any effect.
+A request is decoded into its fields before it is executed: a multi must be understood as a whole
+before its first step has any effect.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable
-from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from comitia.machines.zookeeper.access import read_acl
 from comitia.machines.zookeeper.records import (
@@ -21,6 +19,7 @@ from comitia.machines.zookeeper.records import (
     CREATE_TTL,
     DELETE,
     INT,
+    LONG,
     MALFORMED,
     MULTI,
     NO_MORE_STEPS,
@@ -30,99 +29,108 @@ from comitia.machines.zookeeper.records import (
     STEP,
     Refused,
     failed_step,
-    read_buffer,
+    read_path_and_data,
     read_string,
     string,
 )
-from comitia.machines.zookeeper.tree import CONTAINER, Tree
+from comitia.machines.zookeeper.tree import CONTAINER, NO_OWNER, Tree, stat_of
 
-Step = Callable[[Tree, bytes], bytes]
+Fields = tuple[Any, ...]
+"""The decoded fields of a request; the last is the position behind it."""
+Decode = Callable[[bytes, int], Fields]
+Execute = Callable[[Tree, bytes, Fields], bytes]
 """Executes a request for the session of this name; returns the reply or raises Refused."""
-Decoder = Callable[[bytes, int], tuple[Step, int]]
 
 MAX_TTL_MS: Final = (1 << 40) - 1
 _EPHEMERAL, _SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
-_FLAGS_AND_TTL: Final = struct.Struct(">iq")
+_int: Final = INT.unpack_from
 
 
-def _create(operation: int, request: bytes, at: int) -> tuple[Step, int]:
-    path, at = read_string(request, at)
-    data, at = read_buffer(request, at)
+def _of_create(request: bytes, at: int) -> Fields:
+    path, data, at = read_path_and_data(request, at)
     acl, at = read_acl(request, at)
-    if operation == CREATE_TTL:
-        flags, ttl_ms = _FLAGS_AND_TTL.unpack_from(request, at)
-        at += 12
-    else:
-        flags, ttl_ms = INT.unpack_from(request, at)[0], -1
-        at += 4
-
-    def step(tree: Tree, session: bytes) -> bytes:
-        if not (0 < ttl_ms <= MAX_TTL_MS if flags in _TIMED else 0 <= flags <= 4 and ttl_ms < 0):
-            raise Refused(BAD_ARGUMENTS)
-        life = CONTAINER if flags == _CONTAINER else ttl_ms if flags in _TIMED else 0
-        owner = int.from_bytes(session) if flags in _EPHEMERAL else 0
-        made, stat = tree.create(path, data, acl, flags in _SEQUENTIAL, owner, life)
-        return string(made) if operation == CREATE else string(made) + stat
-
-    return step, at
+    return path, data, acl, _int(request, at)[0], -1, at + 4
 
 
-def _versioned(
-    rule: Callable[[Tree, bytes, int], None], request: bytes, at: int
-) -> tuple[Step, int]:
+def _of_create_ttl(request: bytes, at: int) -> Fields:
+    *fields, _, at = _of_create(request, at)
+    return *fields, LONG.unpack_from(request, at)[0], at + 8
+
+
+def _of_path(request: bytes, at: int) -> Fields:
     path, at = read_string(request, at)
-    (version,) = INT.unpack_from(request, at)
-
-    def step(tree: Tree, session: bytes) -> bytes:
-        rule(tree, path, version)
-        return b""
-
-    return step, at + 4
+    return path, _int(request, at)[0], at + 4
 
 
-def _set_data(request: bytes, at: int) -> tuple[Step, int]:
-    path, at = read_string(request, at)
-    data, at = read_buffer(request, at)
-    (version,) = INT.unpack_from(request, at)
-    return lambda tree, session: tree.set_data(path, data, version), at + 4
+def _of_data(request: bytes, at: int) -> Fields:
+    path, data, at = read_path_and_data(request, at)
+    return path, data, _int(request, at)[0], at + 4
 
 
-def _set_acl(request: bytes, at: int) -> tuple[Step, int]:
+def _of_acl(request: bytes, at: int) -> Fields:
     path, at = read_string(request, at)
     acl, at = read_acl(request, at)
-    (version,) = INT.unpack_from(request, at)
-    return lambda tree, session: tree.set_acl(path, acl, version), at + 4
+    return path, acl, _int(request, at)[0], at + 4
 
 
-_CREATES: Final = (CREATE, CREATE2, CREATE_CONTAINER, CREATE_TTL)
-_STEPS: Final[dict[int, Decoder]] = {
-    **{operation: partial(_create, operation) for operation in _CREATES},
-    DELETE: partial(_versioned, Tree.delete),
-    CHECK: partial(_versioned, Tree.check),
-    SET_DATA: _set_data,
-}
-
-
-def _multi(request: bytes, at: int) -> tuple[Step, int]:
-    steps: list[tuple[int, Step]] = []
+def _of_multi(request: bytes, at: int) -> Fields:
+    steps: list[tuple[int, Execute, Fields]] = []
     while True:
         operation, ended, _ = STEP.unpack_from(request, at)
         at += STEP.size
         if ended:
-            return partial(_all_or_none, steps), at
+            return steps, at
         if operation not in _STEPS:
             raise Refused(MALFORMED)
-        step, at = _STEPS[operation](request, at)
-        steps.append((CREATE2 if operation in _CREATES[1:] else operation, step))
+        decode, execute = _STEPS[operation]
+        fields = decode(request, at)
+        at = fields[-1]
+        steps.append((CREATE2 if execute is _create2 else operation, execute, fields))
 
 
-def _all_or_none(steps: list[tuple[int, Step]], tree: Tree, session: bytes) -> bytes:
+def _create(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    path, data, acl, flags, ttl_ms, _ = fields
+    if not (0 < ttl_ms <= MAX_TTL_MS if flags in _TIMED else 0 <= flags <= 4 and ttl_ms < 0):
+        raise Refused(BAD_ARGUMENTS)
+    life = CONTAINER if flags == _CONTAINER else ttl_ms if flags in _TIMED else 0
+    owner = session if flags in _EPHEMERAL else NO_OWNER
+    return string(tree.create(path, data, acl, flags in _SEQUENTIAL, owner, life))
+
+
+def _create2(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    reply = _create(tree, session, fields)
+    made = tree.get(reply[4:])
+    assert made is not None
+    return reply + stat_of(made)
+
+
+def _delete(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    tree.delete(fields[0], fields[1])
+    return b""
+
+
+def _check(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    tree.check(fields[0], fields[1])
+    return b""
+
+
+def _set_data(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    path, data, version, _ = fields
+    return tree.set_data(path, data, version)
+
+
+def _set_acl(tree: Tree, session: bytes, fields: Fields) -> bytes:
+    path, acl, version, _ = fields
+    return tree.set_acl(path, acl, version)
+
+
+def _multi(tree: Tree, session: bytes, fields: Fields) -> bytes:
     """Execute the steps of a multi.  Its reply has no error of its own: each step has one."""
     results: list[bytes] = []
-    mark = tree.begin()
+    steps, mark = fields[0], tree.begin()
     try:
-        for operation, step in steps:
-            results.append(STEP.pack(operation, False, 0) + step(tree, session))
+        for operation, execute, step in steps:
+            results.append(STEP.pack(operation, False, 0) + execute(tree, session, step))
     except Refused as refused:
         tree.roll_back(mark)
         before, after = len(results), len(steps) - len(results) - 1
@@ -130,6 +138,17 @@ def _all_or_none(steps: list[tuple[int, Step]], tree: Tree, session: bytes) -> b
     tree.commit()
     return b"".join(results) + NO_MORE_STEPS
 
+
+_STEPS: Final[dict[int, tuple[Decode, Execute]]] = {
+    CREATE: (_of_create, _create),
+    CREATE2: (_of_create, _create2),
+    CREATE_CONTAINER: (_of_create, _create2),
+    CREATE_TTL: (_of_create_ttl, _create2),
+    DELETE: (_of_path, _delete),
+    CHECK: (_of_path, _check),
+    SET_DATA: (_of_data, _set_data),
+}
+"""The operations that a multi may have."""
 
 WORDS: Final = {
     CREATE: b"CREATE",
@@ -143,7 +162,7 @@ WORDS: Final = {
 }
 """The names of the writes in the log, by operation."""
 
-WRITES: Final[dict[bytes, Decoder]] = {
-    word: (_STEPS | {SET_ACL: _set_acl, MULTI: _multi})[operation]
+WRITES: Final[dict[bytes, tuple[Decode, Execute]]] = {
+    word: (_STEPS | {SET_ACL: (_of_acl, _set_acl), MULTI: (_of_multi, _multi)})[operation]
     for operation, word in WORDS.items()
 }

@@ -5,7 +5,8 @@ Requests are answered in the order of their arrival, and each sees the tree at i
 - Reads wait until the cluster has confirmed that this member's tree is recent.
 - Writes go to the log together.  The machine hands out each reply before it executes the next
   write, and the reads between the two are answered right then.  Reads behind a write need no other
-  confirmation.
+  confirmation.  Only a single write of a client without watches need not be so prompt: no read and
+  no event can get out of order with it.
 
 Replies and events share one buffer, and an event enters it when its change is made.  So a reply
 that sets a watch leaves before the watch's event, and an event leaves before any reply that shows
@@ -88,6 +89,14 @@ log = Journal("comitia")
 class Client(Connection):
     """A connection to a ZooKeeper client."""
 
+    # With all these in its dictionary, each object would need a table of their names.
+    __slots__ = (
+        "_asked_s", "_attachment", "_awaited", "_confirmed", "_first", "_frames", "_leaving",
+        "_out", "_owed", "_renewed_s", "_requests", "_seen", "_serial", "_size", "_speaks_until_s",
+        "_timer", "admitted", "credentials", "door", "identities", "received", "sent", "session",
+        "timeout_s",
+    )  # fmt: skip
+
     def __init__(self, door: Door) -> None:
         super().__init__(door)
         self.door = door
@@ -127,7 +136,7 @@ class Client(Connection):
             self._timer.cancel()
         if not self.admitted and self.session == LONG.pack(self._attachment):
             # Clients without the password must leave no new sessions behind.
-            sender = SENDER.pack(self.session, self._attachment, self._serial, False)
+            sender = SENDER.pack(self.session, self._attachment, self._serial, False, False)
             self.door.backend.write([[b"CLOSE", sender]], 64, nobody)
         self._requests.clear()
         self._out.clear()
@@ -250,16 +259,19 @@ class Client(Connection):
         while requests and self._size < PIECE and not self.closing:
             operation = requests[0][1]
             if not self.admitted and operation not in (PING, AUTH, CLOSE):
-                self._answer(refusal=records.AUTH_REQUIRED)
+                self._reply(self._answer(refusal=records.AUTH_REQUIRED))
             elif operation in _LOGGED:
                 self._submit()
                 break
             elif self._confirmed or operation in (PING, AUTH):
-                self._answer()
+                self._reply(self._answer())
             else:
                 self._awaited, self._asked_s = 1, self.last_s
                 self.door.backend.sync(self._synced)
                 break
+        if self._awaited and not self._out:
+            self.busy = True
+            return
         self._settle()
         if self._frames.fault and not requests and not self.closing:
             self._give_up(self._frames.fault)
@@ -281,10 +293,24 @@ class Client(Connection):
         if type(replies) is GivenUp and replies.behind.reason.passes and self._is_patient():
             self.door.backend.sync(self._synced)
         elif self._answered(replies):
+            self._go_on(self._answer())
+
+    def _go_on(self, frame: bytes) -> None:
+        """The cluster has answered all calls, and `frame` is the reply that has waited for it."""
+        now_s = monotonic()
+        more = self._requests or self._out or self.closing or self._frames.fault
+        if more or now_s >= self._speaks_until_s:
+            self._reply(frame)
             self._confirmed = True
             self._advance()
-            if not self.busy and (self._backlog or self._ended):
-                self.proceed()
+        else:  # as usual, this reply is all there is to do
+            self.received += 1
+            self.sent += 1
+            self.busy = False
+            self.door.latency.add(now_s - self.last_s)
+            self.write(frame)
+        if not self.busy and (self._backlog or self._ended):
+            self.proceed()
 
     def _is_patient(self) -> bool:
         """Return whether the client had better wait for an election than lose its connection."""
@@ -293,6 +319,7 @@ class Client(Connection):
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""
         write, reads, may_repeat = self.door.backend.write, 0, bool(self._seen)
+        prompt = len(self._requests) > 1 or self in self.door.watches.held
         for _, operation, request in self._requests:
             if operation not in _LOGGED:
                 reads += 1
@@ -300,7 +327,7 @@ class Client(Connection):
                     return
                 may_repeat = may_repeat and operation in _SILENT
                 continue
-            sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat)
+            sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat, prompt)
             self._serial += 1
             self._awaited += 1
             if operation == CLOSE:
@@ -311,7 +338,7 @@ class Client(Connection):
             write([command], 64 + len(request) + len(self.credentials), self._written)
 
     def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
-        """The machine has just executed a write, and nothing after it."""
+        """The machine has executed a write and, if that was prompt, nothing after it."""
         if not self._answered(replies):
             return
         reply = replies[0]
@@ -319,31 +346,36 @@ class Client(Connection):
             self.close()
             return
         xid, operation, _ = self._requests.popleft()
-        self._reply(BEFORE_RESULT.pack(len(reply) + 4, xid) + reply)
+        frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
         if self._seen:  # a repeated write has its old zxid, and later ones may follow it
             zxid = LONG.unpack_from(reply)[0]
             self._seen = zxid if zxid < self._attachment else 0
         if operation == CLOSE:
             self.closing, self._speaks_until_s = True, math.inf
         if self._awaited:
+            self._reply(frame)
             while self._requests[0][1] not in _LOGGED:
-                self._answer()
+                self._reply(self._answer())
         else:
-            self._confirmed = True
-            self._advance()
-            if not self.busy and (self._backlog or self._ended):
-                self.proceed()
+            self._go_on(frame)
 
-    def _answer(self, refusal: int = 0) -> None:
-        """Answer the first request from this member's tree, as it is now."""
+    def _answer(self, refusal: int = 0) -> bytes:
+        """Take the first request, and return its reply from this member's tree as it is now."""
         xid, operation, request = self._requests.popleft()
+        tree, error = self.door.machine.tree, 0
         try:
             if refusal:
                 raise Refused(refusal)
             if operation in READS:
-                error, body = 0, self._read(operation, request)
+                path, at = read_string(request, 0)
+                if operation not in _WATCHING or request[at : at + 1] == b"\0":
+                    body = READS[operation](tree, path, self.credentials)
+                elif at < len(request):
+                    body = self._read_and_watch(operation, path)
+                else:
+                    raise Refused(records.MALFORMED)
             else:
-                error, body = 0, LOCAL.get(operation, unknown)(self, request)
+                body = LOCAL.get(operation, unknown)(self, request)
         except FAULTS as fault:
             error, body = code_of(fault), b""
             if error in _LAST or operation not in _ANSWERED:
@@ -351,16 +383,11 @@ class Client(Connection):
         if self._seen and operation not in _SILENT:
             self._seen = 0
         # The zxid must not pass an open write: the client may lose this connection too.
-        zxid = 0 if operation == AUTH else self._seen or self.door.machine.tree.zxid
-        self._reply(REPLY.pack(16 + len(body), xid, zxid, error) + body)
+        zxid = 0 if operation == AUTH else self._seen or tree.zxid
+        return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
-    def _read(self, operation: int, request: bytes) -> bytes:
-        path, at = read_string(request, 0)
+    def _read_and_watch(self, operation: int, path: bytes) -> bytes:
         door = self.door
-        if operation not in _WATCHING or request[at : at + 1] == b"\0":
-            return READS[operation](door.machine.tree, path, self.credentials)
-        if at >= len(request):
-            raise Refused(records.MALFORMED)
         try:
             body = READS[operation](door.machine.tree, path, self.credentials)
         except Refused as refused:

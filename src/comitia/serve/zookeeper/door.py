@@ -20,7 +20,6 @@ from comitia.serve.zookeeper.renewals import Renewals
 from comitia.serve.zookeeper.watches import Watches
 from comitia.serve.zookeeper.words import Latency
 from comitia.service.beside import Beside
-from comitia.service.changes import Changes
 from comitia.service.outcome import NotExecuted
 from comitia.service.port import Port
 from comitia.wire import jute
@@ -51,7 +50,7 @@ class Door(Port["Client"]):
         """The frames of the clients that have gone."""
         self._attached: dict[bytes, Client] = {}
         self._unflushed: list[Client] = []
-        self._changes: Changes | None = None
+        self._follows = False
         self._complained_s = -COMPLAIN_S
 
     async def wait(self, listen: socket.socket) -> None:
@@ -126,10 +125,9 @@ class Door(Port["Client"]):
     # -- changes --
 
     def _follow(self) -> None:
-        if self._changes is None:
-            self.history = History(self.machine.tree.zxid)
-            self._changes = Changes(self.machine)
-            self._changes.read(self._changed)
+        if not self._follows:
+            self._follows, self.history = True, History(self.machine.tree.zxid)
+            self.machine.follow(self._changed)
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
         if changes is None:  # clients come back with their watches, and learn what they missed
