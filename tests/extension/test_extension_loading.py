@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -44,3 +46,12 @@ def test_a_damaged_or_missing_extension_is_named(native, copy: Path) -> None:
     assert described(copy).startswith("not used: it cannot be loaded: ")
     built.unlink()
     assert described(copy).startswith("not used: it was not built")
+
+
+@pytest.mark.peer("objdump")
+def test_the_compiler_has_kept_the_prefetching(native) -> None:
+    """GCC drops a function that only prefetches, and no result shows that."""
+    if not native.PREFETCHES or platform.machine() not in ("x86_64", "aarch64", "arm64"):
+        pytest.skip("this Python or this processor does not prefetch")
+    code = subprocess.check_output(["objdump", "-d", native.__file__], text=True)
+    assert re.search(r"\t(prefetcht0|prfm)\s", code)

@@ -6,6 +6,7 @@
  */
 
 #define SHARDS 1024
+#define GROUP 32 /* commands whose keys are prefetched together */
 
 static PyObject *OK, *INDEXES[SHARDS];
 static uint32_t CRC[256];
@@ -81,6 +82,7 @@ static PyObject *shard_of(const Keyspace *db, const Key *key)
 
 #if PY_VERSION_HEX < 0x030e0000 && !defined(Py_GIL_DISABLED)
 #define PREFETCHES 1
+#define PROBES 3 /* few lookups try more slots */
 
 typedef struct {
     Py_ssize_t references;
@@ -95,40 +97,79 @@ typedef struct {
     PyObject *key, *value;
 } Entry;
 
-/* Returns the address that a lookup of `key` reads in this step, from 0 to 5; NULL for none. */
-static const void *needed(const Keyspace *db, const Key *key, int step)
+/* A lookup on its way through the slots of a table, in CPython's order. */
+typedef struct {
+    const Table *table; /* NULL once it has ended */
+    size_t number, perturb;
+    const Entry *entry;
+} Probe;
+
+static void fetch(const void *address)
 {
-    PyObject *shard = shard_of(db, key);
-    if (step == 0 || !PyDict_CheckExact(shard))
-        return shard;
-    const Table *table = (const Table *)((PyDictObject *)shard)->ma_keys;
-    if (step == 1 || table->kind != 0) /* tables of other kinds have other entries */
-        return table;
+    __builtin_prefetch(address);
+    __asm__ volatile(""); /* otherwise GCC finds no effect, and drops all of the prefetching */
+}
+
+static void fetch_bytes(const PyObject *object)
+{
+    fetch(object);
+    fetch((const void *)((uintptr_t)object + sizeof(PyBytesObject)));
+}
+
+static const void *slot_of(const Probe *probe)
+{
+    const Table *table = probe->table;
+    size_t number = probe->number & (((size_t)1 << table->log2_slots) - 1);
+    return table->slots + (number << (table->log2_slot_bytes - table->log2_slots));
+}
+
+/* Returns the entry in the probe's slot; NULL if there is none. */
+static const Entry *entry_of(const Probe *probe)
+{
+    const Table *table = probe->table;
+    const void *slot = slot_of(probe);
     int wide = table->log2_slot_bytes - table->log2_slots;
-    size_t number = (size_t)key->hash & (((size_t)1 << table->log2_slots) - 1);
-    const void *slot = table->slots + (number << wide);
-    if (step == 2 || wide > 2)
-        return slot;
     int32_t place = wide == 0   ? *(const int8_t *)slot
                     : wide == 1 ? *(const int16_t *)slot
-                                : *(const int32_t *)slot;
+                    : wide == 2 ? *(const int32_t *)slot
+                                : -1;
     if (place < 0 || place >= table->entries)
         return NULL;
-    const Entry *entry = (const Entry *)(table->slots + ((size_t)1 << table->log2_slot_bytes));
-    entry += place;
-    return step == 3 ? (const void *)entry : step == 4 ? entry->key : entry->value;
+    return (const Entry *)(table->slots + ((size_t)1 << table->log2_slot_bytes)) + place;
 }
 
 static void prefetch(const Keyspace *db, const Key *keys, size_t count)
 {
-    for (int step = 0; step <= 5; step++)
-        for (size_t place = 0; place < count; place++) {
-            uintptr_t address = (uintptr_t)needed(db, &keys[place], step);
-            __builtin_prefetch((const void *)address);
-            if (step >= 4) /* the content of bytes follows their header */
-                __builtin_prefetch((const void *)(address + sizeof(PyBytesObject)));
-            __asm__ volatile(""); /* otherwise GCC finds no effect here, and drops the function */
+    Probe probes[GROUP], *probe, *end = probes + count;
+    for (size_t place = 0; place < count; place++)
+        fetch(shard_of(db, &keys[place]));
+    for (size_t place = 0; place < count; place++) {
+        PyObject *shard = shard_of(db, &keys[place]);
+        const void *table = PyDict_CheckExact(shard) ? ((PyDictObject *)shard)->ma_keys : NULL;
+        probes[place] = (Probe){table, (size_t)keys[place].hash, (size_t)keys[place].hash, NULL};
+        fetch(table);
+    }
+    for (int round = 0; round < PROBES; round++) {
+        for (probe = probes; probe < end; probe++)
+            if (probe->table && probe->table->kind == 0) /* other kinds have other entries */
+                fetch(slot_of(probe));
+            else
+                probe->table = NULL;
+        for (probe = probes; probe < end; probe++)
+            fetch(probe->entry = probe->table ? entry_of(probe) : NULL);
+        for (probe = probes; probe < end; probe++) {
+            if (!probe->entry) {
+                probe->table = NULL;
+            } else if (probe->entry->hash == keys[probe - probes].hash) {
+                fetch_bytes(probe->entry->key);
+                fetch_bytes(probe->entry->value);
+                probe->table = NULL;
+            } else {
+                probe->perturb >>= 5;
+                probe->number = 5 * probe->number + probe->perturb + 1;
+            }
         }
+    }
 }
 #else
 #define PREFETCHES 0

@@ -6,7 +6,6 @@
 #include "formats.h"
 #include "keys.h"
 
-#define GROUP 16                 /* commands whose keys are prefetched together */
 #define LONGEST_PORTION (1 << 20) /* bytes: below every limit on the size of a command */
 #define BATCH_NUMBERS 5          /* the fields of `sessions.Batch` before its commands */
 
@@ -350,9 +349,9 @@ static PyObject *parse(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ss
     if (!PyBytes_CheckExact(args[0]) || !PyDict_CheckExact(args[1]))
         Py_RETURN_NONE;
     Reader in = reader_of(args[0]);
-    Packed *self = left(&in) && left(&in) <= LONGEST_PORTION ? new_packed(left(&in), 1) : NULL;
+    Packed *self = left(&in) && left(&in) <= LONGEST_PORTION ? new_packed(left(&in), 16) : NULL;
     while (self && left(&in)) {
-        Head head;
+        Head head = {0};
         uint8_t *out = self->data + self->size;
         int name = translate_command(&in, &out, &head) ? name_of(head) : -1;
         if (name < 0 || !is_allowed(args[1], name, head.words, &self->writes)
@@ -464,6 +463,21 @@ static PyObject *join(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssi
     return bytes;
 }
 
+static PyObject *misses(PyObject *Py_UNUSED(module), PyObject *replies)
+{
+    if (!PyList_CheckExact(replies))
+        Py_RETURN_NONE;
+    Py_ssize_t count = 0;
+    for (Py_ssize_t place = 0; place < PyList_GET_SIZE(replies); place++) {
+        PyObject *reply = PyList_GET_ITEM(replies, place);
+        if (reply == Py_None)
+            count++;
+        else if (reply != OK && !PyBytes_CheckExact(reply) && !PyLong_CheckExact(reply))
+            Py_RETURN_NONE;
+    }
+    return PyLong_FromSsize_t(count);
+}
+
 /* -- The module -- */
 
 static PyModuleDef definition = {
@@ -474,6 +488,7 @@ static PyModuleDef definition = {
         {"parse", (PyCFunction)(void (*)(void))parse, METH_FASTCALL, NULL},
         {"unpack", unpack, METH_O, NULL},
         {"join", (PyCFunction)(void (*)(void))join, METH_FASTCALL, NULL},
+        {"misses", misses, METH_O, NULL},
         {0}},
 };
 

@@ -59,3 +59,6 @@ def unpack(value: bytes, /) -> tuple[int, int, int, int, int, Packed] | None:
 
 def join(replies: Sequence[Any], version: int, /) -> bytes | None:
     """Return `replies` in RESP, if all are OK, strings, None, integers or lists of these."""
+
+def misses(replies: Sequence[Any], /) -> int | None:
+    """Return how many of `replies` are None, if all others are OK, strings or integers."""

@@ -84,6 +84,7 @@ class Host(Delivery):
         self.node, self.protocol, self.id = node, protocol, node.id
         self.storage, self.links, self.application = storage, links, application
         self._codec = StableCodec(type(node))
+        self._loop = asyncio.get_running_loop()  # each look for it costs a system call
         self.timers = Timers(self._on_due)
         self._snapshots = directory / "snapshots"
         self.transfers = Transfers(
@@ -129,7 +130,7 @@ class Host(Delivery):
         self.served: dict[str, Address | None] = {}
         self.passwords: Callable[[], tuple[bytes, ...]] = tuple
         self.on_settled: Callable[[], None] = lambda: None
-        self.failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.failure: asyncio.Future[None] = self._loop.create_future()
 
     async def start(self, listen: Address | socket.socket | None) -> None:
         """Restore the state on disk and begin, once the cluster is founded.
@@ -193,7 +194,7 @@ class Host(Delivery):
         self.clocks.heard(peer, report)
         if self._moments is not None and not self.failure.done():
             self._compare_moments(self._moments, peer, report)
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._loop.time()
         self.compaction.laggards.heard(peer, report.committed, self.applied, now_s)
 
     def _compare_moments(self, moments: Moments, peer: NodeId, report: Report) -> None:
@@ -262,7 +263,7 @@ class Host(Delivery):
         """Run a turn as soon as the present input has been read."""
         if not self._scheduled:
             self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._guarded_turn)
+            self._loop.call_soon(self._guarded_turn)
 
     def request(self, request: Request) -> None:
         """Hand `request` to the node: in the present turn, if there is one, or in the next."""

@@ -14,7 +14,7 @@ from time import monotonic, perf_counter, time
 from types import NoneType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from comitia.extension import Packed
+from comitia.extension import USED, Packed, native
 from comitia.machines.machine import Command, OnReplies
 from comitia.machines.reply import Failure, Reply
 
@@ -200,14 +200,17 @@ class Measures:
                 self.count(name, calls, each_s)
         else:
             commands = self._count_each(commands, each_s)
-        kinds = set(map(type, replies))
+        misses = native.misses(replies) if USED else None
+        if misses is None:
+            kinds = set(map(type, replies))
+            misses = replies.count(None) if reads and NoneType in kinds else 0
+            if Failure in kinds:
+                for command, reply in zip(commands, replies, strict=True):
+                    if isinstance(reply, Failure):
+                        self.failed(command[0], reply)
         if reads:
             self.reads += len(commands)
-            self.misses += replies.count(None) if NoneType in kinds else 0
-        if Failure in kinds:
-            for command, reply in zip(commands, replies, strict=True):
-                if isinstance(reply, Failure):
-                    self.failed(command[0], reply)
+            self.misses += misses
 
     def _count_each(self, commands: Sequence[Command], each_s: float) -> Sequence[Command]:
         """Count `commands` and those that they carry; return them from their names on."""

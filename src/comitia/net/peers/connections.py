@@ -86,6 +86,7 @@ class Sending(asyncio.Protocol):
         self.ready = False
         """Whether the other side accepts frames."""
         self.waiting: list[bytes] = []
+        self._loop = asyncio.get_running_loop()
 
     def queued(self) -> int:
         """Return the bytes that the peer has not received yet, without those of this turn."""
@@ -137,7 +138,7 @@ class Inbound(Sending):
             del strangers[oldest]
             oldest.close()
         strangers[self] = None
-        self._deadline = asyncio.get_running_loop().call_later(GREETING_S, transport.abort)
+        self._deadline = self._loop.call_later(GREETING_S, transport.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._links.strangers.pop(self, None)
@@ -148,7 +149,7 @@ class Inbound(Sending):
 
     def data_received(self, data: bytes) -> None:
         assert self.transport is not None
-        self.heard_s = asyncio.get_running_loop().time()
+        self.heard_s = self._loop.time()
         try:
             for kind, payload in self._reader.feed(data):
                 if self.transport.is_closing():
@@ -226,8 +227,8 @@ class Outbound(Sending):
         """Whether the peer accepts this node's identity; whether it has said anything at all."""
         self.reports = False
         """Whether the peer understands reports."""
-        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.heard_s = asyncio.get_running_loop().time()
+        self.lost: asyncio.Future[None] = self._loop.create_future()
+        self.heard_s = self._loop.time()
         self.taking_s = 0.0
         """When the peer last said that a large message was still arriving."""
         self._pong = b""
@@ -247,7 +248,7 @@ class Outbound(Sending):
 
     def data_received(self, data: bytes) -> None:
         assert self.transport is not None
-        self.heard_s = asyncio.get_running_loop().time()
+        self.heard_s = self._loop.time()
         try:
             for kind, payload in self._reader.feed(data):
                 self._answered(kind, payload)
@@ -290,13 +291,13 @@ class Outbound(Sending):
     @property
     def hung_up(self) -> bool:
         """Return whether the peer, after agreeing on keys, hung up without a message."""
-        silent_s = asyncio.get_running_loop().time() - self.heard_s
+        silent_s = self._loop.time() - self.heard_s
         return self.lost.done() and not self.answered and silent_s < SILENCE_S
 
     def ping(self) -> None:
         """Ask for a sign of life; give up on a peer that has given none for long."""
         assert self.transport is not None
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._loop.time()
         if now_s - self.heard_s > SILENCE_S:
             self.transport.abort()
         elif self.ready:
