@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -176,6 +177,22 @@ def test_a_new_log_is_small_and_grows_by_larger_segments_that_all_count(tmp_path
     used = wal.used_bytes
     wal.forget_before(wal.segment)
     assert wal.used_bytes == wal.end < used
+
+
+@pytest.mark.skipif(not hasattr(os, "posix_fallocate"), reason="this system reserves no room")
+@pytest.mark.parametrize(("size", "zeros"), [(100 << 10, True), (600 << 10, False)])
+def test_no_zeros_are_written_ahead_of_large_frames(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int, zeros: bool
+) -> None:
+    wal, _ = opened(tmp_path, size=2 << 20)
+    writes, write = [], os.write
+    monkeypatch.setattr(os, "write", lambda fd, data: writes.append(fd) or write(fd, data))
+    frames = [change(number, size) for number in range((5 << 20) // size)]
+    for frame in frames:
+        wal.append(frame)
+    wal.close()
+    assert (wal.segment, bool(writes)) == (3, zeros)
+    assert opened(tmp_path)[1] == frames
 
 
 @pytest.mark.slow

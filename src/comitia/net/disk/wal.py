@@ -41,6 +41,10 @@ STOP_BYTES = 32
 """Enough for a frame that marks a clean stop."""
 PART_BYTES = 4 << 20
 """Larger frames are made durable in parts of this size, which shows a slow disk's progress."""
+LARGE_BYTES = 256 << 10
+"""After a segment with frames of this average size, the next one is only reserved: its zeros would
+double the work of the disk, and save little in each sync.
+"""
 _ZEROS = bytes(1 << 20)
 _NAME = re.compile(r"[0-9a-f]{16}\.wal")
 _sync = sync_data
@@ -59,6 +63,8 @@ class Wal:
         self._framing = Framing(identity, 0)
         self._size = self.end = self.segment = 0
         self._sizes: dict[int, int] = {}  # the size of all segments
+        self._frames = 0  # appended to this segment
+        self._large = False  # see LARGE_BYTES
         self.oldest = 1
         self.torn = False
         """Whether `recover` dropped a frame that a crash had cut short."""
@@ -163,7 +169,7 @@ class Wal:
             making.rename(self.spare)
 
     def _make(self, path: Path, size: int) -> None:
-        for _ in _zeroed(path, size):
+        for _ in _zeroed(path, size, written=not self._large):
             self.steps += 1
 
     def _begin(self, id: int, room: int, previous_end: int) -> None:
@@ -186,7 +192,9 @@ class Wal:
 
     def roll(self, room: int = 0) -> None:
         """Continue in a new segment with room for a frame of `room` bytes or more."""
+        self._large = self.end >= self._frames * LARGE_BYTES > 0
         self._begin(self.segment + 1, room, previous_end=self.end)
+        self._frames = 0
 
     def append(self, items: list[Item]) -> int:
         """Make `items` durable as one frame; return its bytes.
@@ -208,6 +216,7 @@ class Wal:
         self._write(frame, self.end)
         _sync(self._fd)
         self.end += len(frame)
+        self._frames += 1
         return len(frame)
 
     def _write(self, data: bytes, offset: int) -> None:
@@ -268,11 +277,16 @@ def _segments(directory: Path) -> list[Path]:
     return sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
 
 
-def _zeroed(path: Path, size: int) -> Iterator[None]:
-    """Write zeros, and yield after each part that is durable."""
+def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
+    """Make a file of zeros, and yield after each part that is durable.
+
+    Unless they must be `written`, it is enough that the file system reserves their room.
+    """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:
-        _reserve(fd, size)
+        if _reserve(fd, size) and not written:
+            sync(fd)
+            return
         for offset in range(0, size, len(_ZEROS)):
             piece = memoryview(_ZEROS)[: size - offset]
             while piece:
@@ -286,15 +300,19 @@ def _zeroed(path: Path, size: int) -> Iterator[None]:
         os.close(fd)
 
 
-def _reserve(fd: int, size: int) -> None:
-    """Reserve room for `size` bytes, so that a full disk reports this before a byte is written."""
+def _reserve(fd: int, size: int) -> bool:
+    """Reserve room for `size` bytes, so that a full disk reports this before a byte is written;
+    return whether the file system can.
+    """
     if not hasattr(os, "posix_fallocate"):
-        return
+        return False
     try:
         os.posix_fallocate(fd, 0, size)
     except OSError as error:
-        if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):  # it cannot reserve space
+        if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
             raise
+        return False
+    return True
 
 
 def _settings(held: Identity, given: Identity) -> str:
