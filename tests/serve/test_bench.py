@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socketserver
 import threading
@@ -13,7 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
+from comitia.cli._load import Load, measure
 from comitia.history.formats.readers import read
+from comitia.net.peers.book import Address
 from comitia.net.ports import free_ports
 
 
@@ -43,9 +46,18 @@ def test_json_has_rates_percentiles_and_errors(port: int) -> None:
         assert row["errors"] == {}
 
 
+def test_a_server_that_is_slower_than_the_measurement_has_a_rate_all_the_same(port: int) -> None:
+    load, at = Load("set 2 x 16", "set", 2, 16), Address("127.0.0.1", port)
+    measured = asyncio.run(measure(load, [at], seconds=0, keys=10, size=1))
+    assert (measured.commands, len(measured.waits_us)) == (16, 1)
+    assert measured.seconds > 0
+
+
 def test_a_recorded_history_holds_every_call(port: int, tmp_path: Path) -> None:
     file = tmp_path / "run.jsonl"
-    said = bench("--target", f"127.0.0.1:{port}", "--record", str(file), "--keys", "2")
+    said = bench(
+        "--target", f"127.0.0.1:{port}", "--record", str(file), "--keys", "2", "--seconds", "0.6"
+    )
     operations = read(file.read_text())
     assert f"{len(operations)} calls on 2 keys, 0 with unknown outcome" in said
     assert {operation.f for operation in operations} == {"read", "write"}

@@ -151,7 +151,10 @@ class _Run:
         """Count an answered batch; return whether to continue."""
         now_s = time.monotonic()
         self.measured.answered += self.load.pipeline
-        if self._begin_s <= now_s < self._end_s:
+        first_is_late = now_s >= self._end_s and not self.measured.commands
+        if first_is_late:  # a rate needs one answer, however slow the server
+            self._seconds = now_s - self._begin_s
+        if first_is_late or self._begin_s <= now_s < self._end_s:
             self.measured.waits_us.append(wait_ns // 1000)
             self.measured.commands += self.load.pipeline
         return now_s < self._end_s
