@@ -47,7 +47,8 @@ from comitia.net.protection import check_protected
 )  # fmt: skip
 @click.option(
     "--timeout-ms", type=click.IntRange(SHORTEST_TIMEOUT_MS), default=TIMEOUT_MS,
-    show_default=True, help="How long a command may wait for the replicas.",
+    envvar="COMITIA_TIMEOUT_MS", show_default=True,
+    help="How long a command may wait for the replicas.",
 )  # fmt: skip
 @click.option(
     "--tls", default="", envvar="COMITIA_TLS", metavar="FOLDER",
