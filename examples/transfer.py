@@ -79,12 +79,15 @@ async def main() -> None:
     parser.add_argument("--data", type=Path, default=Path("transfer-data"))
     parser.add_argument("--two-phase", action="store_true")
     parser.add_argument("--approval", type=Path, help="vote only once this file exists")
+    parser.add_argument("--patience-ms", type=int, default=1000, help="how long votes may take")
     options = parser.parse_args()
     directory = options.data / f"bank{options.node}"
     directory.mkdir(parents=True, exist_ok=True)
     members = dict(enumerate(options.members.split(","), 1))
     bank = Bank(directory / "accounts.json", options.approval)
-    party = Party(options.node, members, directory / "log", bank, two_phase=options.two_phase)
+    patience_ms = options.patience_ms, 2 * options.patience_ms
+    how = {"two_phase": options.two_phase, "patience_ms": patience_ms}
+    party = Party(options.node, members, directory / "log", bank, **how)
     await party.start()
     tell("ready")
     while line := await asyncio.to_thread(sys.stdin.readline):

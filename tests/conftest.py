@@ -6,12 +6,15 @@ Where the program is missing such a test is skipped with the reason; with COMITI
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 from zlib import crc32
 
 import pytest
 from hypothesis import settings
+
+from slowness import PATIENT, steady_variables
 
 # A busy machine is no finding.  CI judges a change, so it tries the same examples each time.
 settings.register_profile("comitia", deadline=None, derandomize="CI" in os.environ)
@@ -43,6 +46,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     config.hook.pytest_deselected(items=list(left_out))
 
 
+def pytest_collection_finish() -> None:
+    """Looking for garbage among all that was collected stops a slow machine for seconds.
+
+    Members, leases and clients in this process would take that for a failure, in whatever test.
+    """
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
     """`-n auto` is more than there are processors: tests often wait for processes and clocks."""
@@ -57,3 +69,28 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
                 if os.environ.get("COMITIA_REQUIRE_PEERS"):
                     pytest.fail(reason)
                 pytest.skip(reason)
+
+
+@pytest.fixture
+def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes wait out a slow disk or an election: for tests in which every command must succeed."""
+    for name, value in PATIENT.items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.fixture
+def steady(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`patience`, and no election because a process is late: for tests that rely on who leads.
+
+    The nodes run the test's parameter `protocol`, or Raft.
+    """
+    parameters = request.node.callspec.params if hasattr(request.node, "callspec") else {}
+    for name, value in steady_variables(parameters.get("protocol", "raft")).items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.fixture
+def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Syncs of this process take no time: for hosts whose test cuts no power, but times them."""
+    for sync in ("os.fsync", "comitia.net.disk.wal._sync"):
+        monkeypatch.setattr(sync, lambda fd: None)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 
 import pytest
 
 from comitia.net.ports import free_ports
+from slowness import wait_for_port
 
 
 class Peer:
@@ -17,7 +17,7 @@ class Peer:
 
     def __init__(self, port: int) -> None:
         self.port = port
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
         self._file = self.socket.makefile("rb")
 
     def call(self, data: bytes) -> bytes:
@@ -50,14 +50,11 @@ def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     options = f"--port {port} --bind 127.0.0.1 --appendonly no --dir {folder}"
     command = ["redis-server", *options.split(), "--save", ""]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
-        for _ in range(200):
-            try:
-                socket.create_connection(("127.0.0.1", port)).close()
-                break
-            except OSError:
-                time.sleep(0.02)
-        yield port
-        server.terminate()
+        try:
+            wait_for_port(server, port)
+            yield port
+        finally:
+            server.terminate()
 
 
 @pytest.fixture

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,6 +14,7 @@ import comitia
 from comitia.coordination import lease
 from comitia.coordination.session import Session
 from comitia.net.ports import free_ports
+from slowness import wait_for_port
 
 
 class Masters:
@@ -31,12 +30,7 @@ class Masters:
         options = f"--port {port} --bind 127.0.0.1 --appendonly no --dir {self._folder}"
         command = ["redis-server", *options.split(), "--save", ""]
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        for _ in range(500):
-            try:
-                socket.create_connection(("127.0.0.1", port)).close()
-                break
-            except OSError:
-                time.sleep(0.02)
+        wait_for_port(process, port)
         return process
 
     def clients(self) -> list[redis.Redis]:

@@ -6,18 +6,10 @@ import signal
 from collections.abc import Iterator
 
 import pytest
-from processes import PATIENT
 
 from redis_peer import redis_server
 
 __all__ = ["redis_server"]
-
-
-@pytest.fixture
-def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes wait out a slow disk or an election: for tests in which every command must succeed."""
-    for name, value in PATIENT.items():
-        monkeypatch.setenv(name, value)
 
 
 @pytest.fixture(autouse=True)

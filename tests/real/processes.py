@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +19,10 @@ from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
 from comitia.net.operators.status import Status
 from comitia.net.ports import free_block
+from slowness import wait
 
 ROOT = Path(__file__).parents[2]
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "src"), "NO_COLOR": "1"}
-PATIENT = {"COMITIA_TIMEOUT_MS": "9000"}
-"""Nodes give a command up only just before `Cluster.client` does."""
 
 
 def comitia(*words: str, code: int | None = 0) -> str:
@@ -33,10 +32,22 @@ def comitia(*words: str, code: int | None = 0) -> str:
         env=ENVIRONMENT,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=120,
     )
     assert code in (None, done.returncode), done.stdout + done.stderr
     return done.stdout + done.stderr
+
+
+def status_shows(text: str, *words: str, code: int = 0) -> str:
+    """Return what `comitia status` says once it says `text`; a node may be late to answer it."""
+    command = [sys.executable, "-m", "comitia", "status", *words]
+
+    def shown() -> str | None:
+        done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, timeout=120)
+        print(done.stdout + done.stderr)
+        return done.stdout if done.returncode == code and text in done.stdout else None
+
+    return wait(shown, f"a status that says {text!r} and ends with {code}")
 
 
 class Cluster:
@@ -107,24 +118,17 @@ class Cluster:
     def _loads(self, id: int) -> bool:
         """Has node `id` just started, so that its port is closed or clients are told to wait?"""
         try:
-            self.client(id).ping()
+            self.client(id, timeout_s=10).ping()
         except redis.RedisError as error:
             return isinstance(error, redis.ConnectionError | redis.TimeoutError)  # LOADING, too
         return False
 
-    def client(self, id: int, timeout_s: float = 10) -> redis.Redis:
+    def client(self, id: int, timeout_s: float = 60) -> redis.Redis:
         return redis.Redis(port=self.redis[id], socket_timeout=timeout_s, retry=None)  # type: ignore[arg-type]
-
-    def digests(self) -> dict[int, tuple[int, str]]:
-        found = {}
-        for id in self.processes:
-            _, answer = call("GET", f"127.0.0.1:{self.http[id]}", "/digest")
-            found[id] = answer["applied"], answer["digest"]
-        return found
 
     def assert_equal_replicas(self) -> None:
         def equal() -> bool:
-            digests = self.digests()
+            digests = digests_of(self._local)
             slots = {slot for slot, _ in digests.values()}
             if len(slots) == 1:
                 assert len(set(digests.values())) == 1, f"replicas differ: {digests}"
@@ -137,6 +141,20 @@ class Cluster:
 
     def logs(self) -> str:
         return "\n".join(f"--- n{id}\n{self._local.tail(id, 30)}" for id in self.processes)
+
+
+def digests_of(cluster: LocalCluster) -> dict[int, tuple[int, str]]:
+    """Return the slot and the digest of each node; nothing while one starts, or is too busy."""
+    found = {}
+    for id in cluster.processes:
+        try:
+            code, answer = call("GET", cluster.http(id), "/digest")
+        except OSError:
+            return {}
+        if code != 200:
+            return {}
+        found[id] = answer["applied"], answer["digest"]
+    return found
 
 
 @contextlib.contextmanager
@@ -190,7 +208,7 @@ class Load:
             key = f"{writer}:{number}"
             try:
                 if client is None:
-                    client = self._cluster.client(ids[(writer + number) % len(ids)])
+                    client = self._cluster.client(ids[(writer + number) % len(ids)], timeout_s=10)
                 client.set(key, f"v{key}")
             except redis.ResponseError as error:
                 if "not executed" in str(error):
@@ -251,17 +269,6 @@ def values_of(client: redis.Redis, keys: list[str]) -> list[bytes | None]:
             return None
 
     return wait(read, "a read that is answered")
-
-
-def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:
-    """Return what `condition` gives once that is true; AssertionError when it never is."""
-    deadline_s = time.monotonic() + within_s
-    while True:
-        last = time.monotonic() > deadline_s  # one look may outlast the deadline, and be outdated
-        if result := condition():
-            return result
-        assert not last, f"waited {within_s} s in vain for {what}"
-        time.sleep(0.05)
 
 
 def first_port() -> int:

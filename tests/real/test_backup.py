@@ -8,18 +8,17 @@ import resource
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
+from processes import digests_of, wait
 from replicated_logs import LOGS
 
 from comitia.net.disk.wal import identity_in
 from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
 
 pytestmark = pytest.mark.usefixtures("patience")
 
@@ -47,7 +46,7 @@ def told(*words: str) -> dict[str, Any]:
 
 
 def client(cluster: LocalCluster, id: int = 1) -> redis.Redis:
-    return redis.Redis(port=cluster.ports[id].redis, socket_timeout=30)
+    return redis.Redis(port=cluster.ports[id].redis, socket_timeout=60)
 
 
 @contextlib.contextmanager
@@ -78,18 +77,7 @@ def restored(data: Path, cluster: str, protocol: str) -> LocalCluster:
 
 
 def digests(cluster: LocalCluster) -> set[str]:
-    found = set()
-    for id in cluster.processes:
-        _, answer = call("GET", cluster.http(id), "/digest")
-        found.add(answer["digest"])
-    return found
-
-
-def eventually(condition: object, within_s: float = 180) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():  # type: ignore[operator]
-        assert time.monotonic() < deadline_s, "it never came to that"
-        time.sleep(0.05)
+    return {digest for _, digest in digests_of(cluster).values()}
 
 
 @pytest.mark.slow
@@ -103,7 +91,7 @@ def test_what_was_acknowledged_before_a_backup_is_in_the_cluster_made_of_it(
     asked.set("soon over", "x", px=1)
     asked.set("long", "x", pxat=4_102_444_800_000)
     with writing(cluster) as acknowledged:
-        eventually(lambda: len(acknowledged) > 100)
+        wait(lambda: len(acknowledged) > 100, "acknowledged writes", 180)
         before = len(acknowledged)
         file = str(tmp_path / "the.backup")
         taken = told("backup", file, "--node", cluster.http(1))
@@ -117,7 +105,7 @@ def test_what_was_acknowledged_before_a_backup_is_in_the_cluster_made_of_it(
     try:
         new.start_all()
         assert {status.node for status in new.wait_until_served()} == {1, 2, 3}
-        assert digests(new) == {taken["digest"]}
+        assert wait(lambda: digests(new), "digests") == {taken["digest"]}
         values = client(new).mget([f"w{number}" for number in range(before)])
         assert values == [b"w%d" % number for number in range(before)]
         assert client(new).get("soon over") is None
@@ -132,13 +120,13 @@ def joins_and_is_equal(cluster: LocalCluster) -> None:
     """One that was not there is sent the whole state, not just the log since the restore."""
     cluster.ports[4] = Ports.free(1)[1]
     cluster.start(4)
-    eventually(lambda: cluster.status(4))
+    wait(lambda: cluster.status(4), "n4")
     leader = cluster.leader()
     assert leader is not None
     address = f"127.0.0.1:{cluster.ports[4].peer}"
     comitia("members", "add", "n4", "--address", address, "--node", cluster.http(leader))
-    eventually(lambda: client(cluster, 4).get("x") == b"new")
-    eventually(lambda: len(digests(cluster)) == 1)
+    wait(lambda: client(cluster, 4).get("x") == b"new", "n4 to catch up")
+    wait(lambda: len(digests(cluster)) == 1, "equal digests")
 
 
 @pytest.mark.slow

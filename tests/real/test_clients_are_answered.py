@@ -63,7 +63,7 @@ def test_what_was_sent_before_the_end_of_sending_is_executed_and_answered(
     cluster: LocalCluster, name: str
 ) -> None:
     count = 10_000
-    with socket.create_connection(("127.0.0.1", cluster.ports[2].redis), timeout=20) as client:
+    with socket.create_connection(("127.0.0.1", cluster.ports[2].redis), timeout=60) as client:
         pipeline = b"".join(b"SET k%d %d\r\n" % (n, n) for n in range(count))
         sending = threading.Thread(
             target=lambda: (client.sendall(pipeline), client.shutdown(socket.SHUT_WR))
@@ -86,7 +86,7 @@ def test_a_node_that_is_stopped_answers_what_it_executed(cluster: LocalCluster, 
 
     def load(number: int) -> None:
         client = clients[number]
-        client.settimeout(20)
+        client.settimeout(60)
         try:
             while True:
                 client.sendall(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")
@@ -102,7 +102,7 @@ def test_a_node_that_is_stopped_answers_what_it_executed(cluster: LocalCluster, 
     while sum(answered) < 500 and any(thread.is_alive() for thread in threads):
         threads[0].join(0.01)
     cluster.processes[2].terminate()
-    assert cluster.processes.pop(2).wait(10) == 0
+    assert cluster.processes.pop(2).wait(60) == 0
     for thread in threads:
         thread.join()
     counted = redis.Redis(port=cluster.ports[1].redis).get("n")

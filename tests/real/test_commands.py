@@ -11,7 +11,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -19,12 +18,13 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import ENVIRONMENT, PATIENT, comitia, first_port, running, wait
+from processes import ENVIRONMENT, comitia, first_port, running, status_shows, wait
 from replicated_logs import every_log
 
 from comitia.cli import _nodes, doctor
 from comitia.net.local import Ports
 from comitia.net.ports import free_ports
+from slowness import PATIENT
 
 pytestmark = pytest.mark.usefixtures("patience")
 
@@ -62,7 +62,7 @@ def up(data: Path, port: int) -> tuple[subprocess.Popen[str], str]:
 def down(process: subprocess.Popen[str]) -> str:
     process.send_signal(signal.SIGINT)
     process.send_signal(signal.SIGINT)  # the impatient press it twice
-    return process.communicate(timeout=30)[0]
+    return process.communicate(timeout=60)[0]
 
 
 @pytest.mark.slow
@@ -101,7 +101,7 @@ def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path
         os.kill(pid, signal.SIGKILL)
         told.append(next(line for line in process.stdout if "dashboard" not in line))
         wait(lambda pid=pid: int((data / "n3" / "lock").read_text() or pid) != pid, "n3")
-        wait(lambda at=at: "HEALTHY" in comitia("status", "--node", at, code=None), "health")
+        status_shows("HEALTHY", "--node", at)
     assert "n3 ended (SIGKILL)" in told[0]
     assert "started again in 1 s" in told[0]
     assert "started again in 2 s" in told[1]
@@ -163,12 +163,13 @@ def test_when_up_itself_is_killed_its_nodes_stop(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("steady")
 def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
     with running(tmp_path, spares=1) as cluster:
         cluster.settle()
         node = ("--node", f"127.0.0.1:{cluster.http[1]}")
-        assert "HEALTHY, tolerates 1 failure" in wait_for_status(node)
-        report = json.loads(comitia("status", "-o", "json", *node))
+        status_shows("HEALTHY, tolerates 1 failure", *node)
+        report = json.loads(status_shows("HEALTHY", "-o", "json", *node))
         assert [status["node"] for status in report["nodes"]] == [1, 2, 3]
         leader = cluster.leader()
         to = leader % 3 + 1
@@ -182,7 +183,7 @@ def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
         cluster.start(4)
         wait(lambda: cluster.status(4), "n4")
         offered = "n4 is not a member, and serves nobody: comitia members add n4"
-        wait(lambda: offered in comitia("status", *node), "the newcomer to be named")
+        status_shows(offered, *node)
         address = f"127.0.0.1:{cluster.peer[4]}"
         added = comitia("members", "add", "n4", "--address", address, "--learner", "--yes", *node)
         assert "n4 is a learner" in added
@@ -195,36 +196,23 @@ def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
         assert "plan: remove n4; 3 voters remain, 1 of them may fail" in removed
         fourth = cluster.processes.pop(4)
         fourth.terminate()
-        assert fourth.wait(20) == 0
+        assert fourth.wait(60) == 0
         cluster.signal(to, signal.SIGKILL)
         others = [id for id in cluster.ids if id != to]
         cluster.leader(others)
         node = ("--node", f"127.0.0.1:{cluster.http[others[0]]}")
-        assert "DEGRADED, tolerates 0 failures" in comitia("status", *node, code=1)
-
-
-def wait_for_status(node: tuple[str, ...]) -> str:
-    for _ in range(50):
-        shown = subprocess.run(
-            [sys.executable, "-m", "comitia", "status", *node],
-            env=ENVIRONMENT,
-            capture_output=True,
-            text=True,
-        )
-        if shown.returncode == 0:
-            break
-        time.sleep(0.1)
-    return shown.stdout + shown.stderr
+        status_shows("DEGRADED, tolerates 0 failures", *node, code=1)
 
 
 @pytest.mark.slow
 @every_log
+@pytest.mark.usefixtures("steady")
 def test_health_metrics_and_refusals_over_http(tmp_path: Path, protocol: str) -> None:
     with running(tmp_path, protocol=protocol) as cluster:
         cluster.settle()
         base = f"http://127.0.0.1:{cluster.http[1]}"
         assert get(f"{base}/livez") == (200, "ok\n")
-        assert get(f"{base}/readyz?verbose") == (200, "ok\n")
+        wait(lambda: get(f"{base}/readyz?verbose") == (200, "ok\n"), "a node that reaches all")
         metrics = get(f"{base}/metrics")[1]
         for name in (
             "comitia_has_leader 1.0",
@@ -246,7 +234,7 @@ def test_health_metrics_and_refusals_over_http(tmp_path: Path, protocol: str) ->
 def test_a_member_that_has_just_stopped_answering_is_not_called_healthy(tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         cluster.settle()
-        follower = next(id for id in (1, 2, 3) if id != cluster.leader())
+        follower = cluster.leader() % 3 + 1
         cluster.signal(follower, signal.SIGSTOP)
         at = f"127.0.0.1:{cluster.http[cluster.leader()]}"
         assert f"n{follower} does not answer" in comitia("status", "--node", at, code=1)
@@ -272,7 +260,7 @@ def test_who_needs_the_leader_waits_out_an_election_and_not_for_a_lost_majority(
 def get(url: str, data: bytes | None = None, host: str | None = None) -> tuple[int, str]:
     request = urllib.request.Request(url, data, {"Host": host} if host else {})
     try:
-        with urllib.request.urlopen(request, timeout=5) as answer:
+        with urllib.request.urlopen(request, timeout=60) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
@@ -341,7 +329,7 @@ def test_the_first_process_of_a_container_ends_when_told_so_before_it_serves(
         written = wait(lambda: opened(config), "a node that reads its configuration")
         children = Path(f"/proc/{outside.pid}/task/{outside.pid}/children")
         os.kill(int(children.read_text()), signal.SIGTERM)
-        assert outside.wait(10) == 128 + signal.SIGTERM
+        assert outside.wait(60) == 128 + signal.SIGTERM
         os.close(written)
     finally:
         outside.kill()

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
-from processes import Cluster, Load, comitia, running, wait
+from processes import Cluster, Load, running, status_shows, wait
 from replicated_logs import every_log
 
 from comitia.net.operators.remote import call
@@ -61,8 +61,7 @@ def test_a_leader_whose_disk_hangs_answers_operators_and_another_leads(
             assert asked(cluster, leader, "/readyz")[0] == 503
             assert asked(cluster, leader, "/livez")[0] == 200
             node = ("--node", f"127.0.0.1:{cluster.http[others[0]]}")
-            shown = "".join(comitia("status", *node, code=1).split())
-            assert "DEGRADED" in shown
+            shown = "".join(status_shows("DEGRADED", *node, code=1).split())
             assert f"n{leader}:thedisktakesnowrites" in shown
             flag.unlink()
             cluster.settle()

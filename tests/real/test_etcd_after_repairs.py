@@ -73,6 +73,7 @@ def test_clients_that_have_seen_more_than_a_backup_holds_are_told_to_begin_again
             assert before < seen < 2**53
 
 
+@pytest.mark.usefixtures("steady")
 def test_a_member_that_was_removed_ends_watches_that_did_not_ask_for_a_leader(
     tmp_path: Path,
 ) -> None:

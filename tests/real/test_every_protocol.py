@@ -9,6 +9,7 @@ import urllib.request
 
 import pytest
 import redis
+from processes import status_shows
 from replicated_logs import on_a_cluster_of_every_log
 
 from comitia.cli import doctor
@@ -37,7 +38,7 @@ def ask(cluster: LocalCluster, *words: str, code: int = 0) -> str:
 
 
 def metrics(cluster: LocalCluster, id: int) -> dict[str, float]:
-    with urllib.request.urlopen(f"http://{cluster.http(id)}/metrics", timeout=5) as answer:
+    with urllib.request.urlopen(f"http://{cluster.http(id)}/metrics", timeout=60) as answer:
         lines = answer.read().decode().splitlines()
     pairs = (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
     return {name: float(value) for name, value in pairs}
@@ -45,15 +46,17 @@ def metrics(cluster: LocalCluster, id: int) -> dict[str, float]:
 
 @pytest.mark.slow
 @on_a_cluster_of_every_log
+@pytest.mark.usefixtures("steady")
 def test_a_log_is_looked_at_and_led_by_whom_the_operator_wants(
     cluster: LocalCluster, protocol: str
 ) -> None:
     leader = cluster.leader()
     assert leader is not None
     redis.Redis(port=cluster.ports[1].redis).set("x", "1")
-    report = json.loads(ask(cluster, "status", "-o", "json"))
+    node = ("--node", cluster.http(1))
+    report = json.loads(status_shows("HEALTHY", "-o", "json", *node))
     assert report["verdict"] == "HEALTHY"
-    assert {node["protocol"] for node in report["nodes"]} == {protocol}
+    assert {each["protocol"] for each in report["nodes"]} == {protocol}
     members = json.loads(ask(cluster, "members", "list", "-o", "json"))
     assert members == [
         {"node": f"n{i}", "role": "voter", "address": f"127.0.0.1:{cluster.ports[i].peer}"}
@@ -77,7 +80,7 @@ def test_a_log_is_looked_at_and_led_by_whom_the_operator_wants(
     assert "n9" in ask(cluster, "members", "remove", "n9", "--yes", code=1)
     assert "n9" in ask(cluster, "leader", "transfer", "n9", code=1)
     cluster.kill(3 if to != 3 else 2)
-    assert "DEGRADED, tolerates 0 failures" in ask(cluster, "status", code=1)
+    status_shows("DEGRADED, tolerates 0 failures", *node, code=1)
     cluster.kill(to if to != 1 else ({2, 3} & set(cluster.processes)).pop())
     assert "NOT SERVING" in ask(cluster, "status", code=1)
 
@@ -89,9 +92,10 @@ def test_without_a_leader_a_cluster_is_healthy_and_says_that_nobody_leads(
 ) -> None:
     redis.Redis(port=cluster.ports[1].redis).set("x", "1")
     assert cluster.leader() is None
-    report = json.loads(ask(cluster, "status", "-o", "json"))
+    node = ("--node", cluster.http(1))
+    report = json.loads(status_shows("HEALTHY", "-o", "json", *node))
     assert (report["verdict"], report["tolerates"]) == ("HEALTHY", 1)
-    assert f"{name} · HEALTHY" in ask(cluster, "status")
+    status_shows(f"{name} · HEALTHY", *node)
     members = json.loads(ask(cluster, "members", "list", "-o", "json"))
     assert [row["node"] for row in members] == ["n1", "n2", "n3"]
     nobody = f"{name} has no leader: every member serves by itself"
@@ -104,7 +108,7 @@ def test_without_a_leader_a_cluster_is_healthy_and_says_that_nobody_leads(
     assert counted["comitia_has_leader"] == 0
     assert counted["comitia_link_sent_bytes_total"] > 0
     cluster.kill(3)
-    assert "DEGRADED, tolerates 0 failures" in ask(cluster, "status", code=1)
+    status_shows("DEGRADED, tolerates 0 failures", *node, code=1)
     cluster.kill(2)
     assert "NOT SERVING" in ask(cluster, "status", code=1)
 

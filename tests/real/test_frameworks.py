@@ -22,14 +22,16 @@ from typing import Any
 import pytest
 import redis
 import redis.asyncio
-from processes import Cluster, running
+from processes import Cluster, serving
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running(tmp_path_factory.mktemp("cluster")) as cluster:
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    cluster._local.settings["timeout_ms"] = "4500"  # after 5 s, redis-py repeats a command
+    with serving(cluster):
         yield cluster
         cluster.settle()
         cluster.assert_equal_replicas()
@@ -47,7 +49,7 @@ def port(cluster: Cluster) -> Iterator[int]:
     cluster.start(leader)
 
 
-def patiently(act: Callable[[], Any], patience_s: float = 30) -> Any:
+def patiently(act: Callable[[], Any], patience_s: float = 60) -> Any:
     """Return what `act` returns once it is neither false nor an error."""
     deadline_s = time.monotonic() + patience_s
     while True:
@@ -114,7 +116,7 @@ def test_a_lock_has_one_owner_at_a_time(lock: Callable[[int], Turns], port: int)
     def work(worker: int) -> None:
         acquire, release = lock(port)
         end_s = time.monotonic() + 3
-        while time.monotonic() < end_s:
+        while time.monotonic() < end_s or sum(turns) <= 20 or not turns[worker]:
             held = patiently(acquire)
             inside.append(worker)
             time.sleep(0.002)
@@ -165,7 +167,7 @@ async def take_locks(port: int) -> int:
     held = 0
     async with redis.asyncio.Redis(port=port) as client:
         end_s = time.monotonic() + 3
-        while time.monotonic() < end_s or not held:
+        while time.monotonic() < end_s or held <= 20:
             with suppress(redis.RedisError):
                 async with client.lock("asyncio", timeout=3) as lock:
                     await lock.extend(1)
@@ -181,7 +183,7 @@ async def take_locks_of_aiocache(port: int) -> int:
     cache = aiocache.Cache(aiocache.Cache.REDIS, endpoint="127.0.0.1", port=port)
     turns = 0
     end_s = time.monotonic() + 3
-    while time.monotonic() < end_s or not turns:
+    while time.monotonic() < end_s or turns <= 20:
         with suppress(redis.RedisError):
             async with RedLock(cache, "page", lease=10):
                 assert await cache.exists("page-lock")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import Cluster, Load, comitia, running, serving, wait
+from processes import Cluster, Load, comitia, running, serving, status_shows, wait
 from replicated_logs import every_log
 
 
@@ -49,6 +49,7 @@ def test_a_leader_whose_files_can_grow_no_more_makes_room_for_another_and_comes_
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_nodes_whose_folders_were_removed_take_no_more_writes_and_can_be_backed_up(
     tmp_path: Path,
 ) -> None:
@@ -96,6 +97,7 @@ def mount(where: Path, options: str) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to mount small disks")
 @every_log
+@pytest.mark.usefixtures("steady")
 def test_a_leader_without_room_hands_over_and_writes_go_on_through_every_member(
     tmp_path: Path, protocol: str
 ) -> None:
@@ -106,7 +108,7 @@ def test_a_leader_without_room_hands_over_and_writes_go_on_through_every_member(
         if cluster.leader() != 1:
             comitia("leader", "transfer", "n1", *node)
         with Load(cluster) as load:
-            client = cluster.client(2, timeout_s=30)
+            client = cluster.client(2)
             for number in range(100_000):  # until its second segment is its last
                 if (s := cluster.status(1)) is not None and s.disk is not None:
                     break
@@ -116,7 +118,7 @@ def test_a_leader_without_room_hands_over_and_writes_go_on_through_every_member(
             load.more(100)
         for id in cluster.ids:
             assert cluster.client(id).set("x", id)
-        assert "DEGRADED, tolerates 0 failures" in comitia("status", *node, code=1)
+        status_shows("DEGRADED, tolerates 0 failures", *node, code=1)
         load.assert_nothing_lost()
 
 

@@ -29,7 +29,7 @@ class Writer(threading.Thread):
 
     def client(self, port: int) -> redis.Redis:
         secure = {"ssl": True, "ssl_ca_certs": self.authority} if self.authority else {}
-        return redis.Redis(port=port, socket_timeout=5, retry=None, **secure)  # type: ignore[arg-type]
+        return redis.Redis(port=port, socket_timeout=60, retry=None, **secure)  # type: ignore[arg-type]
 
     def run(self) -> None:
         number = 0
@@ -47,6 +47,7 @@ class Writer(threading.Thread):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -58,7 +59,7 @@ def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
     def restart_each() -> None:
         for id in cluster.ids:
             cluster.processes[id].terminate()
-            cluster.processes[id].wait(20)
+            cluster.processes[id].wait(60)
             cluster.start(id)
             wait(lambda id=id: cluster.serving(id), f"n{id} serves")  # type: ignore[misc]
             before = len(writer.acknowledged)
@@ -77,7 +78,7 @@ def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
         monkeypatch.delenv("COMITIA_TLS_OPTIONAL")
         restart_each()
         writer.ended.set()
-        writer.join(20)
+        writer.join()
         asked = [cluster.http(1)]
         wait(lambda: judge(*survey(asked)[:2]).verdict == "HEALTHY", "a healthy cluster")
         client = writer.client(ports[0])

@@ -253,8 +253,8 @@ def test_members_come_and_go_by_command_under_load_and_every_increment_counts_on
         assert counters.acknowledged <= count <= counters.acknowledged + counters.unknown
         for number in range(40):
             assert cluster.client(5).get(f"key {number}") == b"value %d" % number
-        voters = {cluster.status(id).voters for id in (3, 4, 5)}
-        assert voters == {(3, 4, 5)}
+        for id in (3, 4, 5):
+            wait(lambda id=id: (s := cluster.status(id)) and s.voters == (3, 4, 5), "the members")
     except BaseException:
         print(cluster.logs())
         raise

@@ -74,7 +74,7 @@ class Clients:
             return sum((each.type, each.f) == ("ok", "write") for each in self._recorder.events)
 
         enough = answered() + count
-        wait(lambda: answered() >= enough, "answered writes", 30)
+        wait(lambda: answered() >= enough, "answered writes")
 
     def verdict(self) -> Verdict:
         return check(operations(self._recorder.events), Register())
@@ -89,10 +89,10 @@ def ask(call: Callable[[], object]) -> object:
         raise
 
 
-def disturb(cluster: Cluster, rounds: int) -> None:
+def disturb(cluster: Cluster, clients: Clients, rounds: int) -> None:
     """Kill or pause the leader, or whoever it is, again and again."""
     for round in range(rounds):
-        time.sleep(0.4)
+        clients.more()
         id = cluster.leader() if round % 3 else cluster.ids[round % 3]
         if round % 2:
             cluster.signal(id, signal.SIGSTOP)
@@ -112,7 +112,7 @@ def test_clients_are_served_linearizably_through_kills_and_pauses(
 ) -> None:
     with running(tmp_path, reads, protocol) as cluster:
         with Clients(cluster) as clients:
-            disturb(cluster, rounds(protocol, 8, 4))
+            disturb(cluster, clients, rounds(protocol, 8, 4))
         verdict = clients.verdict()
         assert verdict, str(verdict)
         assert len(verdict.history) > rounds(protocol, 300, 100)

@@ -31,6 +31,7 @@ def add(cluster: Cluster, id: int, at: str) -> None:
 
 @pytest.mark.slow
 @every_log
+@pytest.mark.usefixtures("steady")
 def test_a_member_without_its_disk_is_replaced_under_load_and_the_new_one_leads(
     tmp_path: Path, protocol: str
 ) -> None:
@@ -47,11 +48,8 @@ def test_a_member_without_its_disk_is_replaced_under_load_and_the_new_one_leads(
             wait(lambda: cluster.status(4), "n4")
             add(cluster, 4, at)
             cluster.ids = [leader, other, 4]
-            for _ in range(5):  # n4 may be too late on a busy machine: then who led goes on
-                told = comitia("leader", "transfer", "n4", "--node", at, code=None)
-                if "n4 leads" in told:
-                    break
-            assert "n4 leads" in told
+            transfer = ("leader", "transfer", "n4", "--node", at)  # refused while n4 lags
+            wait(lambda: "n4 leads" in comitia(*transfer, code=None), "n4 as leader")
             load.more()
             cluster.signal(leader, signal.SIGKILL)
             load.more()  # n4 and the other are enough, so n4 holds everything

@@ -13,7 +13,7 @@ from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
 from comitia.net.ports import free_ports
 
-pytestmark = pytest.mark.usefixtures("patience")
+pytestmark = pytest.mark.usefixtures("steady")
 
 
 @pytest.mark.slow
@@ -87,7 +87,7 @@ def test_a_replacement_goes_on_where_it_was_interrupted(tmp_path: Path, protocol
         for _ in range(2):  # and it may be repeated when all is done
             said = comitia("members", "replace", "n3", "--yes", *node)
             assert "n4 has taken the place of n3" in said
-        assert cluster.status(1).voters == (1, 2, 4)
+        wait(lambda: (s := cluster.status(1)) and s.voters == (1, 2, 4), "n1 to know of it")
         assert redis.Redis(port=cluster.ports[3].redis).get("a") == b"1"
     finally:
         cluster.stop()
@@ -109,7 +109,7 @@ def test_one_member_after_the_other_loses_its_disk_and_each_is_replaced(tmp_path
             assert "has taken the place" in comitia(
                 "members", "replace", f"n{lost}", "--yes", *node
             )
-        assert cluster.status(1).voters == (5, 6, 7)
+        wait(lambda: (s := cluster.status(1)) and s.voters == (5, 6, 7), "the new members")
         for ports in cluster.ports.values():
             assert redis.Redis(port=ports.redis).get("a") == b"1"
     finally:

@@ -15,7 +15,18 @@ from typing import Any
 
 import pytest
 import redis
-from processes import ENVIRONMENT, Cluster, Load, comitia, first_port, running, serving, wait
+from processes import (
+    ENVIRONMENT,
+    Cluster,
+    Load,
+    comitia,
+    first_port,
+    running,
+    serving,
+    status_shows,
+    values_of,
+    wait,
+)
 from test_linearizable import Clients
 from test_redis_py import differences
 
@@ -26,6 +37,7 @@ from comitia.net.peers.keyring import CLIENT, Keyring
 from comitia.net.ports import free_ports
 from comitia.serve.verified.client import Client, Refused
 from comitia.serve.verified.process import Settings
+from slowness import PATIENT
 
 
 @pytest.mark.slow
@@ -63,7 +75,7 @@ class Gated(Cluster):
             self._local.programs[id] = (str(Path(__file__).parent / "liar.py"), attacks)
         self.gateway = LocalGateway(self._local, free_ports(1)[0])
 
-    def client(self, id: int, timeout_s: float = 10) -> redis.Redis:
+    def client(self, id: int, timeout_s: float = 60) -> redis.Redis:
         return redis.Redis(port=self.gateway.port, socket_timeout=timeout_s, retry=None)  # type: ignore[arg-type]
 
     def leader(self, among: list[int] | None = None) -> int:
@@ -106,7 +118,10 @@ def test_redis_py_gets_the_same_as_of_redis_while_one_replica_lies(
 ) -> None:
     with serving(cluster := patient(tmp_path, liars={1: "all"})):
         ports = [cluster.gateway.port, redis_server]
-        both = [redis.Redis(port=port, single_connection_client=True) for port in ports]
+        both = [
+            redis.Redis(port=port, socket_timeout=60, single_connection_client=True)
+            for port in ports
+        ]
         for client in both:
             client.flushall()
         # A gateway knows neither how many keys there are, nor what is published: it says so.
@@ -150,7 +165,7 @@ def test_large_values_of_several_clients_are_written_whatever_was_written_before
     with serving(cluster := patient(tmp_path)), ThreadPoolExecutor(4) as threads:
 
         def write(number: int) -> bool:
-            client = cluster.client(1, timeout_s=60)
+            client = cluster.client(1)
             sizes = [1 << 20, 1 << 19, 4 << 20, 10]
             return all(client.set(f"k{number}", bytes(size)) for size in sizes * 2)
 
@@ -160,7 +175,7 @@ def test_large_values_of_several_clients_are_written_whatever_was_written_before
 @pytest.mark.slow
 def test_replies_longer_than_any_message_are_refused_and_stop_no_replica(tmp_path: Path) -> None:
     with serving(cluster := patient(tmp_path)):
-        client = cluster.client(1, timeout_s=60)
+        client = cluster.client(1)
         client.set("x", bytes(4 << 20))
         for ask in (
             client.mget,
@@ -216,10 +231,10 @@ def test_up_serves_clients_by_a_gateway_and_no_replica_writes_by_itself(tmp_path
     port = first_port()
     words = ["up", "--protocol", "pbft", "--data", str(tmp_path / "data"), "--port", str(port)]
     with subprocess.Popen(
-        [sys.executable, "-m", "comitia", *words], env=ENVIRONMENT, stdout=subprocess.PIPE
+        [sys.executable, "-m", "comitia", *words], env=ENVIRONMENT | PATIENT, stdout=subprocess.PIPE
     ) as up:
         try:
-            client = redis.Redis(port=port, socket_timeout=10)
+            client = redis.Redis(port=port, socket_timeout=60)
             wait(lambda: answered(client), "the gateway")
             assert client.incr("x") == 1
             with client.pipeline() as pipe:
@@ -232,7 +247,7 @@ def test_up_serves_clients_by_a_gateway_and_no_replica_writes_by_itself(tmp_path
                 assert (tmp_path / f"data/keys/n{id}.pem").stat().st_mode & 0o77 == 0
         finally:
             up.terminate()
-        assert up.wait(30) == 0
+        assert up.wait(60) == 0
 
 
 def refusal(ask: Callable[[], object]) -> str:
@@ -298,7 +313,7 @@ def test_a_second_gateway_needs_a_key_of_its_own_which_the_replicas_take_over(
                 client = redis.Redis(port=port, socket_timeout=10)
                 wait(lambda: answered(client), "the second gateway")
                 wait(lambda: written(client), "the replicas to take over its key")
-                assert cluster.client(1).get("x") == b"1"
+                assert values_of(cluster.client(1), ["x"]) == [b"1"]
             finally:
                 second.terminate()
 
@@ -315,8 +330,8 @@ def test_status_names_a_replica_that_was_caught_in_a_lie(tmp_path: Path) -> None
     with serving(cluster := patient(tmp_path, liars={1: "both"})):
         for number in range(20):
             cluster.client(1).set(f"k{number}", "x")
-        status = comitia("status", "--node", f"127.0.0.1:{cluster.http[2]}", code=1)
-        assert "n1 lies: it gave two batches one sequence number" in status
+        caught = "n1 lies: it gave two batches one sequence number"
+        status_shows(caught, "--node", f"127.0.0.1:{cluster.http[2]}", code=1)
 
 
 @pytest.mark.slow

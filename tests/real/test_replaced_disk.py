@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from processes import Cluster, Load, comitia, running, wait
+from processes import Cluster, Load, comitia, running, status_shows, wait
 from replicated_logs import every_log
 
 from comitia.net.operators.remote import call
@@ -17,6 +17,7 @@ pytestmark = pytest.mark.usefixtures("patience")
 
 @pytest.mark.slow
 @every_log
+@pytest.mark.usefixtures("steady")
 def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
     tmp_path: Path, protocol: str
 ) -> None:
@@ -31,9 +32,8 @@ def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
             shutil.rmtree(tmp_path / f"n{lost}")
             cluster.start(lost)
             wait(lambda: (s := cluster.status(lost)) and s.outside, "the node to be refused")
-            shown = comitia("status", *node, code=1)
+            shown = status_shows(f"comitia members replace n{lost}", *node, code=1)
             assert "DEGRADED, tolerates 0 failures" in shown
-            assert f"comitia members replace n{lost}" in shown
             assert f"comitia members replace n{lost}" in comitia("doctor", *node, code=1)
             asked = {path: call("GET", node[1], path) for path in ("/metrics", "/readyz?verbose")}
             assert "comitia_failures_tolerated 0.0" in asked["/metrics"][1]["error"]
@@ -45,7 +45,7 @@ def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
                 "members", "replace", f"n{lost}", "--yes", *node
             )
             load.more()
-        wait(lambda: "HEALTHY, tolerates 1" in comitia("status", *node, code=None), "health")
+        status_shows("HEALTHY, tolerates 1", *node)
         cluster.signal(lost, signal.SIGKILL)
         cluster.start(lost)  # configured as before, it is n4
         wait(lambda: (s := cluster.status(lost)) and s.node == 4 and s.leader, "n4")
@@ -59,6 +59,7 @@ def test_one_command_replaces_a_member_that_lost_its_disk_under_load(
 
 @pytest.mark.slow
 @every_log
+@pytest.mark.usefixtures("steady")
 def test_a_node_that_was_started_elsewhere_takes_the_place_of_another(
     tmp_path: Path, protocol: str
 ) -> None:
@@ -100,7 +101,7 @@ def test_caspaxos_replaces_a_member_whose_disk_was_lost_and_keeps_every_key(tmp_
         node = ("--node", f"127.0.0.1:{cluster.http[1]}")
         wait(lambda: (s := cluster.status(3)) and s.outside, "the node to be refused")
         assert "n4 has taken the place" in comitia("members", "replace", "n3", "--yes", *node)
-        wait(lambda: "HEALTHY, tolerates 1" in comitia("status", *node, code=None), "health")
+        status_shows("HEALTHY, tolerates 1", *node)
         cluster.signal(2, signal.SIGKILL)
         for number in range(40):
             assert cluster.client(3).get(f"key {number}") == b"%d" % number

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 import redis
-from processes import Cluster, Load, comitia, wait
+from processes import Cluster, Load, comitia, status_shows, wait
 from replicated_logs import LOGS
 
 from comitia.net.local import LocalCluster, Ports
 from comitia.serve.fronts import REGISTERS
+from slowness import copy_in_use
 
 pytestmark = pytest.mark.usefixtures("patience")
 
@@ -92,8 +93,7 @@ def test_nodes_that_come_back_beside_the_rescued_cluster_serve_nobody(
                     f"n{id} to see that it was given up",
                 )
                 wait(lambda id=id: "does not serve" in answer(ports[id]), f"n{id} to say so")
-            shown = comitia("status", "--node", f"127.0.0.1:{ports[1].http}", code=1)
-            assert "HEALTHY" in shown
+            shown = status_shows("HEALTHY", "--node", f"127.0.0.1:{ports[1].http}", code=1)
             assert "n2 at 127.0.0.1 holds data of the cluster comitia, which was given up" in shown
             assert redis.Redis(port=new.ports[2].redis).get("key") == b"old"
         finally:
@@ -115,8 +115,7 @@ def test_disks_copied_one_after_another_under_load_start_again_or_are_rescued(
             load.more(30)
             before = dict(load.acknowledged)
             for id in cluster.ids:
-                unfinished = shutil.ignore_patterns("*.making", "spare*")
-                shutil.copytree(live / f"n{id}", copies / f"n{id}", ignore=unfinished)
+                copy_in_use(live / f"n{id}", copies / f"n{id}")
                 load.more(30)
     finally:
         for id in cluster.ids:

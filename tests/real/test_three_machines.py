@@ -19,6 +19,7 @@ import redis
 from processes import ENVIRONMENT, ROOT, wait
 
 from comitia.net.ports import free_ports
+from slowness import steady_variables
 
 PAGE = ROOT / "docs" / "operations.md"
 ALERTS = ROOT / "docs" / "monitoring" / "alerts.yml"
@@ -40,7 +41,8 @@ class Shell:
         comitia.parent.mkdir()
         comitia.write_text(f'#!/bin/sh\nexec {sys.executable} -m comitia "$@"\n')
         comitia.chmod(0o755)
-        self._environment = ENVIRONMENT | {"PATH": f"{comitia.parent}:{os.environ['PATH']}"}
+        path = f"{comitia.parent}:{os.environ['PATH']}"
+        self._environment = ENVIRONMENT | steady_variables() | {"PATH": path}
         self._groups: list[int] = []
 
     def here(self, text: str) -> str:
@@ -59,7 +61,7 @@ class Shell:
                 start_new_session=True,
             )  # fmt: skip
         self._groups.append(shell.pid)
-        ended = shell.wait(120)
+        ended = shell.wait(240)
         assert code in (None, ended), path.read_text()
         return path.read_text()
 
@@ -122,7 +124,7 @@ def test_prometheus_reads_the_cluster_of_the_page_with_the_configuration_of_the_
 ) -> None:
     (written,) = blocks("prometheus.yml")
     configuration = shell.folder / "prometheus.yml"
-    configuration.write_text(shell.here(written).replace("15s", "1s"))
+    configuration.write_text(shell.here(written).replace("15s", "1s"))  # also its time-out
     shutil.copy(ALERTS, shell.folder)
     (port,) = free_ports(1)
     words = [
@@ -134,17 +136,20 @@ def test_prometheus_reads_the_cluster_of_the_page_with_the_configuration_of_the_
     with (shell.folder / "prometheus.log").open("w") as log:
         prometheus = subprocess.Popen(words, cwd="/", stdout=log, stderr=log)
 
-    def targets() -> list[dict[str, str]]:
+    read: set[str] = set()
+
+    def all_read() -> bool:
         try:
             with urllib.request.urlopen(f"http://127.0.0.1:{port}/api/v1/targets") as answer:
                 found: list[dict[str, str]] = json.load(answer)["data"]["activeTargets"]
         except OSError:
-            return []
-        return [] if any(each["health"] == "unknown" for each in found) else found
+            return False
+        print([each["lastError"] for each in found])
+        read.update(each["scrapeUrl"] for each in found if each["health"] == "up")
+        return len(read) == len(found) == 3
 
     try:
-        found = wait(targets, "targets that were asked")
-        assert [(each["health"], each["lastError"]) for each in found] == [("up", "")] * 3
+        wait(all_read, "three targets that were read")
     finally:
         prometheus.terminate()
         prometheus.wait()

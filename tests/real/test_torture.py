@@ -138,7 +138,7 @@ def test_a_fault_that_nobody_knows_is_refused() -> None:
 @pytest.mark.slow
 def test_a_cluster_comes_through_a_few_faults(tmp_path: Path) -> None:
     words = ["torture", "--minutes", "0.1", "--faults", "kill,cut", "--seed", "7", "-o", "json"]
-    result = CliRunner().invoke(main, [*words, "--data", str(tmp_path)])
+    result = CliRunner().invoke(main, [*words, "--slack", "3", "--data", str(tmp_path)])
     assert result.exit_code == 0, result.output
     (report,) = json.loads(result.stdout.splitlines()[-1])
     assert report["answered"]

@@ -34,6 +34,8 @@ class Banks:
         command += ["--members", self.members, "--data", str(self.directory)]
         command += ["--approval", str(self.approval)]
         command += ["--two-phase"] * self.two_phase
+        if id == 1 or not self.two_phase:  # who may give up on the votes waits out a slow disk
+            command += ["--patience-ms", "5000"]
         with self.output(id).open("ab") as output:
             self.processes[id] = subprocess.Popen(
                 command,
@@ -132,7 +134,7 @@ def test_with_two_phase_commit_the_others_wait_until_the_coordinator_is_back(
 ) -> None:
     killed_after_the_votes(banks)
     wait(lambda: banks.accounts(2)[1] == [-30] and banks.accounts(3)[1] == [30], "the votes")
-    time.sleep(3)  # three times as long as anybody is patient
+    time.sleep(3)  # three times as long as the others are patient
     assert (banks.accounts(2), banks.accounts(3)) == ((100, [-30]), (100, [30]))
     banks.start(1)  # it finds in its log that it had decided nothing, which is abort
     wait(lambda: banks.accounts(2) == (100, []), "bank 2 to be released")

@@ -10,7 +10,7 @@ from processes import Cluster, comitia, wait
 
 from comitia.torture.faults import faketime, wrong_wall_clock
 
-pytestmark = pytest.mark.usefixtures("patience")
+pytestmark = pytest.mark.usefixtures("steady")
 
 
 def lie(monkeypatch: pytest.MonkeyPatch, ahead: str) -> None:

@@ -19,6 +19,8 @@ from surface import is_python_s, of_metrics, surface
 
 from comitia.net.local import LocalCluster, Ports
 
+pytestmark = pytest.mark.usefixtures("patience")
+
 HERE = Path(__file__).parent
 VERSIONS = [path.name.partition(".")[0] for path in sorted(HERE.glob("*.tar.xz"))]
 DATA = ["raft", "multipaxos", "viewstamped", "zab", "caspaxos", "abd", "restored"]
@@ -64,9 +66,9 @@ def serve(name: str, data: Path) -> set[str]:
     cluster.start_all()
     try:
         list(cluster.wait_until_served())
-        client = redis.Redis(port=cluster.ports[1].redis, socket_timeout=20)
+        client = redis.Redis(port=cluster.ports[1].redis, socket_timeout=60)
         assert_whole(name, client)
-        with urllib.request.urlopen(f"http://{cluster.http(1)}/metrics", timeout=10) as answer:
+        with urllib.request.urlopen(f"http://{cluster.http(1)}/metrics", timeout=60) as answer:
             return set(of_metrics(answer.read().decode()))
     finally:
         cluster.stop()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import tarfile
-import time
 from collections.abc import Callable
 from io import BytesIO
 from pathlib import Path
@@ -15,6 +14,7 @@ from test_released import VERSIONS, extract
 
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
+from slowness import wait
 
 ROOT = Path(__file__).parents[2]
 OLD = "import sys; sys.path.insert(0, {!r}); from comitia.cli import main; main()"
@@ -33,14 +33,8 @@ def older(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
     return "-c", OLD.format(str(tmp_path / "old" / "src"))
 
 
-def eventually(done: Callable[[], bool], what: str) -> None:
-    until_s = time.monotonic() + 30
-    while not done():
-        assert time.monotonic() < until_s, what
-        time.sleep(0.1)
-
-
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_new_features_wait_for_the_last_member_and_no_older_one_comes_back(
     older: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -51,11 +45,11 @@ def test_new_features_wait_for_the_last_member_and_no_older_one_comes_back(
         list(cluster.wait_until_served())
 
         def client(id: int, database: int = 0) -> redis.Redis:
-            return redis.Redis(port=cluster.ports[id].redis, db=database, socket_timeout=20)
+            return redis.Redis(port=cluster.ports[id].redis, db=database, socket_timeout=60)
 
         def restart(id: int) -> None:
             cluster.processes[id].terminate()
-            cluster.processes[id].wait(20)
+            cluster.processes[id].wait(60)
             cluster.start(id)
 
         def equal() -> bool:
@@ -68,24 +62,24 @@ def test_new_features_wait_for_the_last_member_and_no_older_one_comes_back(
                 client(id).hset("hash", "field", "value")
             del cluster.programs[id]
             restart(id)
-            eventually(lambda id=id: cluster.serving(id) is not None, f"n{id} serves")  # type: ignore[misc]
+            wait(lambda id=id: cluster.serving(id) is not None, f"n{id} serves")  # type: ignore[misc]
             for other in cluster.ids:
-                eventually(lambda other=other: _incremented(client(other)), "all take writes")  # type: ignore[misc]
-            eventually(equal, "equal digests of members of two versions")
-        eventually(lambda: _works(lambda: client(2).hset("hash", "field", "value")), "HSET")
+                wait(lambda other=other: _incremented(client(other)), "all take writes")  # type: ignore[misc]
+            wait(equal, "equal digests of members of two versions")
+        wait(lambda: _works(lambda: client(2).hset("hash", "field", "value")), "HSET")
         assert client(1, database=1).set("elsewhere", "x")
         assert client(3).hgetall("hash") == {b"field": b"value"}
         assert client(3, database=1).get("elsewhere") == b"x"
-        eventually(equal, "equal digests")
+        wait(equal, "equal digests")
         cluster.programs[3] = older
         restart(3)
-        eventually(lambda: "runs an older version" in cluster.tail(1, 50), "n1 refuses n3")
+        wait(lambda: "runs an older version" in cluster.tail(1, 50), "n1 refuses n3")
         assert client(2).hget("hash", "field") == b"value"
         with pytest.raises(redis.RedisError):
             client(3).get("counter")
         del cluster.programs[3]
         restart(3)
-        eventually(lambda: _works(lambda: client(3).hget("hash", "field")), "n3 is back")
+        wait(lambda: _works(lambda: client(3).hget("hash", "field")), "n3 is back")
     finally:
         cluster.stop()
 

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 import redis
-from test_rolling_upgrade import eventually, older
+from test_rolling_upgrade import older
 
 from comitia import __version__
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.operators.remote import call
+from slowness import wait
 
 __all__ = ["older"]
 
@@ -44,10 +45,11 @@ class Writer(threading.Thread):
 
     def end(self) -> None:
         self._ended.set()
-        self.join(20)
+        self.join(60)
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_nothing_acknowledged_is_lost_by_upgrades_and_ways_back_under_load(
     older: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -67,13 +69,13 @@ def test_nothing_acknowledged_is_lost_by_upgrades_and_ways_back_under_load(
             else:
                 cluster.programs[id] = program
             cluster.processes[id].terminate()
-            cluster.processes[id].wait(20)
+            cluster.processes[id].wait(60)
             cluster.start(id)
-            eventually(lambda: cluster.serving(id) is not None, f"n{id} serves")
+            wait(lambda: cluster.serving(id) is not None, f"n{id} serves")
             running = cluster.serving(id)
             assert running is None or (running.version == __version__) == (program is None)
             before = [len(writer.acknowledged) for writer in writers]
-            eventually(
+            wait(
                 lambda: all(
                     len(writer.acknowledged) > count + 10
                     for writer, count in zip(writers, before, strict=True)
@@ -89,10 +91,10 @@ def test_nothing_acknowledged_is_lost_by_upgrades_and_ways_back_under_load(
             change(id, None)
         for writer in writers:
             writer.end()
-        client = redis.Redis(port=ports[0], socket_timeout=20)
-        eventually(lambda: _has_hashes(client), "the new features are there")
+        client = redis.Redis(port=ports[0], socket_timeout=60)
+        wait(lambda: _has_hashes(client), "the new features are there")
         for port in ports:
-            client = redis.Redis(port=port, socket_timeout=20)
+            client = redis.Redis(port=port, socket_timeout=60)
             for writer in writers:
                 assert len(writer.acknowledged) > 70
                 assert client.mget(writer.acknowledged) == [
@@ -100,7 +102,7 @@ def test_nothing_acknowledged_is_lost_by_upgrades_and_ways_back_under_load(
                 ]
                 count = int(client.get(writer.name) or 0)
                 assert writer.counted <= count <= writer.counted + writer.unclear
-        eventually(
+        wait(
             lambda: (
                 len({call("GET", cluster.http(id), "/digest")[1]["digest"] for id in cluster.ids})
                 == 1

@@ -105,6 +105,7 @@ def test_where_members_may_lie_none_writes_by_itself_unless_that_is_chosen() -> 
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("patience")
 def test_a_log_and_registers_are_measured_on_nodes_of_their_own_that_leave_nothing(
     tmp_path: Path,
 ) -> None:

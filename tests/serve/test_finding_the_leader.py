@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from served_member import Stage
 from comitia.net.ports import free_ports
 from comitia.wire.resp import bulk_command
 from redis_peer import Peer
+from slowness import wait_for_port
 
 
 @pytest.fixture
@@ -27,13 +27,9 @@ def sentinel(redis_server: int, tmp_path: Path) -> Iterator[Callable[[], Peer]]:
     made: list[Peer] = []
 
     def connect() -> Peer:
-        for _ in range(500):
-            try:
-                made.append(Peer(port))
-                return made[-1]
-            except OSError:
-                time.sleep(0.01)
-        raise AssertionError("no sentinel")
+        wait_for_port(server, port)
+        made.append(Peer(port))
+        return made[-1]
 
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as server:
         yield connect

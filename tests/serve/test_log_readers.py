@@ -92,6 +92,7 @@ def taken(client: redis.Redis) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("gone", [True, False], ids=["gone", "stalled"])
+@pytest.mark.usefixtures("patience")
 def test_a_node_whose_log_nobody_takes_serves_and_stops(
     tmp_path: Path, pipe: tuple[int, int], gone: bool
 ) -> None:
@@ -107,13 +108,13 @@ def test_a_node_whose_log_nobody_takes_serves_and_stops(
         os.close(writer)
         if gone:
             os.close(reader)
-        client = redis.Redis(port=at.redis)
+        client = redis.Redis(port=at.redis, socket_timeout=60)
         while not taken(client):
             assert node.poll() is None
             time.sleep(0.05)
         client.close()
         node.send_signal(signal.SIGTERM)
-        assert node.wait(30) == 0
+        assert node.wait(60) == 0
     finally:
         node.kill()
         node.wait()

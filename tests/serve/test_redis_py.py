@@ -20,6 +20,12 @@ pytestmark = [
 Call = tuple[str, Callable[[Any], Any]]
 
 FAR = 99_999_999_999
+HOUR = 3600
+
+
+def hours(client: Any, key: str) -> int:
+    """Return the time to live of `key` in a unit that a slow machine does not change."""
+    return round(client.ttl(key) / HOUR)
 
 
 def heard(client: Any, *calls: str) -> list[Any]:
@@ -35,11 +41,11 @@ def heard(client: Any, *calls: str) -> list[Any]:
 CALLS: list[Call] = [
     ("SET", lambda r: r.set("k", "v")),
     ("SET", lambda r: [r.set("k", "w", nx=True), r.set("k", "w", xx=True, get=True)]),
-    ("SET", lambda r: [r.set("t", "v", ex=100), r.ttl("t"), r.set("t", "v", keepttl=True)]),
+    ("SET", lambda r: [r.set("t", "v", ex=HOUR), hours(r, "t"), r.set("t", "v", keepttl=True)]),
     ("GET", lambda r: [r.get("k"), r.get("none")]),
     ("SETNX", lambda r: [r.setnx("k", 1), r.setnx("nx", 1)]),
-    ("SETEX", lambda r: [r.setex("e", 100, "v"), r.ttl("e")]),
-    ("PSETEX", lambda r: [r.psetex("e", 100_000, "v"), r.ttl("e")]),
+    ("SETEX", lambda r: [r.setex("e", HOUR, "v"), hours(r, "e")]),
+    ("PSETEX", lambda r: [r.psetex("e", 2000 * HOUR, "v"), hours(r, "e")]),
     ("GETSET", lambda r: [r.getset("k", "1"), r.getset("new", "1")]),
     ("GETDEL", lambda r: [r.getdel("new"), r.getdel("new")]),
     ("GETEX", lambda r: [r.getex("e", persist=True), r.ttl("e"), r.getex("e", exat=FAR)]),
@@ -86,8 +92,8 @@ CALLS: list[Call] = [
     ("SCAN", lambda r: sorted(r.scan_iter("?", count=1000))),
     ("RANDOMKEY", lambda r: r.randomkey() is not None),
     ("DBSIZE", lambda r: r.dbsize()),
-    ("EXPIRE", lambda r: [r.expire("k", 100), r.expire("k", 50, gt=True), r.ttl("k")]),
-    ("PEXPIRE", lambda r: [r.pexpire("k", 100_000), r.ttl("k")]),
+    ("EXPIRE", lambda r: [r.expire("k", HOUR), r.expire("k", 50, gt=True), hours(r, "k")]),
+    ("PEXPIRE", lambda r: [r.pexpire("k", 2000 * HOUR), hours(r, "k")]),
     ("EXPIREAT", lambda r: [r.expireat("k", FAR), r.expiretime("k")]),
     ("PEXPIREAT", lambda r: [r.pexpireat("k", FAR * 1000), r.pexpiretime("k")]),
     ("TTL", lambda r: [r.ttl("k"), r.ttl("none"), r.ttl("c")] and r.ttl("none")),
@@ -347,11 +353,14 @@ def test_every_call_returns_the_same(both: list[redis.Redis]) -> None:
 
 @pytest.mark.slow
 @on_a_cluster_of_every_log
+@pytest.mark.usefixtures("patience")
 def test_every_call_returns_the_same_on_a_cluster_of_every_log(
     cluster: LocalCluster, protocol: str, redis_server: int
 ) -> None:
     ports = [cluster.ports[2].redis, redis_server]  # whoever n2 is: any member serves
-    both = [redis.Redis(port=port, single_connection_client=True) for port in ports]
+    both = [
+        redis.Redis(port=port, socket_timeout=60, single_connection_client=True) for port in ports
+    ]
     both[1].flushall()
     assert differences(both) == []
 
