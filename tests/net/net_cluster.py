@@ -17,6 +17,7 @@ from comitia.net.disk.storage import Storage
 from comitia.net.host import Host
 from comitia.net.peers.book import Address, Book, Place
 from comitia.net.peers.links import Links
+from comitia.net.ports import free_ports
 from comitia.protocols.raft import PROTOCOL
 
 
@@ -129,22 +130,50 @@ class Cluster:
     async def propose(self, values: Iterable[bytes]) -> None:
         """Have every value decided, one after the other, and applied by all who are up."""
         for value in values:
-            host = await self.leader()
-            host.request(Propose(value))
-            await eventually(
-                lambda value=value: all(value in self.ledger(id).values for id in self.hosts)
+            while not await self._decides(value):
+                await asyncio.sleep(0.01)
+
+    async def _decides(self, value: bytes) -> bool:
+        """Propose `value` once; return False if that came to nothing, as in an election."""
+        host = await self.leader()
+        epoch, refusals = host.view.epoch, self.ledger(host.id).refusals
+        before = len(refusals)
+        host.request(Propose(value))
+
+        def applied() -> bool:
+            return all(value in self.ledger(id).values for id in self.hosts)
+
+        def refused() -> bool:
+            return any(request == Propose(value) for request, _ in refusals[before:])
+
+        def lost() -> bool:
+            """Has a later leader applied all that it found, and this was not among it?"""
+            return any(
+                each.view.leader == id
+                and each.view.epoch > epoch
+                and each.applied == each.view.last
+                and value not in self.ledger(id).values
+                for id, each in self.hosts.items()
             )
+
+        await eventually(lambda: applied() or refused() or lost())
+        return applied()
+
+    async def linked(self) -> None:
+        """Wait until each host reaches all others; an election needs fewer links."""
+        others = len(self.hosts) - 1
+        await eventually(lambda: all(len(h.links.connected) == others for h in self.hosts.values()))
 
 
 def bound(port: int = 0) -> socket.socket:
     """Return a socket of 127.0.0.1 that is bound but does not listen yet."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    sock.bind(("127.0.0.1", port))
+    sock.bind(("127.0.0.1", port or free_ports(1)[0]))  # a host may stop, and need it again
     return sock
 
 
-async def eventually(condition: Callable[[], bool], within_s: float = 20) -> None:
+async def eventually(condition: Callable[[], bool], within_s: float = 60) -> None:
     """Wait for `condition`; AssertionError when it does not come true."""
     deadline_s = asyncio.get_running_loop().time() + within_s
     while not condition():

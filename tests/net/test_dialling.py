@@ -21,6 +21,7 @@ from comitia.net.peers.book import Address, Book, Place
 from comitia.net.peers.dialling import Dialler
 from comitia.net.peers.keyring import Keyring, generate
 from comitia.net.peers.links import Links
+from comitia.net.ports import free_ports
 
 real = socket.getaddrinfo
 
@@ -29,7 +30,7 @@ real = socket.getaddrinfo
 def nowhere() -> Iterator[tuple[str, int]]:
     """An address that never answers who wants to connect: more wait there already than may."""
     with socket.socket() as deaf:
-        deaf.bind(("127.0.0.2", 0))
+        deaf.bind(("127.0.0.2", *free_ports(1)))  # tests use that port of 127.0.0.1, too
         deaf.listen(0)
         waiting = [socket.socket() for _ in range(4)]
         for one in waiting:

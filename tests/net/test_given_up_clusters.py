@@ -14,6 +14,8 @@ from comitia.net.disk.papers import SUCCESSOR, Gate, Outdated, read
 from comitia.net.disk.segment import Identity
 from comitia.net.operators.founding import identify
 
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
 
 def run(directory: Path, lost: bool, scene: Callable[[Cluster, Cluster], Awaitable[None]]) -> None:
     """Play `scene` with a stopped cluster and a running one that was made of its data.

@@ -19,6 +19,8 @@ from comitia.net.host import Host
 from comitia.net.peers.report import Report
 from comitia.protocols import load
 
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
 FULL = "wal: No space left on device"
 SOUND = Report(sync_ms=1.0, committed=50)
 
@@ -79,6 +81,7 @@ def test_a_slow_disk_hands_over_when_it_lasts_and_another_is_several_times_as_fa
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handover, "LOOK_S", 0.05)
+    monkeypatch.setattr(handover, "LEAVE_S", 60)
     monkeypatch.setattr("comitia.net.peers.links.PING_S", 0.05)
 
 

@@ -22,6 +22,8 @@ from comitia.protocols.caspaxos.messages import Change
 from comitia.protocols.raft import PROTOCOL, Options, Raft
 from comitia.serve.fronts import REGISTERS
 
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
 HANGS = "a write has not ended"
 
 
@@ -91,7 +93,7 @@ def test_a_member_without_leader_says_that_its_disk_hangs(tmp_path: Path, protoc
     async def life() -> None:
         cluster = Cluster(tmp_path, protocol=load(protocol))
         await cluster.start_all()
-        await eventually(lambda: all(len(h.links.connected) == 2 for h in cluster.hosts.values()))
+        await cluster.linked()
         host = cluster.hosts[1]
         disk = Hanging(host)
         write = {"abd": WriteRegister(1, b"k", b"v"), "caspaxos": Change(1, b"k", b"v")}[protocol]

@@ -24,6 +24,8 @@ from comitia.net.turn import Turn
 from comitia.protocols import load
 from comitia.protocols.raft import Raft
 
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
 
 class CheckedHost(Host):
     """Checks both laws at every step and every message that is not sent early."""

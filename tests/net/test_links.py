@@ -24,6 +24,8 @@ from comitia.net.peers.frames import FrameError, FrameReader
 from comitia.net.peers.greeting import Greeting, GreetingError, objection
 from comitia.net.peers.links import Links
 
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
 ME = Identity("demo", 1, "raft", 1)
 HELLO = Greeting(greeting.WIRE, replace(ME, node=2), 1, b"nonce", ())
 
@@ -116,6 +118,7 @@ def play(directory: Path, scene: Callable[[Cluster], Awaitable[Any]]) -> None:
         try:
             await cluster.start_all()
             await cluster.leader()
+            await cluster.linked()
             await scene(cluster)
         finally:
             await cluster.stop_all()

@@ -16,6 +16,9 @@ from comitia.net.disk.papers import Outdated
 from comitia.protocols import load
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change
+from slowness import copy_in_use
+
+pytestmark = pytest.mark.usefixtures("quick_disk")
 
 
 @pytest.fixture(autouse=True)
@@ -43,8 +46,7 @@ def run(directory: Path, protocol: str, scene: Callable[[Cluster], Awaitable[Non
 def copy(cluster: Cluster, *ids: int) -> None:
     for id in ids:
         place = cluster.directory.parent / "copy" / f"n{id}"
-        unfinished = shutil.ignore_patterns("*.making", "spare*")  # other threads make them
-        shutil.copytree(cluster.directory / f"n{id}", place, ignore=unfinished)
+        copy_in_use(cluster.directory / f"n{id}", place)
 
 
 async def replace_by_copies(cluster: Cluster) -> None:

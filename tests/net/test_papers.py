@@ -14,6 +14,9 @@ from comitia.kernel.admission import Disk, Introduction
 from comitia.net.disk.papers import NAME, Gate, Outdated, read
 from comitia.net.disk.segment import Identity
 from comitia.net.disk.snapshots import SnapshotError
+from slowness import copy_in_use
+
+pytestmark = pytest.mark.usefixtures("quick_disk")
 
 
 def run(directory: Path, scene: Callable[[Cluster], Awaitable[None]]) -> None:
@@ -78,7 +81,7 @@ def test_a_node_stops_that_runs_on_an_older_copy_of_its_disk(tmp_path: Path) -> 
     async def scene(cluster: Cluster) -> None:
         await start_together(cluster)
         await cluster.propose([b"one"])
-        shutil.copytree(tmp_path / "n2", tmp_path / "copy")  # while it runs
+        copy_in_use(tmp_path / "n2", tmp_path / "copy")  # while it runs
         await cluster.propose([b"two"])
         for id in (1, 3):  # told once a second, and whenever two meet
             cluster.hosts[2].links.tell()

@@ -58,6 +58,7 @@ def on_slow_lines(
         try:
             await cluster.start_all()
             await cluster.leader()
+            await cluster.linked()
             await scene(cluster, relay)
         finally:
             await cluster.stop_all()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -12,9 +13,11 @@ from comitia.net.pauses import pause
 def test_who_began_to_look_at_other_moments_looks_together() -> None:
     async def life() -> tuple[float, float]:
         loop = asyncio.get_running_loop()
-        one = loop.time() + pause(0.5)
-        await asyncio.sleep(0.05)
-        return one, loop.time() + pause(0.25)
+        now_s = loop.time()
+        with patch.object(loop, "time", return_value=now_s):
+            one = now_s + pause(0.5)
+        with patch.object(loop, "time", return_value=now_s + 0.05):
+            return one, now_s + 0.05 + pause(0.25)
 
     one, other = asyncio.run(life())
     assert (one - other) / 0.25 == pytest.approx(round((one - other) / 0.25), abs=0.01)
@@ -23,7 +26,8 @@ def test_who_began_to_look_at_other_moments_looks_together() -> None:
 def test_who_is_woken_a_little_early_does_not_look_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     async def life() -> list[float]:
         loop = asyncio.get_running_loop()
-        due = loop.time() + pause(1)
+        with patch.object(loop, "time", return_value=loop.time()):
+            due = loop.time() + pause(1)
         found = []
         for early in (0.001, 0.0, -0.001):
             with monkeypatch.context() as patched:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,9 @@ from comitia.net.peers.book import Place
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
 from comitia.protocols.raft import Entry
+from slowness import copy_in_use
+
+pytestmark = pytest.mark.usefixtures("quick_disk")
 
 CHANGING = [name for name in LOGS if name != "pbft"]
 
@@ -104,7 +106,7 @@ def test_the_newest_copy_is_kept_whole_though_older_ones_outnumber_it(
                 )
             )
             assert hosts[id].links.gate.save() is None
-            shutil.copytree(tmp_path / "old" / f"n{id}", tmp_path / "copy" / f"n{id}")
+            copy_in_use(tmp_path / "old" / f"n{id}", tmp_path / "copy" / f"n{id}")
         await cluster.stop_all()
 
     asyncio.run(life())

@@ -8,12 +8,12 @@ import itertools
 import os
 import random
 import threading
-from collections.abc import Callable
 from itertools import cycle
 from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
+from net_cluster import eventually
 
 from comitia.kernel import Log, Node
 from comitia.kernel.stable import StableCodec, Values
@@ -45,14 +45,6 @@ def recovered(directory: Path) -> Values | None:
     return asyncio.run(read())
 
 
-async def settled(condition: Callable[[], bool]) -> None:
-    for _ in range(2000):
-        if condition():
-            return
-        await asyncio.sleep(0.005)
-    raise AssertionError("it never came to that")
-
-
 def grown(values: Values, rng: random.Random) -> Values:
     term, log = values
     log = log.cut_after(rng.randint(max(log.first - 1, log.last - 2), log.last))
@@ -77,7 +69,7 @@ def test_what_was_committed_comes_back_and_call_backs_come_in_order(
             storage.commit(values, lambda number=number: called.append(number))
             if number % 5 == 0:
                 await asyncio.sleep(0)
-        await settled(lambda: len(called) == 40)
+        await eventually(lambda: len(called) == 40)
         assert called == list(range(40))
         storage.close()
 
@@ -97,7 +89,7 @@ def test_turns_in_flight_share_a_sync_and_are_bounded(tmp_path: Path) -> None:
             storage.commit((number, Log[bytes]()), lambda number=number: done.append(number))
         assert storage.busy
         assert not done
-        await settled(lambda: len(done) == WINDOW)
+        await eventually(lambda: len(done) == WINDOW)
         assert storage.syncs.count == 2  # the first alone, the rest together
         storage.close()
 
@@ -114,7 +106,7 @@ def test_nothing_changed_needs_no_sync_but_waits_for_those_before_it(tmp_path: P
         storage.commit(values, lambda: done.append("written"))
         storage.commit(values, lambda: done.append("unchanged"))
         assert done == []
-        await settled(lambda: len(done) == 2)
+        await eventually(lambda: len(done) == 2)
         assert done == ["written", "unchanged"]
         storage.commit(values, lambda: done.append("idle"))
         assert done[-1] == "idle"
@@ -149,7 +141,7 @@ def test_a_thread_syncs_while_the_disk_is_slow_and_the_loop_otherwise(
             for _ in range(600):
                 number += 1
                 storage.commit((number, Log[bytes]()), lambda: None)
-                await settled(lambda: not storage.in_flight)
+                await eventually(lambda: not storage.in_flight)
             assert storage.slow is slow, syncs_s
         storage.close()
 
@@ -254,14 +246,14 @@ def test_a_file_that_a_start_needs_is_missed_until_it_is_put_back(
         storage.watch(lambda: [tmp_path / "snapshot"])
         for term in range(3):  # each fills a segment
             storage.commit((term, Log[bytes]().append([bytes([term]) * 6000])), lambda: None)
-            await settled(lambda: not storage.in_flight and storage.wal.spare.exists())
+            await eventually(lambda: not storage.in_flight and storage.wal.spare.exists())
         assert storage.wal.segment > 1
         assert storage.low is None
         (tmp_path / name).rename(tmp_path / "away")
-        await settled(lambda: f"{tmp_path / name}" in str(storage.low))
+        await eventually(lambda: f"{tmp_path / name}" in str(storage.low))
         assert "was removed while the node ran" in str(storage.low)
         (tmp_path / "away").rename(tmp_path / name)
-        await settled(lambda: storage.low is None)
+        await eventually(lambda: storage.low is None)
         storage.close()
 
     asyncio.run(life())
@@ -327,14 +319,14 @@ def test_a_full_disk_holds_back_call_backs_and_goes_on_when_space_returns(
                 break
             values = (number, values[1].append([bytes(900)]))
             storage.commit(values, lambda number=number: done.append(number))
-            await settled(lambda number=number: number in done or storage.stuck is not None)
+            await eventually(lambda number=number: number in done or storage.stuck is not None)
         acknowledged = len(done)
         assert "No space left" in str(storage.stuck)
         assert storage.busy
         await asyncio.sleep(0.05)
         assert len(done) == acknowledged
         space = 1 << 30
-        await settled(lambda: storage.stuck is None)
+        await eventually(lambda: storage.stuck is None)
         assert len(done) > acknowledged
         assert told[-1] is None
         storage.close()
@@ -354,19 +346,19 @@ def test_no_room_for_a_next_segment_is_told_while_this_one_still_takes_writes(
         storage = opened(tmp_path)
         prepare = storage.wal.prepare
         storage.recover()
-        await settled(lambda: storage.wal.spare.exists())
+        await eventually(lambda: storage.wal.spare.exists())
 
         def no_room() -> None:
             raise OSError(reason, os.strerror(reason))
 
         monkeypatch.setattr(storage.wal, "prepare", no_room)
         storage._prepare_spare()
-        await settled(lambda: storage.low is not None)
+        await eventually(lambda: storage.low is not None)
         done: list[bool] = []
         storage.commit((1, Log[bytes]()), lambda: done.append(True))
-        await settled(lambda: done == [True])  # in the loop, or in a moment
+        await eventually(lambda: done == [True])  # in the loop, or in a moment
         monkeypatch.setattr(storage.wal, "prepare", prepare)
-        await settled(lambda: storage.low is None)
+        await eventually(lambda: storage.low is None)
         storage.close()
 
     asyncio.run(life())
@@ -393,9 +385,9 @@ def test_writes_wait_while_a_process_may_open_no_file_and_go_to_no_other(
         monkeypatch.setattr(os, "open", open_)
         done: list[bool] = []
         storage.commit(values, lambda: done.append(True))
-        await settled(lambda: refused > 0)
+        await eventually(lambda: refused > 0)
         os.fstat(storage.wal._fd)  # the present segment stays open
-        await settled(lambda: done == [True])
+        await eventually(lambda: done == [True])
         storage.close()
 
     asyncio.run(life())
@@ -407,6 +399,7 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a failed sync the kernel may have dropped the pages: what they held is unknown."""
+    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)  # the commit waits for the disk
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -445,12 +438,12 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
         done: list[int] = []
         monkeypatch.setattr("comitia.net.disk.wal._sync", hanging)
         storage.commit((1, Log[bytes]()), lambda: done.append(1))
-        await settled(lambda: storage.stuck is not None)
+        await eventually(lambda: storage.stuck is not None)
         assert "a write has not ended" in str(storage.stuck)
         assert storage.busy
         assert done == []
         answers.set()
-        await settled(lambda: done == [1])
+        await eventually(lambda: done == [1])
         assert told == [storage.wal.directory.as_posix() + ": a write has not ended for 0 s", None]
         answers.clear()
         storage.commit((2, Log[bytes]()), lambda: done.append(2))
