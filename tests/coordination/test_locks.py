@@ -79,8 +79,13 @@ def test_a_block_is_not_run_without_its_lock(url: str, connect: Connect) -> None
 
 @pytest.mark.slow
 def test_who_gives_up_is_told_whether_others_had_it(url: str, connect: Connect) -> None:
-    with connect(url).lock("x"), pytest.raises(comitia.NotAcquired, match="others hold it"):
-        connect(url).lock("x", wait=1).__enter__()
+    with connect(url, ttl=60).lock("x"):
+        for wait in (0.2, 2, 20):  # on a busy machine the servers do not answer so soon
+            with pytest.raises(comitia.NotAcquired) as refused:
+                connect(url, ttl=60).lock("x", wait=wait).__enter__()
+            if "did not answer" not in str(refused.value):
+                break
+        refused.match("others hold it")
     with ExitStack() as stack:  # servers that accept connections and stand still
         hanging = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
         at = ",".join(f"127.0.0.1:{each.getsockname()[1]}" for each in hanging)

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import gc
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from time_limit import TimeLimit, limit_at
 import comitia
 from comitia.embedded.handle import access_to
 from comitia.embedded.machine import ObjectMachine
+from slowness import copy_in_use
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +81,7 @@ def test_a_time_limit_that_strikes_in_a_call_leaves_the_member_at_work(stock):
             break
         finally:
             sys.settrace(before)
-        with comitia.within(5):
+        with comitia.within(60):
             assert stock.of("candle") <= struck
     assert struck > 20
 
@@ -179,8 +179,7 @@ def test_everything_is_there_again_after_a_clean_end_and_after_none(tmp_path):
     with comitia.open(Stock, tmp_path / "data") as stock:
         stock.put("chair", 5)
         stock.take("chair", 2)
-        ignored = shutil.ignore_patterns("door")
-        shutil.copytree(tmp_path / "data", tmp_path / "copy", ignore=ignored)  # as after a crash
+        copy_in_use(tmp_path / "data", tmp_path / "copy")  # as after a crash
     for data in ("data", "copy"):
         with comitia.open(Stock, tmp_path / data) as stock:
             assert stock.of.local("chair") == 3 == stock.of("chair")
@@ -309,12 +308,13 @@ def test_a_method_that_takes_long_is_named(tmp_path, caplog):
 
 
 def test_the_program_around_it_is_left_alone(tmp_path, capfd):
-    before = gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()
+    before, frozen = (gc.get_threshold(), sys.getswitchinterval()), gc.get_freeze_count()
     handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
     with comitia.open(Stock, tmp_path) as stock:
         stock.put("chair")
     assert capfd.readouterr() == ("", "")
-    assert (gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()) == before
+    assert (gc.get_threshold(), sys.getswitchinterval()) == before
+    assert gc.get_freeze_count() <= frozen  # some may have ended
     assert [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)] == handlers
     assert sum(file.stat().st_size for file in tmp_path.rglob("*") if file.is_file()) < 3 << 20
 

@@ -19,6 +19,7 @@ from comitia.net.local import Ports
 from comitia.net.operators.remote import status_of
 from comitia.net.peers.authority import Authority
 from comitia.torture.relay import Relay
+from slowness import copy_in_use
 
 
 def opened(data, members, node, **more):
@@ -225,8 +226,7 @@ def test_a_member_that_was_killed_has_what_it_had_before_it_meets_the_others(tmp
     assert stocks[0].of("chair") == 3
     for stock in stocks[1:]:  # first, so that they hear nothing from n1 that the copy lacks
         comitia.close(stock)
-    ignored = shutil.ignore_patterns("door")
-    shutil.copytree(tmp_path / "n1", tmp_path / "copy" / "n1", ignore=ignored)
+    copy_in_use(tmp_path / "n1", tmp_path / "copy" / "n1")
     comitia.close(stocks[0])
     with opened(tmp_path / "copy", members, 1) as one:
         assert one.of.local("chair") == 3

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import shutil
 import time
 
 import pytest
@@ -11,6 +10,7 @@ import pytest
 import comitia
 from comitia.embedded.handle import access_to
 from comitia.net.local import Ports
+from slowness import copy_in_use
 
 
 class First:
@@ -132,8 +132,7 @@ def test_new_methods_are_there_once_all_members_run_them(tmp_path):
                 assert time.monotonic() < deadline_s
                 time.sleep(0.05)
     assert stocks[3].take("chair", note="now") == "1 now"
-    states = {access_to(stock).member.machine.begin_with() for stock in stocks.values()}
-    time.sleep(0.5)
+    assert [stock.of("chair") for stock in stocks.values()] == [1, 1, 1]  # so each has it all
     states = {access_to(stock).member.machine.begin_with() for stock in stocks.values()}
     assert len(states) == 1
     for stock in stocks.values():
@@ -151,11 +150,10 @@ def test_a_command_that_was_changed_without_a_new_version_is_named(tmp_path, cap
 
     with opened(First, tmp_path / "data") as stock:
         stock.take("chair")
-        ignored = shutil.ignore_patterns("door")
-        shutil.copytree(tmp_path / "data", tmp_path / "copy", ignore=ignored)
+        copy_in_use(tmp_path / "data", tmp_path / "copy")
     with opened(First, tmp_path / "copy") as stock:
         assert stock.take("chair") == 3
-        shutil.copytree(tmp_path / "copy", tmp_path / "again", ignore=ignored)
+        copy_in_use(tmp_path / "copy", tmp_path / "again")
     assert "was changed" not in caplog.text
     with opened(Changed, tmp_path / "again") as stock:
         assert stock.of("chair") == 1
@@ -200,8 +198,7 @@ def test_what_was_done_with_a_class_that_is_gone_is_not_forgotten(tmp_path, monk
     red = Chair("red")
     with opened(Wishes, tmp_path / "data") as wishes:
         assert wishes.wish(red) == red
-        ignored = shutil.ignore_patterns("door")
-        shutil.copytree(tmp_path / "data", tmp_path / "copy", ignore=ignored)  # as after a crash
+        copy_in_use(tmp_path / "data", tmp_path / "copy")  # as after a crash
         with monkeypatch.context() as older:
             older.delitem(globals(), "Chair")
             with pytest.raises(comitia.NotExecuted, match="does not know an argument"):

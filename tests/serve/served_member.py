@@ -10,15 +10,16 @@ from typing import Any
 
 from fake_cluster import Cluster
 
+from comitia.net.config import TIMEOUT_MS
 from comitia.serve.redis import RedisFront
 
 
 class Stage:
     """A member whose cluster decides at once, or does what a test says; clients come to `port`."""
 
-    def __init__(self, **options: Any) -> None:
+    def __init__(self, deadline_ms: int = 50_000, **options: Any) -> None:
         self.loop = asyncio.new_event_loop()
-        self.cluster = Cluster(**options)
+        self.cluster = Cluster(deadline_ms=deadline_ms, **options)
         self.host = host = self.cluster.hosts[1]
         self.front = RedisFront(host.service)
         self.listen = socket.socket()
@@ -37,7 +38,7 @@ class Stage:
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Run `coroutine` where the member lives."""
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(20)
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(60)
 
     def set(self, change: Callable[[Cluster], None]) -> None:
         """Change the cluster between two turns."""
@@ -47,6 +48,10 @@ class Stage:
             self.host.wake()
 
         self.run(apply())
+
+    def hurry(self) -> None:
+        """Give commands up as soon as a node does: for tests that wait for that."""
+        self.host.service.intake.deadline_ms = TIMEOUT_MS
 
     def open(self) -> None:
         """Serve clients."""

@@ -26,6 +26,7 @@ from comitia.service.outcome import Done, GivenUp
 from comitia.service.port import address_of
 from comitia.wire.resp import bulk_command
 from redis_peer import Peer
+from slowness import wait
 
 INCR = bulk_command([b"INCR", b"n"])
 
@@ -157,6 +158,7 @@ def test_a_clean_stop_answers_what_is_under_way_and_takes_no_more(
     for client in clients:
         client.sendall(INCR)
     proposed(stage)
+    wait(lambda: stage.host.service.intake.commands >= len(clients), "all commands to be read")
     clients[0].sendall(INCR * 9)  # waits for its turn, and is not taken any more
     closing = threading.Thread(target=stage.run, args=(stage.front.close(),))
     closing.start()
@@ -191,6 +193,7 @@ def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
 ) -> None:
     monkeypatch.setattr(connection, "PATIENCE_S", 60)
     client, other = connect(), connect()
+    stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "leader", None))
     rest = INCR * 40_000 + b"MULTI\r\nINCR n\r\nEXEC\r\n"
     sending = threading.Thread(target=client.socket.sendall, args=(first + rest,))
@@ -212,9 +215,10 @@ def test_behind_a_command_of_unknown_outcome_nothing_is_executed(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
     client = connect()
+    stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "losing", True))
     client.socket.sendall(INCR)
-    time.sleep(0.2)
+    wait(lambda: stage.host.service.facts()["batches_in_flight"], "the first to be under way")
     client.socket.sendall(INCR * 100)
     assert client.reply().startswith(b"-UNKNOWN outcome: ")
     stage.set(lambda cluster: setattr(cluster, "losing", False))
@@ -233,6 +237,7 @@ def test_a_client_that_is_never_silent_is_told_and_disconnected_and_nothing_more
     monkeypatch.setattr(connection, "silence_s", lambda transport: 60)  # however slow this machine
     monkeypatch.setattr(service_connection, "LINGER_S", 60)
     client, other = connect().socket, connect()
+    stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "leader", None))
 
     def send() -> None:
@@ -275,6 +280,7 @@ def test_a_transaction_whose_watch_was_refused_is_not_executed(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
     client = connect()
+    stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "leader", None))
     assert client.call(b"WATCH a\r\n").startswith(b"-CLUSTERDOWN ")
     stage.set(lambda cluster: setattr(cluster, "leader", 1))

@@ -100,11 +100,12 @@ def test_what_a_program_held_that_is_gone_goes_to_who_waits(
     connect: Callable[[], Peer],
 ) -> None:
     one, other = connect(), connect()
-    one.call(b"COORDINATION.DO OPEN a 200 -\r\n")
-    one.call(b"COORDINATION.DO HOLD a 1 lock 1 -\r\n")
     other.call(b"COORDINATION.DO OPEN b 60000 -\r\n")
-    assert other.call(b"COORDINATION.DO HOLD b 1 lock 1 -\r\n") == b":0\r\n"
     begin = time.monotonic()
+    # In one batch, so that the session cannot end before the other waits.
+    lines = (b"OPEN a 200 -", b"HOLD a 1 lock 1 -", b"HOLD b 1 lock 1 -")
+    one.socket.sendall(b"".join(b"COORDINATION.DO %b\r\n" % line for line in lines))
+    assert [one.reply() for _ in lines][-1] == b":0\r\n"
     reply = other.call(b"COORDINATION.AWAIT b 0 20\r\n")
     assert reply.startswith(b"*1\r\n*2\r\n:1\r\n:") and time.monotonic() - begin >= 0.2
     assert other.call(b"COORDINATION.AWAIT a 0 20\r\n").startswith(b"-NOSESSION")

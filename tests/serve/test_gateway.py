@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import selectors
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -32,6 +34,36 @@ from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
 
 NOW_MS = 1_800_000_000_000
 EXPIRE_ALL = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('PEXPIRE', key, 50) end"
+
+
+class Idling(selectors.DefaultSelector):
+    """Counts the time for which its loop would wait, instead of waiting."""
+
+    now_s = 1000.0
+
+    def select(self, timeout: float | None = None) -> Any:
+        self.now_s += timeout or 0
+        return super().select(0)
+
+
+class Unhurried(asyncio.SelectorEventLoop):
+    """A loop on which computing takes no time, however busy the machine is."""
+
+    def __init__(self) -> None:
+        self.idling = Idling()
+        super().__init__(self.idling)
+
+    def time(self) -> float:
+        return self.idling.now_s
+
+
+def run(play: Coroutine[Any, Any, None]) -> None:
+    """Run `play` in such a loop, whose clock is that of the gateways, too."""
+    with asyncio.Runner(loop_factory=Unhurried) as runner:
+        now_s = runner.get_loop().time
+        clock = SimpleNamespace(monotonic=now_s, monotonic_ns=lambda: round(now_s() * 1e9))
+        with patch("comitia.serve.verified.gateway.time", clock):
+            runner.run(play)
 
 
 class Replicas:
@@ -96,9 +128,11 @@ class Replicas:
         if id in self.lies and told is not None:
             told = self.lies[id](told)
         if told is not None:
-            payload = encode(told)
-            after_s = self.slow_s if len(payload) > 1000 else 0
-            asyncio.get_running_loop().call_later(after_s, self.gateway.on_told, id, payload)
+            payload, loop = encode(told), asyncio.get_running_loop()
+            if len(payload) > 1000:
+                loop.call_later(self.slow_s, self.gateway.on_told, id, payload)
+            else:  # in order, which timers of the same moment are not
+                loop.call_soon(self.gateway.on_told, id, payload)
 
     async def run(self, *words: str, size: int = 10) -> Reply:
         done: asyncio.Future[Sequence[Reply]] = asyncio.get_running_loop().create_future()
@@ -134,7 +168,7 @@ def test_liars_cannot_change_a_reply(lie: Any, size: int) -> None:
             assert await replicas.run("INCR", "x") == number + 1
         assert await replicas.run("GET", "x") == b"12"
 
-    asyncio.run(play())
+    run(play())
 
 
 @pytest.mark.parametrize("lie", [other_bytes, lambda told: None])
@@ -154,28 +188,7 @@ def test_who_was_silent_once_is_not_waited_for_each_time_that_it_is_to_send_a_re
             assert await replicas.run("GET", "x") == b"%d" % (5 * size)
         assert replicas.gateway.facts()["reads_answered_without_order"] == 5 * size
 
-    asyncio.run(play())
-
-
-class Idling(selectors.DefaultSelector):
-    """Counts the time for which its loop would wait, instead of waiting."""
-
-    now_s = 0.0
-
-    def select(self, timeout: float | None = None) -> Any:
-        self.now_s += timeout or 0
-        return super().select(0)
-
-
-class Unhurried(asyncio.SelectorEventLoop):
-    """A loop on which computing takes no time, however busy the machine is."""
-
-    def __init__(self) -> None:
-        self.idling = Idling()
-        super().__init__(self.idling)
-
-    def time(self) -> float:
-        return self.idling.now_s
+    run(play())
 
 
 def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
@@ -192,11 +205,9 @@ def test_long_replies_have_the_time_to_arrive_and_are_sent_once() -> None:
         assert replicas.gateway.repeated == 0
         assert replicas.gateway.facts()["reads_answered_without_order"] == 1
 
-    with asyncio.Runner(loop_factory=Unhurried) as runner:
-        runner.run(play())
+    run(play())
 
 
-@pytest.mark.slow
 def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
     async def play() -> None:
         replicas = Replicas()
@@ -216,7 +227,7 @@ def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
         await asyncio.sleep(0.05)
         assert len(replicas.sent) == sent
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_replicas_whose_clocks_are_ahead_cause_one_request_each_time_that_they_are_asked() -> None:
@@ -230,7 +241,7 @@ def test_replicas_whose_clocks_are_ahead_cause_one_request_each_time_that_they_a
         await asyncio.sleep(0.1)
         assert len(replicas.sent) == sent + 1
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_what_only_reads_takes_no_place_in_the_order() -> None:
@@ -243,7 +254,7 @@ def test_what_only_reads_takes_no_place_in_the_order() -> None:
         assert len(replicas.sent) == sent
         assert replicas.gateway.facts()["reads_answered_without_order"] == 1
 
-    asyncio.run(play())
+    run(play())
 
 
 @pytest.mark.parametrize("lie", [false_reply, lambda told: None])
@@ -260,10 +271,9 @@ def test_a_read_that_a_quorum_does_not_answer_alike_is_ordered(lie: Any) -> None
         assert await replicas.run("GET", "x") == b"1"
         assert len(replicas.sent) == sent + 1
 
-    asyncio.run(play())
+    run(play())
 
 
-@pytest.mark.slow
 def test_who_is_kept_out_of_the_order_beside_a_silent_liar_denies_nobody_an_answer() -> None:
     """Berger, Reiser, Bessani 2021: a primary can keep f correct replicas from executing anything,
     so no quorum answers, to reads or to writes.
@@ -277,7 +287,7 @@ def test_who_is_kept_out_of_the_order_beside_a_silent_liar_denies_nobody_an_answ
             assert await replicas.run("INCR", "x") == number
             assert await replicas.run("GET", "x") == b"%d" % number
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_one_liar_too_many_is_believed() -> None:
@@ -287,7 +297,7 @@ def test_one_liar_too_many_is_believed() -> None:
         replicas.meet()
         assert await replicas.run("INCR", "x") == b"a lie"
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_a_liar_cannot_set_the_clock_by_which_keys_expire() -> None:
@@ -298,7 +308,7 @@ def test_a_liar_cannot_set_the_clock_by_which_keys_expire() -> None:
             replicas.meet()
             assert abs(replicas.gateway.now_ms() - NOW_MS) < 10_000
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_a_request_that_was_lost_is_sent_again_and_executed_once() -> None:
@@ -311,10 +321,9 @@ def test_a_request_that_was_lost_is_sent_again_and_executed_once() -> None:
         assert await replicas.run("INCR", "x") == 2
         assert len(replicas.sent) > 1 and len(set(replicas.sent)) == 1
 
-    asyncio.run(play())
+    run(play())
 
 
-@pytest.mark.slow
 def test_what_waits_too_long_is_unknown_and_what_was_not_sent_is_not_executed() -> None:
     async def play() -> None:
         replicas = Replicas()
@@ -336,7 +345,7 @@ def test_what_waits_too_long_is_unknown_and_what_was_not_sent_is_not_executed() 
         replicas.deaf = False
         assert await replicas.run("INCR", "x") == 2
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_what_only_reads_is_never_unknown() -> None:
@@ -351,10 +360,9 @@ def test_what_only_reads_is_never_unknown() -> None:
         assert isinstance(reply, NotExecuted)
         assert replicas.given_up
 
-    asyncio.run(play())
+    run(play())
 
 
-@pytest.mark.slow
 def test_what_is_large_has_the_time_to_arrive_unless_too_few_replicas_are_reached() -> None:
     async def play() -> None:
         replicas, large = Replicas(), 10_000 * BYTES_A_MS
@@ -368,10 +376,9 @@ def test_what_is_large_has_the_time_to_arrive_unless_too_few_replicas_are_reache
         reply = await replicas.run("INCR", "x", size=large)
         assert isinstance(reply, Unknown)
 
-    asyncio.run(play())
+    run(play())
 
 
-@pytest.mark.slow
 def test_clients_hear_why_replicas_do_not_talk_to_this_gateway() -> None:
     async def play() -> None:
         replicas = Replicas()
@@ -380,7 +387,7 @@ def test_clients_hear_why_replicas_do_not_talk_to_this_gateway() -> None:
             reply = await replicas.run(*words)
             assert reply == NotExecuted(Reason.NO_QUORUM, "n1 lacks a key")
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_nothing_waits_for_a_gateway_that_has_ended() -> None:
@@ -396,7 +403,7 @@ def test_nothing_waits_for_a_gateway_that_has_ended() -> None:
         reply = await replicas.run("GET", "x")
         assert reply == b"1" or (isinstance(reply, NotExecuted))
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_a_gateway_whose_clock_was_set_back_goes_on_after_its_old_number() -> None:
@@ -410,7 +417,7 @@ def test_a_gateway_whose_clock_was_set_back_goes_on_after_its_old_number() -> No
         assert await replicas.run("INCR", "x") == 2
         assert again.facts()["batches_answered"] == 1
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_what_was_under_way_when_another_gateway_took_the_key_is_unknown_and_not_repeated() -> None:
@@ -432,7 +439,7 @@ def test_what_was_under_way_when_another_gateway_took_the_key_is_unknown_and_not
         assert isinstance(told, Unknown)
         assert await replicas.run("INCR", "x") == 4
 
-    asyncio.run(play())
+    run(play())
 
 
 def test_the_timestamp_of_a_batch_names_it() -> None:

@@ -57,6 +57,12 @@ FIELDS = """
 """
 
 
+@pytest.fixture(autouse=True)
+def undisturbed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No command is slow because another process had the processor."""
+    monkeypatch.setattr("comitia.service.measures.perf_counter", time.thread_time)
+
+
 @pytest.fixture
 def client(port: int) -> redis.Redis:
     return redis.Redis(port=port, client_name="me")

@@ -47,7 +47,8 @@ def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: 
     while stage.front.door.connections and time.monotonic() < until_s:
         time.sleep(0.01)
     stage.set(lambda cluster: None)  # a turn of the loop later
-    assert [each for each in gc.get_objects() if type(each) is Connection] == []
+    left = [each for each in gc.get_objects() if type(each) is Connection]
+    assert [each for each in left if each.door is stage.front.door] == []
 
 
 @pytest.mark.slow

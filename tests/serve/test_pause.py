@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 import pytest
@@ -15,7 +16,7 @@ def silent(client: Peer) -> bool:
     try:
         client.socket.recv(1)
     except TimeoutError:
-        client.socket.settimeout(20)
+        client.socket.settimeout(60)
         return True
     return False
 
@@ -43,12 +44,13 @@ def test_who_writes_waits_until_the_pause_is_over(connect: Callable[[], Peer]) -
 
 def test_everybody_waits_and_goes_on_by_himself(connect: Callable[[], Peer]) -> None:
     operator, reader, gone = connect(), connect(), connect()
+    began_s = time.monotonic()
     operator.call(b"CLIENT PAUSE 600\r\n")
     reader.socket.sendall(b"PING\r\n")
     gone.socket.sendall(b"INCR n\r\n")
     gone.close()
-    assert silent(reader)
     assert reader.reply() == b"+PONG\r\n"
+    assert time.monotonic() - began_s > 0.5  # a busy machine only makes it longer
     assert operator.call(b"PING\r\n") == b"+PONG\r\n"
 
 
