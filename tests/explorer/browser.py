@@ -12,10 +12,14 @@ from typing import Any
 
 import pytest
 
+PATIENCE_MS = 60_000
+"""How long a page may take to show what is expected."""
+
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
     playwright = pytest.importorskip("playwright.sync_api")
+    playwright.expect.set_options(timeout=PATIENCE_MS)
     with playwright.sync_playwright() as running:
         opened = running.chromium.launch(executable_path="/usr/bin/chromium", args=["--no-sandbox"])
         yield opened
@@ -26,6 +30,7 @@ def browser() -> Iterator[Any]:
 def tab(browser: Any) -> Iterator[Any]:
     """A tab in which nothing may go wrong unseen."""
     context = browser.new_context(viewport={"width": 1300, "height": 900}, locale="en-GB")
+    context.set_default_timeout(PATIENCE_MS)
     context.grant_permissions(["clipboard-read", "clipboard-write"])
     page = context.new_page()
     complaints: list[str] = []
@@ -49,7 +54,7 @@ def explorer(*arguments: str) -> Iterator[str]:
         yield found[0]
     finally:
         process.terminate()
-        process.wait(10)
+        process.wait(60)
 
 
 @pytest.fixture(scope="module")

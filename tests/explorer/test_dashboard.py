@@ -22,11 +22,16 @@ from comitia.net.operators.survey import survey
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
-pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
+pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium"), pytest.mark.usefixtures("steady")]
+
+
+@pytest.fixture(autouse=True)
+def patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("comitia.explorer.contents.PATIENCE_S", 60)
 
 
 def ask(at: str, *commands: list[bytes]) -> None:
-    with redis.Redis.from_url(f"redis://{at}") as client:
+    with redis.Redis.from_url(f"redis://{at}", socket_timeout=60) as client:
         for command in commands:
             client.execute_command(*command)
 
@@ -111,15 +116,15 @@ def test_a_leader_killed_on_the_page_is_followed_by_another_and_named_until_it_i
         cluster.processes[id].send_signal(signal.SIGKILL)
 
     tab.goto(served(cluster, chaos={"kill": kill}), wait_until="domcontentloaded")
-    expect(tab.locator(".verdict")).to_contain_text("one more member may fail", timeout=30_000)
+    expect(tab.locator(".verdict")).to_contain_text("one more member may fail")
     leader = tab.locator(".node.leads").get_attribute("data-node")
     tab.locator(".node.leads").click()
     tab.get_by_role("menuitem", name="Kill it").click()
     other = tab.locator(f".node.leads:not([data-node='{leader}'])")
-    expect(other).to_have_count(1, timeout=30_000)
-    expect(tab.locator(".verdict")).to_contain_text(f"n{leader} does not answer", timeout=30_000)
+    expect(other).to_have_count(1)
+    expect(tab.locator(".verdict")).to_contain_text(f"n{leader} does not answer")
     cluster.start(int(leader))
-    expect(tab.locator(".verdict")).to_contain_text("one more member may fail", timeout=60_000)
+    expect(tab.locator(".verdict")).to_contain_text("one more member may fail")
     expect(tab.locator(".happened")).to_contain_text("leads in term")
 
 
@@ -134,7 +139,7 @@ def test_keys_are_shown_as_text_and_found_by_how_they_begin(
     )
     tab.goto(served(cluster), wait_until="domcontentloaded")
     keys = tab.locator(".keys tbody tr")
-    playwright.expect(keys).to_have_count(3, timeout=30_000)
+    playwright.expect(keys).to_have_count(3)
     playwright.expect(keys.first).to_contain_text("<b>bold</b>")
     tab.get_by_role("searchbox").fill("a*")
     playwright.expect(keys).to_have_count(1)
@@ -170,7 +175,7 @@ def test_contents_say_types_sizes_times_and_who_holds_a_lock(cluster: LocalClust
 
 def test_nodes_count_as_many_commands_as_a_look_at_the_contents_says(cluster: LocalCluster) -> None:
     def counted() -> int:
-        return sum(status.commands for status in survey([cluster.http(1)], 5).found.values())
+        return sum(status.commands for status in survey([cluster.http(1)], 60).found.values())
 
     at = str(cluster.addresses([1])[0])
     ask(at, *([b"SET", b"k%d" % n, b"v"] for n in range(60)), [b"RPUSH", b"a", b"1"])

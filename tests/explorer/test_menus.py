@@ -65,7 +65,7 @@ def test_a_node_with_one_cut_link_can_be_cut_off_from_all_or_connected_again(
     told = tab.locator(".because")
     playwright.expect(tab.locator(".node.leads")).to_have_count(2)
     tab.keyboard.press("Space")
-    playwright.expect(told).to_contain_text("a rule of Raft was left out", timeout=60_000)
+    playwright.expect(told).to_contain_text("a rule of Raft was left out")
     tab.get_by_role("button", name="Next", exact=True).click()
     tab.locator("[data-node='1']").click()
     playwright.expect(tab.get_by_role("menuitem", name="Connect again")).to_be_visible()
@@ -76,7 +76,7 @@ def test_a_node_with_one_cut_link_can_be_cut_off_from_all_or_connected_again(
     tab.get_by_role("menuitem", name="Mend it").click()
     playwright.expect(tab.locator(".link.cut")).to_have_count(2)
     tab.keyboard.press("Space")
-    playwright.expect(told).to_contain_text("overwrites x=1", timeout=60_000)
+    playwright.expect(told).to_contain_text("overwrites x=1")
 
 
 def test_a_reader_who_has_left_the_way_is_told_so_and_can_begin_again(

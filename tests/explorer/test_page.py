@@ -32,7 +32,7 @@ def test_an_election_plays_by_itself_and_can_be_stepped_through_both_ways(
     tab: Any, address: str
 ) -> None:
     tab.goto(address)
-    tab.locator(".node.leads").wait_for(timeout=20_000)
+    tab.locator(".node.leads").wait_for()
     tab.keyboard.press("Space")
     there = moment(tab)
     for key, by in (("ArrowLeft", -1), ("ArrowRight", 0), ("Shift+ArrowLeft", -10)):
@@ -46,7 +46,7 @@ def test_dragging_across_links_cuts_them_and_the_rest_elects_another(
     tab: Any, address: str
 ) -> None:
     tab.goto(f"{address}#raft&seed=3&at=80")  # n3 leads
-    assert "leads" in (member(tab, 3).get_attribute("class") or "")
+    playwright.expect(member(tab, 3)).to_have_class(re.compile("leads"))
     box = member(tab, 3).locator(".body").bounding_box()
     x, y = box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
     tab.mouse.move(x - 5, y - 75)
@@ -60,7 +60,7 @@ def test_dragging_across_links_cuts_them_and_the_rest_elects_another(
     tab.keyboard.press("+")
     tab.keyboard.press("Space")
     other = tab.locator(".leads:not([data-node='3'])")
-    playwright.expect(other).to_have_count(1, timeout=60_000)
+    playwright.expect(other).to_have_count(1)
     tab.get_by_role("button", name="Mend all links").click()
     playwright.expect(tab.locator(".link.cut")).to_have_count(0)
 
@@ -74,6 +74,7 @@ def test_a_link_brings_back_what_was_done(tab: Any, address: str) -> None:
     playwright.expect(member(tab, 3)).not_to_have_class(re.compile("down"))
     tab.get_by_role("button", name="Share").click()
     tab.get_by_role("button", name="Copy link").click()
+    playwright.expect(tab.locator(".notice")).to_have_text("Copied")
     link = tab.evaluate("navigator.clipboard.readText()")
     assert link.endswith("#raft&seed=3&do=80.crash.3~81.write.1~82.start.3&at=83")
 
@@ -172,7 +173,7 @@ def test_figure_8_can_be_found_by_playing(tab: Any, address: str) -> None:
     playwright.expect(tab.locator(".lesson")).to_contain_text("Play until the client is told")
     playwright.expect(tab.locator(".node.leads")).to_have_count(2)
     tab.keyboard.press("Space")
-    playwright.expect(told).to_contain_text("a rule of Raft was left out", timeout=60_000)
+    playwright.expect(told).to_contain_text("a rule of Raft was left out")
     tab.get_by_role("button", name="Next").click()
     tab.get_by_role("button", name="n2 will lead").click()
     for first, second, links in ((1, 3, 3), (2, 3, 2)):  # from node to node: cut, then mended
@@ -184,7 +185,7 @@ def test_figure_8_can_be_found_by_playing(tab: Any, address: str) -> None:
         tab.mouse.up()
         playwright.expect(tab.locator(".link.cut")).to_have_count(links)
     tab.keyboard.press("Space")
-    playwright.expect(told).to_contain_text("overwrites x=1", timeout=60_000)
+    playwright.expect(told).to_contain_text("overwrites x=1")
     playwright.expect(tab.locator(".promises li.bad")).to_have_text("Leader Completeness")
 
 

@@ -82,6 +82,7 @@ def test_a_run_is_made_undone_and_shared(tab: Any, path: str) -> None:
         tab.keyboard.press("Enter")
         playwright.expect(tab.locator(".expressions dd")).to_have_text("TRUE")
         tab.get_by_role("button", name="Copy link").click()
+        playwright.expect(tab.locator(".notice")).to_have_text("Copied")
         link = tab.evaluate("navigator.clipboard.readText()")
         tab.goto("about:blank")
         tab.goto(link)
@@ -115,7 +116,7 @@ def test_a_class_and_its_specification_stand_side_by_side(tab: Any) -> None:
     with explorer("two_generals", "--refines") as served:
         tab.goto(served)
         card = tab.get_by_role("region", name="n1 in TwoGenerals.tla")
-        playwright.expect(card.locator("dt")).to_have_text(["received", "decision"], timeout=60_000)
+        playwright.expect(card.locator("dt")).to_have_text(["received", "decision"])
         tab.get_by_role("tab", name="n2").click()
         playwright.expect(tab.locator(".specified h2")).to_have_text("n2 in TwoGenerals.tla")
         playwright.expect(tab.locator(".promises li", has_text="Refinement")).to_have_count(1)
