@@ -17,6 +17,7 @@ from typing import Any
 import click
 
 from comitia import __version__
+from comitia.net import collector
 
 SUMMARY = 63
 """The most characters of a verb's summary: this many fit beside its name on a terminal of 80."""
@@ -56,7 +57,8 @@ class Verbs(click.Group):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         if name not in self.list_commands(ctx):
             return None
-        command = importlib.import_module(f"{__name__}.{name}").command
+        with collector.resting():
+            command = importlib.import_module(f"{__name__}.{name}").command
         assert isinstance(command, click.Command), f"comitia.cli.{name} declares no command"
         return command
 
