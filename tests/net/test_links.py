@@ -141,6 +141,22 @@ def test_a_node_of_another_cluster_is_told_why_it_is_refused(tmp_path: Path) -> 
     play(tmp_path, scene)
 
 
+def test_a_peer_is_dialled_again_after_any_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dialled, failed = Links._dialled, set()
+
+    async def fails_at_first(links: Links, peer: NodeId, address: Address) -> bool:
+        if (links, peer) not in failed:
+            failed.add((links, peer))
+            raise MemoryError
+        return await dialled(links, peer, address)
+
+    monkeypatch.setattr(Links, "_dialled", fails_at_first)
+    play(tmp_path, lambda cluster: cluster.propose([b"served"]))
+    assert len(failed) == 6
+
+
 def test_a_node_that_does_not_know_what_is_stored_is_no_peer_any_more(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         old, new = cluster.hosts[3], cluster.hosts[1]

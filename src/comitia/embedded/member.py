@@ -182,7 +182,8 @@ class Member:
     def close(self) -> None:
         """Stop cleanly; calls under way get their outcomes."""
         if self._thread.is_alive():
-            self._loop.call_soon_threadsafe(self._closing.set)
+            with contextlib.suppress(RuntimeError):  # the loop has just ended by itself
+                self._loop.call_soon_threadsafe(self._closing.set)
             self._thread.join(CLOSE_S)
 
     def let_go(self) -> None:

@@ -222,7 +222,12 @@ class Links:
     async def _dial(self, peer: NodeId) -> None:
         pause_s, tries = BACKOFF_S[0], 0
         while addresses := self.book.addresses(peer):
-            if await self._dialled(peer, addresses[tries % len(addresses)]):
+            try:
+                usable = await self._dialled(peer, addresses[tries % len(addresses)])
+            except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
+                log.error("dialling failed", node=peer, error=repr(error))
+                usable = False
+            if usable:
                 pause_s = BACKOFF_S[0]
             else:
                 tries += 1
