@@ -25,7 +25,7 @@ CASES = [
     (way, name, callers)
     for way in ("threads", "coroutines")
     for name in ("get", "add")
-    for callers in (1, 8, 32)
+    for callers in (1, 2, 8, 32)
 ]
 
 

@@ -16,8 +16,9 @@ import threading
 import time
 import urllib.request
 from collections import deque
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor, as_completed
 from pathlib import Path
+from types import SimpleNamespace
 from weakref import WeakSet
 
 import pytest
@@ -26,7 +27,7 @@ from stock import Stock
 import comitia
 from comitia.coordination.inside import Inside
 from comitia.coordination.redis_client import NoAnswer
-from comitia.embedded import access, asking, attached, door
+from comitia.embedded import access, asking, attached, door, turns
 from comitia.embedded.asking import Ask
 from comitia.embedded.attached import Attached
 from comitia.embedded.handle import access_to
@@ -321,7 +322,8 @@ class Clerk:
 @pytest.fixture
 def clerk(tmp_path):
     found = Clerk(tmp_path)
-    found.attached._expected = 1  # threads share the connection from the first call on
+    found.attached._calling = SimpleNamespace(busy=True)  # so that threads share the connection
+    found.visitor.settimeout(30)
     yield found
     found.close()
 
@@ -338,10 +340,79 @@ def test_threads_that_got_their_answers_together_call_again_together(clerk, monk
         assert [call.result() for call in calls] == [[b"1"] * 3] * 4
 
 
+@pytest.fixture
+def looping(monkeypatch):
+    """Every thread seems to call in a loop."""
+    monkeypatch.setattr(turns, "STREAK", 0)
+
+
+@pytest.mark.parametrize("end", ["another call", "the connection's end"])
+def test_threads_that_call_in_a_loop_wake_each_other(clerk, looping, monkeypatch, end):
+    monkeypatch.setattr(attached, "GATHER_MS", 60_000)
+    with ThreadPoolExecutor(3) as pool:
+        calls = [pool.submit(clerk.call) for _ in range(3)]
+        numbers = clerk.questions(3)
+        held, woken = clerk.attached._turns.held, as_completed(calls)
+        clerk.answer(numbers)
+        assert next(woken).result() == b"1"
+        if end == "another call":
+            for _ in range(3):
+                calls.append(pool.submit(clerk.call))
+            clerk.answer(clerk.questions(3))  # so all three threads have called again
+        clerk.visitor.close()
+        assert [call.result() for call in calls] == [b"1"] * len(calls)
+        assert not held
+
+
+def test_a_thread_that_leaves_its_loop_keeps_no_answer_from_the_others(clerk, looping):
+    with ThreadPoolExecutor(4) as pool:
+        calls = [pool.submit(clerk.call) for _ in range(4)]
+        clerk.answer(clerk.questions(4))
+        assert [call.result(30) for call in calls] == [b"1"] * 4
+
+
+def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(monkeypatch):
+    now_s, taken, ask = 0.0, turns.Turns(), Ask("query", [b".of"], 60)
+    monkeypatch.setattr(turns, "monotonic", lambda: now_s)
+    ask.end(b"1")
+    loops = []
+    for pause_s in [0.0] * (turns.STREAK + 1) + [0.01, 0.0]:
+        now_s += pause_s
+        loops.append(taken.loops())
+        taken.wait(ask)
+    assert loops == [False] * turns.STREAK + [True, False, False]
+
+
+def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
+    with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
+        behind, used = access_to(stock)._behind, set()
+        for count in range(2, 6):
+            with ThreadPoolExecutor(1) as pool:
+                assert pool.submit(stock.put, "chair").result() == count
+            used.add(behind._calling)
+        assert len(used) == 1
+
+
+@pytest.mark.parametrize("piece", [1, 7, 50_000, 1 << 20])
+def test_messages_are_found_wherever_their_bytes_are_cut(piece):
+    sizes = [0, 3, 300, 1, 3 * door.BUFFER_BYTES if piece > 7 else 9, 2, 40]
+    messages = [bytes([number]) * size for number, size in enumerate(sizes)]
+    data = b"".join(door.LENGTH.pack(len(each)) + each for each in messages)
+    arriving, found = door.Arriving(), []
+    while data:
+        room = arriving.room()
+        size = min(piece, len(room), len(data))
+        room[:size], data = data[:size], data[size:]
+        found += map(bytes, arriving.came(size))
+    assert found == messages
+    assert len(arriving.room()) == door.BUFFER_BYTES
+
+
 def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forgotten(
     clerk, monkeypatch
 ):
     monkeypatch.setattr(attached, "GATHER_MS", 0)
+    monkeypatch.setattr(turns.Turns, "wait", lambda self, ask: None)  # the test waits instead
     first, late = Ask("query", [b".of"], 60, lambda ask: None), Ask("query", [b".of"], 60)
 
     class Gathered(deque):
@@ -362,7 +433,6 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
     clerk.attached._gathered = Gathered()
     clerk.attached.take(first)
     clerk.answer(clerk.questions(1))
-    clerk.visitor.settimeout(20)
     clerk.answer(clerk.questions(1))
     assert late.wait() == b"1"
 

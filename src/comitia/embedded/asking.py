@@ -43,6 +43,7 @@ class Ask:
         "_tell",
         "command",
         "handed_in",
+        "in_turn",
         "late",
         "over",
         "reply",
@@ -58,6 +59,8 @@ class Ask:
         """The moment after which the caller no longer waits."""
         self.handed_in = False
         """Whether a cluster may execute the call: then nobody may repeat it."""
+        self.in_turn = False
+        """Whether the answer may wait for the turn of the caller's thread: see `turns.py`."""
         self.over = False
         """Whether the call was answered."""
         self.late = False
@@ -79,11 +82,17 @@ class Ask:
         if self._tell is not None:
             self._tell(self)
 
+    def hear(self) -> None:
+        """Wait until the call is `over`, or `late`."""
+        assert self._answered is not None, "the caller is called back"
+        if not (self.over or self.late):
+            self.late = not self._answered.acquire(timeout=self.left_s + GRACE_S)
+
     def wait(self) -> Reply:
         """Return the reply, or raise the exception given instead; once.  Raises Unanswered."""
         if not self.over:
-            assert self._answered is not None, "the caller is called back"
-            if self.late or not self._answered.acquire(timeout=self.left_s + GRACE_S):
+            self.hear()
+            if self.late:
                 raise Unanswered(self)
         if isinstance(self.reply, Exception):
             raise self.reply

@@ -22,12 +22,15 @@ from comitia.embedded.asking import Ask
 from comitia.embedded.door import LAST, LENGTH, Answer, Arriving, Fate, encode, reached, verdict
 from comitia.embedded.errors import OutcomeUnknown
 from comitia.embedded.line import NOW, WHOLE_BYTES, Line, LoopLine, Question, ThreadLine
+from comitia.embedded.turns import Turns
 from comitia.machines.reply import unpack_replies
 
 AT_ONCE = sys.platform == "linux"
 """Whether callers send their questions themselves."""
 GATHER_MS = 1
 """How long threads may take to call again, so that their calls go together."""
+TURNS_PER_MS = 8
+"""Threads that run one after the other get more time: a millisecond for this many."""
 ENDED = "the process with this folder's member ended meanwhile"
 
 _decode = msgspec.msgpack.Decoder(Answer).decode
@@ -42,7 +45,7 @@ class Attached:
 
     An event loop, and a thread that calls while no other does, use lines of their own.  Threads
     that call at the same time share the connection: those that got their answers together call
-    again together, in one write.
+    again together, in one write, and those that call in a loop take `Turns`.
 
     A question that was not sent may be asked elsewhere; one that was sent may not, unless the
     member allows it.  While a caller sends a question, nobody else decides about it: see `_part`.
@@ -72,8 +75,10 @@ class Attached:
         self._turn = threading.RLock()  # callers hold this while they send, which takes no time
         self._gathered: deque[Question] = deque()  # of threads, for the next write
         self._expected = 0  # a write waits for this many, but not for long: see `_hear`
-        self._own = threading.local()  # the lines of a thread and of its loop
+        self._turns = Turns()
+        self._free: list[ThreadLine] = []  # the lines that no thread uses now
         self._loops: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopLine] = WeakKeyDictionary()
+        self._last_loop: tuple[object, LoopLine | None] = None, None  # quicker than `_loops`
         self._main = threading.main_thread().ident
         self.over = False
         """Whether that process has ended."""
@@ -85,7 +90,9 @@ class Attached:
         """Get an answer for `ask`."""
         question, line = self._written(ask), None
         if ask.awaited and (loop := asyncio._get_running_loop()) is not None:
-            line = self._loop_line(loop)
+            used, line = self._last_loop
+            if used is not loop or line is None or line.over:
+                line = self._loop_line(loop)
         if line is None:
             self._send([question], at_once=False)
         else:
@@ -100,25 +107,32 @@ class Attached:
             self._expected or self._asked or (self._calling and self._calling.busy)
         )
         if not apart:
+            ask.in_turn = self._turns.loops()
             self._gathered.append(question)
             if len(self._gathered) >= self._expected:
                 self._send_gathered()
+            self._turns.wait(ask)
         elif AT_ONCE and len(data) <= WHOLE_BYTES and (line := self._line()) is not None:
             self._calling = line
             if not (line.send(ask, data) and line.hear(ask, number)):
                 self._ask_elsewhere([question])
+            elif not line.busy:
+                self._free.append(line)
         else:
             self._send([question], at_once=False)
 
     def _line(self) -> ThreadLine | None:
-        """Return this thread's own connection; None if there can be none."""
-        line: ThreadLine | None = getattr(self._own, "line", None)
-        if (line is None or line.busy) and not self._parting:
-            try:
-                line = self._own.line = ThreadLine(self._directory)
-            except OSError:
+        """Return a connection that no other thread uses; None if there can be none."""
+        try:
+            return self._free.pop()
+        except IndexError:
+            if self._parting:
                 return None
-            self._lines.add(line)
+        try:
+            line = ThreadLine(self._directory)
+        except OSError:
+            return None
+        self._lines.add(line)
         return line
 
     def _ask_elsewhere(self, questions: list[Question]) -> None:
@@ -140,45 +154,49 @@ class Attached:
     def _send_gathered(self) -> None:
         """Send the questions of several threads together."""
         questions: list[Question] = []
-        with suppress(IndexError):
-            while True:
+        while self._gathered:
+            try:
                 questions.append(self._gathered.popleft())
+            except IndexError:  # another thread sends them
+                break
         if questions:
             self._send(questions, at_once=AT_ONCE)
 
     def _loop_line(self, loop: asyncio.AbstractEventLoop) -> LoopLine | None:
         """Return the connection of `loop`, which runs in this thread; None if there can be none."""
-        used: asyncio.AbstractEventLoop | None = getattr(self._own, "loop", None)
-        line: LoopLine | None = self._own.loop_line if used is loop else self._loops.get(loop)
+        line = self._loops.get(loop)
         if AT_ONCE and (line is None or line.over) and not self._parting:
             try:
                 line = self._loops[loop] = LoopLine(self._directory, loop, self._ask_elsewhere)
             except (OSError, NotImplementedError):
                 return None
             self._lines.add(line)
-        self._own.loop, self._own.loop_line = loop, line
+        self._last_loop = loop, line
         return line
 
     def _send(self, questions: list[Question], at_once: bool) -> None:
         """Send `questions` here, if the system accepts them `at_once`; else the thread does."""
+        numbers, asks, parts = zip(*questions, strict=True)
+        self._sending.update(numbers)
         for number, ask, _ in questions:
-            self._sending.add(number)
             self._asked[number] = ask
-        sent = False
-        if at_once and not self._writing:
-            data = b"".join([data for _, _, data in questions])
-            if len(data) <= WHOLE_BYTES:
-                for _, ask, _ in questions:
-                    ask.handed_in = True  # before any answer could arrive
-                with self._turn, suppress(OSError):  # the socket is full or closed
-                    sent = not self._writing and self._socket.send(data, NOW) > 0
-        if not sent:
-            for _, ask, _ in questions:
+            ask.handed_in = at_once  # before any answer could arrive
+        if not (at_once and self._sent_at_once(b"".join(parts))):
+            for ask in asks:
                 ask.handed_in = False
             self._questions.put(questions)
-        self._sending.difference_update([number for number, _, _ in questions])
+        self._sending.difference_update(numbers)
         if self.over:  # last, so that either this caller or `_write` finds it
             self._part()
+
+    def _sent_at_once(self, data: bytes) -> bool:
+        if len(data) > WHOLE_BYTES:
+            return False
+        try:
+            with self._turn:
+                return not self._writing and self._socket.send(data, NOW) > 0
+        except OSError:  # the socket is full or closed
+            return False
 
     def _write(self) -> None:
         more = True
@@ -217,17 +235,16 @@ class Attached:
         finally:
             self._hang_up(socket.SHUT_RDWR)
             self._questions.put(None)
-            self._expected = 0
-            self._send_gathered()
+            self._wait_no_longer()
 
     def _hear(self) -> None:
         arriving, poll = Arriving(), select.poll()
         poll.register(self._socket, select.POLLIN)
+        held, limit_ms = self._turns.held, GATHER_MS
         while True:
             # A caller may have seen the earlier `_expected`, and left its question to wait.
-            if (self._expected or self._gathered) and not poll.poll(GATHER_MS):
-                self._expected = 0  # first: later callers send by themselves
-                self._send_gathered()
+            if (self._expected or self._gathered or held) and not poll.poll(limit_ms):
+                self._wait_no_longer()
             if not (size := self._received(arriving.room())):
                 break
             answers = arriving.came(size)
@@ -235,6 +252,14 @@ class Attached:
             self._expected = together if together > 1 else 0
             for data in answers:
                 self._answer(*_decode(data))
+            limit_ms = GATHER_MS + len(held) // TURNS_PER_MS
+            self._turns.wake_next()
+
+    def _wait_no_longer(self) -> None:
+        """Let no thread wait for another any more."""
+        self._expected = 0  # first: later callers send by themselves
+        self._send_gathered()
+        self._turns.wake_all()
 
     def _answer(self, number: int, fate: Fate, reply: bytes) -> None:
         if number == LAST:
@@ -246,7 +271,11 @@ class Attached:
             self._asked[number].handed_in = False  # and goes to the next process
         else:
             ask = self._asked.pop(number)
-            ask.end(unpack_replies(reply) if fate == "done" else verdict(fate, reply))
+            outcome = unpack_replies(reply) if fate == "done" else verdict(fate, reply)
+            if ask.in_turn:
+                self._turns.held.append((ask, outcome))
+            else:
+                ask.end(outcome)
 
     def _received(self, room: memoryview) -> int:
         try:

@@ -45,6 +45,7 @@ Question = tuple[int, Way, list[bytes], float]
 Answer = tuple[int, Fate, bytes]
 
 encode = msgspec.msgpack.Encoder().encode
+_HEAD, _length_at = LENGTH.size, LENGTH.unpack_from
 _decode = msgspec.msgpack.Decoder(Question).decode
 
 
@@ -116,35 +117,25 @@ class Arriving:
             self._room = memoryview(bytearray(self._room) + bytes(len(self._room)))
         return self._room[self._filled :]
 
-    def came(self, size: int) -> list[bytes | memoryview]:
+    def came(self, size: int) -> list[memoryview]:
         """Take note of `size` new bytes there; return the complete messages.
 
         They are valid until `room` is called again.
         """
         room, start = self._room, 0
         filled = self._filled + size
-        found: list[bytes | memoryview] = []
-        while filled - start >= LENGTH.size:
-            end = start + LENGTH.size + LENGTH.unpack_from(room, start)[0]
-            if end == filled and not start:
-                self._clear()
-                return [room[LENGTH.size : end]]
+        found = []
+        while (body := start + _HEAD) <= filled:
+            end = body + _length_at(room, start)[0]
             if end > filled:
                 break
-            found.append(bytes(room[start + LENGTH.size : end]))
+            found.append(room[body:end])
             start = end
-        self._filled = filled - start
-        if self._filled:
-            if start:
-                room[: self._filled] = bytes(room[start:filled])
-        else:
-            self._clear()
+        self._filled = rest = filled - start
+        if start and (rest or len(room) > BUFFER_BYTES):  # the messages keep the old buffer
+            self._room = memoryview(bytearray(rest + BUFFER_BYTES if rest else BUFFER_BYTES))
+            self._room[:rest] = room[start:filled]
         return found
-
-    def _clear(self) -> None:
-        self._filled = 0
-        if len(self._room) > BUFFER_BYTES:
-            self._room = memoryview(bytearray(BUFFER_BYTES))
 
 
 class Visitor(asyncio.BufferedProtocol):
@@ -153,6 +144,7 @@ class Visitor(asyncio.BufferedProtocol):
     def __init__(self, take: Callable[[list[Ask]], None], all: set[Visitor]) -> None:
         """`all` are the present connections."""
         self._take, self._all = take, all
+        self._loop = asyncio.get_running_loop()
         self._arriving = Arriving()
         self._answers: list[bytes] = []
         self._due = 0  # the questions without an answer
@@ -184,12 +176,12 @@ class Visitor(asyncio.BufferedProtocol):
 
     def _tell(self, number: int, ask: Ask) -> None:
         self._due -= 1
-        self._answer(number, *fate(ask.reply))
+        kind, reply = fate(ask.reply)
+        self._answer(encode((number, kind, reply)))
 
-    def _answer(self, number: int, fate: Fate, reply: bytes) -> None:
-        data = encode((number, fate, reply))
+    def _answer(self, data: bytes) -> None:
         if self._due and not self._answers:
-            asyncio.get_running_loop().call_soon(self._flush)
+            self._loop.call_soon(self._flush)
         self._answers.append(LENGTH.pack(len(data)) + data)
         if not self._due:
             self._flush()
@@ -202,7 +194,7 @@ class Visitor(asyncio.BufferedProtocol):
 
     def part(self) -> None:
         """Ask the process to leave when it has all its answers."""
-        self._answer(LAST, "again", b"")
+        self._answer(encode((LAST, "again", b"")))
 
     def eof_received(self) -> None:
         """The process has no more questions: the connection ends once it has read its answers."""

@@ -63,7 +63,7 @@ class Line:
 
 
 class ThreadLine(Line):
-    """The line of one thread, which asks one question at a time."""
+    """A line that one thread at a time borrows for one question."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
