@@ -451,6 +451,18 @@ def test_a_thread_that_does_not_call_again_keeps_no_other_waiting(tmp_path):
             assert [each.result() for each in found] == [[1] * 10] * callers
 
 
+def test_calls_of_coroutines_that_are_too_large_for_one_write_are_executed_once(tmp_path):
+    async def calls(stock):
+        first = asyncio.ensure_future(stock.put.aio("chair"))
+        for _ in range(2):  # until it is sent
+            await asyncio.sleep(0)
+        return await asyncio.gather(first, *map(stock.put.aio, [LARGE, "chair", LARGE]))
+
+    with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
+        assert sorted(asyncio.run(calls(stock))) == [1, 2, 2, 3]
+        assert (stock.of("chair"), stock.of(LARGE)) == (3, 2)
+
+
 def test_two_event_loops_that_take_turns_keep_their_connections(tmp_path):
     with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
         with asyncio.Runner() as one, asyncio.Runner() as other:

@@ -21,7 +21,7 @@ import msgspec
 from comitia.embedded.asking import Ask
 from comitia.embedded.door import LAST, LENGTH, Answer, Arriving, Fate, encode, reached, verdict
 from comitia.embedded.errors import OutcomeUnknown
-from comitia.embedded.line import NOW, WHOLE_BYTES, Line, LoopLine, Question, ThreadLine
+from comitia.embedded.line import NOW, WHOLE_BYTES, Line, LoopLine, ThreadLine
 from comitia.embedded.turns import Turns
 from comitia.machines.reply import unpack_replies
 
@@ -32,6 +32,9 @@ GATHER_MS = 1
 TURNS_PER_MS = 8
 """Threads that run one after the other get more time: a millisecond for this many."""
 ENDED = "the process with this folder's member ended meanwhile"
+
+Question = tuple[int, Ask, bytes]
+"""The number of the question, the call, and the bytes to send."""
 
 _decode = msgspec.msgpack.Decoder(Answer).decode
 
@@ -88,15 +91,15 @@ class Attached:
 
     def take(self, ask: Ask) -> None:
         """Get an answer for `ask`."""
-        question, line = self._written(ask), None
+        line = None
         if ask.awaited and (loop := asyncio._get_running_loop()) is not None:
             used, line = self._last_loop
             if used is not loop or line is None or line.over:
                 line = self._loop_line(loop)
         if line is None:
-            self._send([question], at_once=False)
+            self._send([self._written(ask)], at_once=False)
         else:
-            line.ask(question)
+            line.ask(ask)
 
     def take_here(self, ask: Ask) -> None:
         """Get an answer for `ask`, for which this thread then waits."""
@@ -115,7 +118,7 @@ class Attached:
         elif AT_ONCE and len(data) <= WHOLE_BYTES and (line := self._line()) is not None:
             self._calling = line
             if not (line.send(ask, data) and line.hear(ask, number)):
-                self._ask_elsewhere([question])
+                self._ask_elsewhere([ask])
             elif not line.busy:
                 self._free.append(line)
         else:
@@ -135,14 +138,14 @@ class Attached:
         self._lines.add(line)
         return line
 
-    def _ask_elsewhere(self, questions: list[Question]) -> None:
-        """A line has not taken `questions`, or the process has ended without answering them."""
+    def _ask_elsewhere(self, asks: list[Ask]) -> None:
+        """A line has not taken `asks`, or the process has ended without answering them."""
         again = []
-        for question in questions:
-            if question[1].repeatable:
-                again.append(question)
+        for ask in asks:
+            if ask.repeatable:
+                again.append(self._written(ask))
             else:
-                question[1].end(OutcomeUnknown(ENDED))
+                ask.end(OutcomeUnknown(ENDED))
         if again:
             self._send(again, at_once=False)  # which also finds the next process
 

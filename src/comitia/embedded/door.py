@@ -147,6 +147,7 @@ class Visitor(asyncio.BufferedProtocol):
         self._loop = asyncio.get_running_loop()
         self._arriving = Arriving()
         self._answers: list[bytes] = []
+        self._flushes_soon = False
         self._due = 0  # the questions without an answer
         self._transport: asyncio.Transport | None = None
 
@@ -173,28 +174,37 @@ class Visitor(asyncio.BufferedProtocol):
         if asked:
             self._due += len(asked)
             self._take(asked)
+        if len(asked) > 1 and way == "query":
+            self._flush_soon()  # right behind the step that answers queries, in the same turn
 
     def _tell(self, number: int, ask: Ask) -> None:
+        if type(reply := ask.reply) is bytes:  # as nearly always
+            data = encode((number, "done", pack_replies(reply)))
+        else:
+            data = encode((number, *fate(reply)))
+        self._answers += LENGTH.pack(len(data)), data
         self._due -= 1
-        kind, reply = fate(ask.reply)
-        self._answer(encode((number, kind, reply)))
-
-    def _answer(self, data: bytes) -> None:
-        if self._due and not self._answers:
-            self._loop.call_soon(self._flush)
-        self._answers.append(LENGTH.pack(len(data)) + data)
         if not self._due:
             self._flush()
+        elif not self._flushes_soon:
+            self._flush_soon()
+
+    def _flush_soon(self) -> None:
+        self._flushes_soon = True
+        self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
         """Write the answers so far at once: the last one that is due, or those of this turn."""
+        self._flushes_soon = False
         if self._answers and self._transport is not None and not self._transport.is_closing():
             self._transport.write(b"".join(self._answers))
         self._answers.clear()
 
     def part(self) -> None:
         """Ask the process to leave when it has all its answers."""
-        self._answer(encode((LAST, "again", b"")))
+        data = encode((LAST, "again", b""))
+        self._answers += LENGTH.pack(len(data)), data
+        self._flush()
 
     def eof_received(self) -> None:
         """The process has no more questions: the connection ends once it has read its answers."""

@@ -8,6 +8,7 @@ used again.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import socket
 import struct
@@ -18,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from comitia.embedded.asking import GRACE_S, Ask
-from comitia.embedded.door import LAST, Answer, Arriving, reached, verdict
+from comitia.embedded.door import LAST, LENGTH, Answer, Arriving, encode, reached, verdict
 from comitia.machines.reply import unpack_replies
 
 NOW = getattr(socket, "MSG_DONTWAIT", 0) | getattr(socket, "MSG_NOSIGNAL", 0)
@@ -27,9 +28,6 @@ WHOLE_BYTES = 16 << 10
 STEP_S = 0.1
 """Timeouts of a socket are multiples of this, so that most calls need not set a new one."""
 _TIMEVAL = struct.Struct("@ll")
-
-Question = tuple[int, Ask, bytes]
-"""The number of the question, the call, and the bytes to send."""
 
 _decode = msgspec.msgpack.Decoder(Answer).decode
 
@@ -128,45 +126,56 @@ class LoopLine(Line):
         self,
         directory: Path,
         loop: asyncio.AbstractEventLoop,
-        unanswered: Callable[[list[Question]], None],
+        unanswered: Callable[[list[Ask]], None],
     ) -> None:
-        """`unanswered` receives the questions that the process does not take, or not answer.
+        """`unanswered` receives the calls that the process does not take, or not answer.
 
         Raises OSError as `Line`, and NotImplementedError if `loop` cannot watch a socket.
         """
         super().__init__(directory)
         self._unanswered = unanswered
-        self._turn: list[Question] = []  # of this turn of the loop
-        self._asked: dict[int, Question] = {}
-        self._together = 0  # how many answers came last, at the same time
+        self._numbers = itertools.count()
+        self._turn: list[Ask] = []  # of this turn of the loop
+        self._asked: dict[int, Ask] = {}
+        self._alone = False  # whether the last answer came alone
+        self._sends_soon = False
         self.over = False
         """Whether the process has ended."""
         loop.add_reader(self._socket, self._read)
 
-    def ask(self, question: Question) -> None:
+    def ask(self, ask: Ask) -> None:
         """Send the question, together with those of other coroutines in this turn of the loop."""
-        self._turn.append(question)
-        if self._together == 1 and not self._asked:  # one coroutine seems to call at a time
+        self._turn.append(ask)
+        if self._sends_soon:
+            return
+        if self._alone and not self._asked:  # one coroutine seems to call at a time
             self._send()
-        elif len(self._turn) == 1:
+        else:
+            self._send_soon()
+
+    def _send_soon(self) -> None:
+        if not self._sends_soon:
             asyncio.get_running_loop().call_soon(self._send)
+            self._sends_soon = True
 
     def _send(self) -> None:
-        questions, self._turn = self._turn, []
-        if not questions:
+        asks, self._turn, self._sends_soon = self._turn, [], False
+        if not asks:
             return
-        data = b"".join([data for _, _, data in questions])
-        for question in questions:
-            question[1].handed_in = True
-            self._asked[question[0]] = question
+        parts: list[bytes] = []
+        for ask, number in zip(asks, self._numbers, strict=False):
+            question = encode((number, ask.way, ask.command, ask.until_s))
+            parts += LENGTH.pack(len(question)), question
+            ask.handed_in = True
+            self._asked[number] = ask
+        data = b"".join(parts)
         if len(data) <= WHOLE_BYTES:
             with suppress(OSError):  # it is full or closed
                 self._socket.send(data, NOW)
                 return
-        for number, ask, _ in questions:
-            ask.handed_in = False
-            del self._asked[number]
-        self._unanswered(questions)
+        for _ in asks:
+            self._asked.popitem()[1].handed_in = False
+        self._unanswered(asks)
 
     def _read(self) -> None:
         try:
@@ -176,21 +185,24 @@ class LoopLine(Line):
         except OSError:
             size = 0
         answers = self._arriving.came(size)
-        self._together = len(answers)
+        self._alone = len(answers) == 1
         for data in answers:
             number, fate, reply = _decode(data)
-            if number == LAST:
-                for _, ask, _ in self._asked.values():
+            if fate == "done":
+                self._asked.pop(number).end(unpack_replies(reply))
+            elif number == LAST:
+                for ask in self._asked.values():
                     ask.handed_in = False  # it was not accepted, and never will be
                 size = 0
             elif fate == "again":
-                self._asked[number][1].handed_in = False
+                self._asked[number].handed_in = False
                 self._unanswered([self._asked.pop(number)])
             else:
-                ask = self._asked.pop(number)[1]
-                ask.end(unpack_replies(reply) if fate == "done" else verdict(fate, reply))
+                self._asked.pop(number).end(verdict(fate, reply))
         if not size:
             self._end()
+        elif len(answers) > 1:
+            self._send_soon()  # right behind the coroutines that go on now, in the same turn
 
     def _end(self) -> None:
         self.over = True
