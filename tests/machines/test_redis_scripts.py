@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+import math
+import struct
 import subprocess
 import sys
 from hashlib import sha1
 from pathlib import Path
 from random import Random
+from typing import Any
 
+import msgspec
 import pytest
 
 from comitia.machines.redis import Redis
@@ -202,6 +207,9 @@ def literal(dice: Random, depth: int = 0) -> str:
     if kind < 0.75:
         return f"{{{','.join(dice.choices(['1', '2.5', '-7', '70000'], k=dice.choice([3, 60])))}}}"
     values = [literal(dice, depth + 1) for _ in range(dice.randrange(4))]
+    if kind < 0.78:  # as many elements as its length says, and yet no array
+        holes = f"{{1, nil, 3, [{dice.choice(KEYS[3:])}] = 4}}"
+        return dice.choice([holes, f"setmetatable({holes}, {{__index = function() return 2 end}})"])
     if kind < 0.85:
         return f"{{{','.join(values)}}}"
     return f"{{{','.join(f'[{dice.choice(KEYS)}]={value}' for value in values)}}}"
@@ -220,6 +228,76 @@ def test_encoders_write_the_same_before_and_after_all_members_are_upgraded() -> 
         for write in ("cjson.encode", "cmsgpack.pack"):
             script = f"return {write}({value})"
             assert run(before, script) == run(after, script), value[:1000]
+
+
+def test_fractions_are_packed_and_unpacked_bit_by_bit_as_before_the_upgrade() -> None:
+    before, after, dice = Redis(1), Redis(LEVEL), Random(1)
+    numbers = [struct.unpack(">d", dice.randbytes(8))[0] for _ in range(300)]
+    numbers += [struct.unpack(">f", dice.randbytes(4))[0] for _ in range(100)]
+    numbers += [
+        5e-324,
+        1e-310,
+        2.0**-149,
+        2.0**128,
+        2.0**63,
+        math.inf,
+        -math.inf,
+        math.nan,
+        -0.0,
+        7,
+    ]
+    data = b"\xdc" + struct.pack(">H", len(numbers))
+    data += b"".join(b"\xcb" + struct.pack(">d", each) for each in numbers)
+    for change in ("", "t[#t + 1] = 'so that each is packed alone'"):
+        script = f"local t = cmsgpack.unpack(ARGV[1]) {change} return cmsgpack.pack(t)"
+        packed = call(after, "EVAL", script, 0, data)
+        assert isinstance(packed, bytes)
+        assert packed == call(before, "EVAL", script, 0, data)
+
+
+@pytest.mark.parametrize("codec", ["cjson", "cmsgpack"])
+def test_decoders_read_and_refuse_the_same_before_and_after_the_upgrade(codec: str) -> None:
+    before, after, dice = Redis(1), Redis(LEVEL), Random(1)
+    value = {
+        "a": [1, -2.5, 0, 300, 70000, 1e30, 0.1],
+        "b\n": {"c": 'x"', "d": [], "e": {}},
+        "f": True,
+    }
+    texts = [json.dumps(value, **form).encode() for form in FORMS]
+    decode, signs = "cjson.decode", b' \t"\\,:[]{}-.01ex\0'
+    if codec == "cmsgpack":
+        texts = [msgspec.msgpack.encode(value)]
+        decode, signs = "cmsgpack.unpack", bytes.fromhex("01 81 92 a3 bf c0 c1 cb cd ce ff")
+    script = f"local ok, data = pcall(cmsgpack.pack, {decode}(ARGV[1])) return ok and data"
+    refused = 0
+    for _ in range(600):
+        text = dice.choice(texts)
+        at = dice.randrange(len(text))
+        rest = dice.choice([text[at:], text[at + 1 :], text[at + 1 :], b""])
+        text = text[:at] + bytes(dice.choices(signs, k=dice.randrange(2))) + rest
+        setting = f"cjson.decode_invalid_numbers({dice.choice(['true', 'true', 'false'])}) "
+        reply = call(after, "EVAL", setting + script, 0, text)
+        assert reply == call(before, "EVAL", setting + script, 0, text), text
+        refused += isinstance(reply, Failure)
+    assert 100 < refused < 500
+
+
+FORMS: list[dict[str, Any]] = [{}, {"separators": (",", ":")}, {"indent": 1}]
+
+
+@pytest.mark.parametrize("walk", ["cjson.encode", "cmsgpack.pack", "pairs", "next"])
+def test_steps_and_errors_do_not_depend_on_the_addresses_of_keys(walk: str, strict: None) -> None:
+    script = f"""
+        local t = {{}}
+        for i = 1, 30 do t['k' .. i] = i end
+        t[{{}}], t[function() end] = 1, 1
+        while true do redis.call('append', 'errors', select(2, pcall({walk}, t))) end
+    """
+    machines = [Redis(LEVEL) for _ in range(6)]  # all at once, so that their addresses differ
+    for machine in machines:
+        run(machine, script)
+    assert b"function" in call(machines[0], "GET", "errors")  # type: ignore[operator]
+    assert len({machine.digest() for machine in machines}) == 1
 
 
 def test_a_result_without_end_is_ended(machine: Redis, monkeypatch: pytest.MonkeyPatch) -> None:

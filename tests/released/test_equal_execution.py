@@ -19,6 +19,12 @@ LEVEL = 1
 SCRIPTS = """
 return cjson.encode({a = {1, 2, {b = 'x/y'}}, c = 1.5})
 return cmsgpack.pack({1, 2, -70000, 'x', {a = 1}})
+return cmsgpack.pack({[{}] = 1})
+return cmsgpack.unpack_limit('a')
+return cjson.encode_sparse_array(true, {})
+return {map = {[{}] = 1}}
+local n = 0 while true do cjson.decode('[1, {"a": "b"}]') n = n + 1 redis.call('set', 'n', n) end
+while true do cmsgpack.unpack(cmsgpack.pack({1, 'abc', 0.1})) redis.call('incr', 'm') end
 return redis.acl_check_cmd('hset', 'z', 'f', 1)
 local n = 0 while true do cjson.encode({1, 2, 3, 'a'}) n = n + 1 redis.call('set', 'n', n) end
 local t = {1, 2, 3, 4, 5, 6, 7, 8} while true do cmsgpack.pack(t) redis.call('incr', 'm') end
@@ -67,5 +73,5 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(tmp_path: Path) 
         ).stdout
         for source in (tmp_path / "src", ROOT / "src")
     ]
-    assert said[0].count("takes too long") == 2
+    assert said[0].count("takes too long") == 4
     assert said[0] == said[1]

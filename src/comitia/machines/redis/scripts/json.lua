@@ -2,7 +2,7 @@
 --
 -- Called with `raise`, which fails in the name of the script, the value that stands for null, and a
 -- table whose `changed` tells whether a script has set anything.  Returns the library, what
--- forgets those settings, and the settings.
+-- forgets those settings, the settings, and what makes reading quicker once all members are of level 2.
 
 local raise, null, state = ...
 
@@ -437,4 +437,101 @@ local function reset()
   state.changed = false
 end
 
-return cjson, reset, settings
+-- Level 2 -----------------------------------------------------------------------------------------
+
+-- New code stands here, at the end: errors name lines, and must be the same as those of older members.
+-- Shortcuts for the usual forms.  They read the same, but in other steps, which members must count alike.
+
+local any_value = value_there
+
+-- Add the plain numbers that follow, each with its comma, to an array; return its new length.
+local function numbers_there(array, count)
+  local place = at
+  while true do
+    local piece, after = match(text, "^(-?%d[%d.]*), ?()", place)
+    local number = piece and tonumber(piece)
+    if not number then break end
+    count, place = count + 1, after
+    array[count] = number
+  end
+  at = place
+  return count
+end
+
+local function usual_array(depth)
+  deeper(depth)
+  local array, count = {}, 0
+  local code = skip()
+  if code == 93 then
+    at = at + 1
+    return array
+  end
+  local numeric = settings.decode_invalid and code and code >= 45 and code <= 57
+  repeat
+    if numeric then count = numbers_there(array, count) end
+    count = count + 1
+    array[count] = value_there(depth)
+    code = byte(text, at)
+    if SPACES[code] then code = skip() end
+    if code ~= 44 and code ~= 93 then unexpected("comma or array end") end
+    at = at + 1
+  until code == 93
+  return array
+end
+
+local function usual_object(depth)
+  deeper(depth)
+  local object = {}
+  if skip() == 125 then
+    at = at + 1
+    return object
+  end
+  repeat
+    local key, after = match(text, '^ ?"([^"\\%z]*)": ?()', at)
+    if key == nil then
+      if skip() ~= 34 then unexpected("object key string") end
+      local why
+      key, why = text_there()
+      if key == nil then wrong("object key string", why, at) end
+      if skip() ~= 58 then unexpected("colon") end
+      after = at + 1
+    end
+    at = after
+    object[key] = value_there(depth)
+    local code = byte(text, at)
+    if SPACES[code] then code = skip() end
+    if code ~= 44 and code ~= 125 then unexpected("comma or object end") end
+    at = at + 1
+  until code == 125
+  return object
+end
+
+local function usual_value(depth)
+  local code = byte(text, at)
+  if SPACES[code] then code = skip() end
+  if code == 34 then
+    local value = match(text, '^"([^"\\%z]*)"', at)
+    if value then
+      at = at + #value + 2
+      return value
+    end
+  elseif code == 123 or code == 91 then
+    at = at + 1
+    return (code == 123 and usual_object or usual_array)(depth + 1)
+  elseif code and code <= 57 and settings.decode_invalid then
+    local piece = match(text, "^(-?%d[%d.]*)[,%]}]", at)
+    local number = piece and tonumber(piece)
+    if number then
+      at = at + #piece
+      return number
+    end
+  end
+  return any_value(depth)
+end
+
+-- Use the shortcuts from here on.
+local function hasten()
+  value_there = usual_value
+end
+
+return cjson, reset, settings, hasten

@@ -273,4 +273,50 @@ function cmsgpack.unpack_one(given, offset)
   return rest, unpack(values, 1, found)
 end
 
-return cmsgpack
+-- Level 2 -----------------------------------------------------------------------------------------
+
+-- New code stands here, at the end: errors name lines, and must be the same as those of older members.
+-- Shortcuts for the usual forms.  They read the same, but in other steps, which members must count alike.
+
+local read_any, ldexp = read, math.ldexp
+
+local function read_usual()
+  local from = at
+  local code, a, b, c, d = byte(text, from, from + 4)
+  if d == nil then return read_any() end
+  if code < 0xA0 then
+    at = from + 1
+    if code < 0x80 then return code end
+    if code < 0x90 then return map_there(code - 0x80) end
+    return array_there(code - 0x90)
+  elseif code < 0xC0 then
+    local last = from + code - 0xA0
+    if last <= #text then
+      at = last + 1
+      return sub(text, from + 1, last)
+    end
+  elseif code == 0xCD then
+    at = from + 3
+    return a * 256 + b
+  elseif code == 0xCE then
+    at = from + 5
+    return ((a * 256 + b) * 256 + c) * 256 + d
+  elseif code == 0xCB then
+    local e, f, g, h = byte(text, from + 5, from + 8)
+    local power = a % 128 * 16 + (b - b % 16) / 16
+    if h and power > 0 and power < 2047 then
+      at = from + 9
+      local high = ((16 + b % 16) * 256 + c) * 256 + d
+      local size = ldexp((((high * 256 + e) * 256 + f) * 256 + g) * 256 + h, power - 1075)
+      return a < 128 and size or -size
+    end
+  end
+  return read_any()
+end
+
+-- Use the shortcuts from here on.
+local function hasten()
+  read = read_usual
+end
+
+return cmsgpack, hasten

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Callable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
@@ -50,9 +51,13 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def numbers(*values: float) -> bytes:
     """Return at most 65,535 numbers in MessagePack, one after the other."""
-    if set(map(type, values)) == {int}:
-        return _encode(values)[1 if len(values) < 16 else 3 :]
-    return b"".join([_encode(v) if type(v) is int else as_float(v) for v in values])
+    items: Sequence[object] = values
+    if float in set(map(type, values)):  # msgspec would give them all 8 bytes
+        items = [
+            msgspec.Raw(as_float(value)) if value == short and type(value) is float else value
+            for value, short in zip(values, array("f", values), strict=True)
+        ]
+    return _encode(items)[1 if len(values) < 16 else 3 :]
 
 
 def from_float(data: bytes) -> float:

@@ -341,16 +341,8 @@ function threads.wrap(f)
 end
 
 local json_settings = {changed = false}
-local cjson, forget_settings, all_settings = json(raise, null, json_settings)
-local cmsgpack = msgpack(raise, orderly, python.as_float, python.from_float)
-
--- Count steps for what a function of ours does in few instructions.
-local function charge(count)
-  steps = steps + count
-  if steps > limits.steps then stop(limits.too_long) end
-end
-
-local encode, pack = writers(raise, null, all_settings, orderly, charge, python.numbers)
+local cjson, forget_settings, all_settings, hasten_json = json(raise, null, json_settings)
+local cmsgpack, hasten_msgpack = msgpack(raise, orderly, python.as_float, python.from_float)
 
 -- What Python returns: an error behind nil, or values.
 local function given(first, ...)
@@ -482,18 +474,6 @@ function redis.acl_check_cmd(...)
     fail("ERR Invalid command passed to redis.acl_check_cmd()")
   end
   return true
-end
-
-local acl_check_cmd = redis.acl_check_cmd
-
-local function check_command(...)
-  for position = 1, select("#", ...) do
-    local kind = type((select(position, ...)))
-    if kind ~= "string" and kind ~= "number" then
-      fail("ERR Lua redis lib command arguments must be strings or integers")
-    end
-  end
-  return acl_check_cmd(...) and python.allows(...)
 end
 
 function redis.breakpoint()
@@ -652,12 +632,6 @@ local function compiled(text, name, environment)
 end
 
 local engine = {}
-
--- From here on all members are of level 2.
-function engine.raised()
-  cjson.encode, cmsgpack.pack = encode, pack
-  real[globals.redis].acl_check_cmd, real[inside.redis].acl_check_cmd = check_command, check_command
-end
 
 function engine.compiled(text)
   return compiled(text, "user_script", globals._G)
@@ -831,6 +805,64 @@ function engine.call(library, name, count, all)
     ok, result = xpcall(function() return (callback(keys, argv)) end, blame)
   end
   return finished(ok, result, name)
+end
+
+-- Level 2 -----------------------------------------------------------------------------------------
+
+-- New code stands here, at the end: errors name lines, and must be the same as those of older members.
+
+local KINDS = {"boolean", "function", "table", "thread", "userdata"}
+
+-- Return the type of a key that is not `allowed`, if there is one.  Neither the answer nor the number of
+-- instructions depends on where the keys lie.
+local function odd_key(t, allowed)
+  local found
+  for key in next, t do
+    local kind = type(key)
+    if not allowed[kind] then
+      found = found or {}
+      found[kind] = true
+    end
+  end
+  if found == nil then return nil end
+  for position = 1, #KINDS do
+    if found[KINDS[position]] then return KINDS[position] end
+  end
+end
+
+-- Replaces `orderly` at level 2: that one stops at the first odd key, sooner on some members than on others.
+local function evenly_orderly(t)
+  local odd = odd_key(t, ORDERLY)
+  if odd then raise("no order that all members share: a key is a " .. odd) end
+  return t
+end
+
+-- Count steps for what a function of ours does in few instructions.
+local function charge(count)
+  steps = steps + count
+  if steps > limits.steps then stop(limits.too_long) end
+end
+
+local encode, pack = writers(raise, null, all_settings, evenly_orderly, odd_key, charge, python.numbers)
+
+local acl_check_cmd = redis.acl_check_cmd
+
+local function check_command(...)
+  for position = 1, select("#", ...) do
+    local kind = type((select(position, ...)))
+    if kind ~= "string" and kind ~= "number" then
+      fail("ERR Lua redis lib command arguments must be strings or integers")
+    end
+  end
+  return acl_check_cmd(...) and python.allows(...)
+end
+
+-- From here on all members are of level 2.
+function engine.raised()
+  cjson.encode, cmsgpack.pack, orderly = encode, pack, evenly_orderly
+  hasten_json()
+  hasten_msgpack()
+  real[globals.redis].acl_check_cmd, real[inside.redis].acl_check_cmd = check_command, check_command
 end
 
 -- Closing -----------------------------------------------------------------------------------------

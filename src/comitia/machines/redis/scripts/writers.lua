@@ -2,25 +2,62 @@
 -- fewer and larger steps, which count towards the limit of a script.
 --
 -- Called with `raise`, which fails in the name of the script, the value that stands for null, the settings
--- of cjson, `orderly`, which refuses tables whose order follows from addresses, `charge`, which counts
--- steps, and a function that packs some numbers.  Returns both functions.
+-- of cjson, `orderly`, which refuses tables whose order follows from addresses, `odd_key`, which finds keys
+-- of unwanted types, `charge`, which counts steps, and a function that packs some numbers.  Returns both
+-- functions.
+--
+-- All members must count the same steps.  So no walk through a table ends early, or writes anything, before
+-- it is known that no key is a table or a function: where those lie depends on their addresses.
 
-local raise, null, settings, orderly, charge, put_numbers = ...
+local raise, null, settings, orderly, odd_key, charge, put_numbers = ...
 
 local char, concat, find, floor, format, gsub, next, rawget, select, type, unpack =
   string.char, table.concat, string.find, math.floor, string.format, string.gsub, next, rawget, select,
   type, unpack
+local frexp, getmetatable = math.frexp, getmetatable
 
 local ELEMENT = 40 -- steps that an element counts, beside those that Lua counts
 local TOGETHER = 1000 -- elements that are joined at a time
-local FEW = 50 -- numbers that are handed to Python at a time
+local FEW = 50 -- numbers that are handed to Python at a time: more take longer each
 
 local out, count = {}, 0 -- what is written, in pieces
+local names = {} -- the keys that were met, as they are written
 
 local function written()
   local text = concat(out, "", 1, count)
-  out, count = {}, 0
+  out, count, names = {}, 0, {}
   return text
+end
+
+-- Return how many elements a table has, whether it is an array without holes, and a detail.  For an array
+-- that is the type of its elements, if all share it; else whether some keys are not among `names`.
+local function survey(value)
+  local last, items = #value, 0
+  if last == 0 then
+    local known = 0
+    for key in next, value do
+      items = items + 1
+      if names[key] then known = known + 1 end
+    end
+    return items, false, known < items
+  end
+  for _ in next, value do items = items + 1 end
+  if items ~= last then return items, false, true end
+  if getmetatable(value) ~= nil then
+    for position = 1, last do
+      if rawget(value, position) == nil then return items, false, true end
+    end
+  end
+  local kind = type(value[last])
+  for position = 1, last - 1 do
+    if type(value[position]) ~= kind then
+      for rest = position, last do
+        if value[rest] == nil then return items, false, true end
+      end
+      return items, true
+    end
+  end
+  return items, true, kind
 end
 
 -- JSON --------------------------------------------------------------------------------------------
@@ -34,7 +71,7 @@ for code = 0, 31 do
 end
 
 local form -- of numbers
-local names = {} -- texts of fields, as they are written
+local KEYS = {string = true, number = true}
 
 local function cannot(value, why)
   raise(format("Cannot serialise %s: %s", type(value), why))
@@ -55,51 +92,27 @@ local function number(value)
 end
 
 local function name_of(key)
-  local name
-  if type(key) == "string" then
-    name = quoted(key) .. ":"
-  elseif type(key) == "number" then
-    name = '"' .. number(key) .. '":'
-  else
-    cannot(key, "table key must be a number or string")
-  end
+  if type(key) == "number" then return '"' .. number(key) .. '":' end
+  local name = quoted(key) .. ":"
   names[key] = name
   return name
 end
 
--- Return how many elements a table has that is an array without holes, and their type if all share it;
--- nothing if it is none.
-local function sequence(value)
-  local last, items = #value, 0
-  for _ in next, value do items = items + 1 end
-  if last == 0 or items ~= last then return nil end
-  local kind = type(value[1])
-  for position = 1, last do
-    local each = rawget(value, position)
-    if each == nil then return nil end
-    if kind and type(each) ~= kind then kind = nil end
-  end
-  return last, kind
-end
-
--- Return how many elements a table has as an array, and the type of all if they share one; nothing if it
--- is an object.
-local function length(value)
-  local last, kind = sequence(value)
-  if last then return last, kind end
-  last = 0
-  local items = 0
+-- Return how many elements a table with `items` has as an array with holes; nothing if it is an object.
+local function sparse_length(value, items)
+  local odd = odd_key(value, KEYS)
+  if odd then raise(format("Cannot serialise %s: table key must be a number or string", odd)) end
+  local last = 0
   for key in next, value do
     if type(key) ~= "number" or key < 1 or key % 1 ~= 0 then return nil end
     if key > last then last = key end
-    items = items + 1
   end
   local ratio = settings.sparse_ratio
   if ratio > 0 and last > items * ratio and last > settings.sparse_safe then
     if not settings.sparse_convert then cannot(value, "excessively sparse array") end
     return nil
   end
-  if last > 0 then return last end
+  return last
 end
 
 -- Write the elements of an array that are all numbers or all strings; return whether that was possible.
@@ -170,11 +183,12 @@ function write_json(value, depth)
     if depth > settings.encode_depth then
       raise(format("Cannot serialise, excessive nesting (%d)", depth))
     end
-    local last, same = length(value)
-    if last then return write_array(value, depth, last, same) end
-    local before, fields = "{", 0
+    local fields, array, detail = survey(value)
+    if array then return write_array(value, depth, fields, detail) end
+    local last = detail and sparse_length(value, fields)
+    if last then return write_array(value, depth, last) end
+    local before = "{"
     for key, each in next, value do
-      fields = fields + 1
       count = count + 1
       if type(each) == "string" and not find(each, '[%c"\\/]') then
         out[count] = before .. (names[key] or name_of(key)) .. '"' .. each .. '"'
@@ -195,7 +209,6 @@ local function encode(...)
   out, count, names = {}, 0, {}
   form = "%." .. settings.precision .. "g"
   write_json((...), 0)
-  names = {}
   return written()
 end
 
@@ -231,6 +244,20 @@ local function integer(value)
   return long(0xD3, floor(value / 4294967296) % 4294967296) .. long(0, value % 4294967296):sub(2)
 end
 
+-- Return a number that is not whole, or too large for that.  Python packs the rare ones.
+local function fraction(value)
+  local size = value < 0 and -value or value
+  if not (size > 1e-300 and size < 1e300) then return put_numbers(value) end
+  local digits, power = frexp(size)
+  digits = (digits * 2 - 1) * 4503599627370496 -- 52 bits
+  if digits % 536870912 == 0 then return put_numbers(value) end -- 4 bytes may be enough
+  local low = digits % 4294967296
+  local high = (digits - low) / 4294967296 + (power + (value < 0 and 3070 or 1022)) * 1048576
+  local a, b, c, d = high / 16777216, high / 65536 % 256, high / 256 % 256, high % 256
+  local e, f, g, h = low / 16777216, low / 65536 % 256, low / 256 % 256, low % 256
+  return char(0xCB, a - a % 1, b - b % 1, c - c % 1, d, e - e % 1, f - f % 1, g - g % 1, h)
+end
+
 local function text_head(size)
   if size < 256 then return char(0xD9, size) end
   if size < 65536 then return char(0xDA, (size - size % 256) / 256, size % 256) end
@@ -254,7 +281,7 @@ local function write_pack(value, depth)
     if value % 1 == 0 and value >= -9223372036854775808 and value < 9223372036854775808 then
       piece = integer(value)
     else
-      piece = put_numbers(value)
+      piece = fraction(value)
     end
   elseif kind == "boolean" then
     piece = value and "\195" or "\194"
@@ -266,33 +293,40 @@ local function write_pack(value, depth)
     out[count] = piece
     return
   end
-  local size, same = sequence(value)
-  if size then
-    charge(size * ELEMENT)
+  local size, array, detail = survey(value)
+  charge(size * ELEMENT)
+  if array then
     out[count] = size_head(size, 0x90, 0xDC, 0xDD)
-    if same == "number" then
+    if detail == "number" then
       for first = 1, size, FEW do
         local final = first + FEW - 1
         count = count + 1
         out[count] = put_numbers(unpack(value, first, final < size and final or size))
       end
-    elseif same == "string" then
+    elseif detail == "string" then
+      local pieces, at = out, count
       for position = 1, size do
         local text = value[position]
-        count = count + 1
-        out[count] = (HEADS[#text] or text_head(#text)) .. text
+        pieces[at + 1], pieces[at + 2] = HEADS[#text] or text_head(#text), text
+        at = at + 2
       end
+      count = at
     else
       for position = 1, size do write_pack(value[position], depth + 1) end
     end
     return
   end
-  size = 0
-  for _ in next, orderly(value) do size = size + 1 end
-  charge(size * ELEMENT)
+  if detail then orderly(value) end
   out[count] = size == 0 and "\144" or size_head(size, 0x80, 0xDE, 0xDF)
   for key, each in next, value do
-    write_pack(key, depth + 1)
+    local name = names[key]
+    if name then
+      count = count + 1
+      out[count] = name
+    else
+      write_pack(key, depth + 1)
+      if type(key) == "string" then names[key] = out[count] end
+    end
     write_pack(each, depth + 1)
   end
 end
@@ -301,7 +335,7 @@ local function pack(...)
   if select("#", ...) == 0 then
     raise("bad argument #0 to 'pack' (MessagePack pack needs input.)")
   end
-  out, count = {}, 0
+  out, count, names = {}, 0, {}
   for position = 1, select("#", ...) do write_pack((select(position, ...)), 0) end
   return written()
 end
