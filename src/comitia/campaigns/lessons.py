@@ -2,25 +2,32 @@
 
 A state is an integer made of numbers that a space gives out as it meets new values
 (`comitia.check.packing`).  Only the driver, the *teacher*, meets them on its own.  It writes down
-each call from which its space has learned something, and every worker, a *pupil*, repeats these
-calls in the same order.  A pupil that starts late, or a driver that resumes, reads the same files.
+each call from which its space has learned something, and a driver that resumes repeats these calls
+in the same order.  Every worker, a *pupil*, does the same, unless the space is a world: then the
+teacher adds its notes (`comitia.check.notes`), which are much quicker to read.
 
-This relies on steps that are the same in every process.  Each lesson therefore ends with a hash of
-the new values in their order, and a pupil that arrives at another hash ends the search.
+This relies on steps that are the same in every process.  Each lesson therefore has a hash of the
+new values in their order, and a process that arrives at another hash ends the search.
 """
 
 from __future__ import annotations
 
+import pickle
+import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.folder import read_json, write_json
+from comitia.campaigns.folder import whole
 from comitia.campaigns.hashing import steady
-from comitia.check.packing import Learning, Unlearnt
+from comitia.check.notes import Notebook, Notes
+from comitia.check.packing import Learning, Source, Unlearnt
+from comitia.check.place import Seat
 from comitia.check.space import Space, State, Violation
+from comitia.check.world import World
 
 UNSTEADY = (
     "the model takes other steps, or takes them in another order, in another process: a step may "
@@ -38,40 +45,91 @@ def not_learning() -> Iterator[None]:
         Learning.allowed = True
 
 
+@dataclass(frozen=True)
+class Lesson:
+    """What the teacher has learned between two tasks."""
+
+    calls: list[tuple[Any, ...]]
+    hash: int
+    """Of the values that get their numbers from the calls."""
+    notes: Notes | None
+    notes_hash: int
+    """Of the values that get their numbers from the notes."""
+
+    def write(self, path: Path) -> None:
+        """Write the lesson behind its checksum."""
+        data = pickle.dumps(self)
+        with whole(path) as file:
+            file.write(_checksum(data) + data)
+
+    @staticmethod
+    def read(path: Path) -> Lesson:
+        """Raise CampaignError if the file has changed: the search would take wrong steps."""
+        data = path.read_bytes()
+        if data[:4] != _checksum(data[4:]):
+            raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+        lesson: Lesson = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
+        return lesson
+
+
+def _checksum(data: bytes) -> bytes:
+    return zlib.crc32(data).to_bytes(4, "big")
+
+
 class Pupil:
     """A space that has learned the first `lessons` in `folder`."""
 
     def __init__(self, space: Space, folder: Path) -> None:
         self.space, self._folder, self.lessons = space, folder, 0
         self._numbered: list[Any] = []
+        self._sources: list[Source] = []
 
     def catch_up(self, lessons: int) -> Iterator[None]:
         """Learn the lessons that are missing; yield now and then, as a sign of life."""
         while self.lessons < lessons:
-            lesson = read_json(self._folder / f"{self.lessons}.json")
-            for count, call in enumerate(lesson["calls"]):
+            for count, _ in enumerate(self._study(Lesson.read(self._next_file())), 1):
                 if count % 256 == 0:
                     yield None
-                with suppress(Violation):  # the teacher has met it too, and deals with it
-                    self._learn(*call)
-            if self._hash() != lesson["hash"]:
-                raise CampaignError(UNSTEADY)
             self.lessons += 1
+            yield None
+
+    def _next_file(self) -> Path:
+        return self._folder / f"{self.lessons}.lesson"
+
+    def _study(self, lesson: Lesson) -> Iterator[None]:
+        if lesson.notes is None or not isinstance(self.space, World):
+            yield from self._repeat(lesson)
+            return
+        Learning.numbered = self._numbered
+        try:
+            yield from lesson.notes.read(self.space)
+        finally:
+            Learning.numbered = None
+        if hash(self._hashes()) != lesson.notes_hash or not lesson.notes.fit(self.space):
+            raise CampaignError(UNSTEADY)
+
+    def _repeat(self, lesson: Lesson) -> Iterator[None]:
+        for call in lesson.calls:
+            with suppress(Violation):  # the teacher has met it too, and deals with it
+                self._learn(*call)
+            yield None
+        if hash(self._hashes()) != lesson.hash:
+            raise CampaignError(UNSTEADY)
 
     def _learn(self, method: str, *arguments: Any) -> Any:
-        Learning.numbered = self._numbered
+        Learning.numbered, Learning.sources = self._numbered, self._sources
         try:
             if method == "story":
                 return self.space.story(arguments[0], Violation(*arguments[1:]))
             return getattr(self.space, method)(*arguments)
         finally:
-            Learning.numbered = None
+            Learning.numbered = Learning.sources = None
 
-    def _hash(self) -> int:
-        """Return a hash of the values that have got their numbers in this lesson."""
-        found = steady(tuple(self._numbered), fields=True)
-        self._numbered.clear()
-        return found
+    def _hashes(self) -> tuple[int, ...]:
+        """Return the hashes of the values that have got their numbers in this lesson."""
+        values, self._numbered = self._numbered, []
+        # Most are seats, which hold only integers.
+        return tuple(hash(it) if type(it) is Seat else steady(it, fields=True) for it in values)
 
 
 class Teacher(Pupil):
@@ -80,6 +138,8 @@ class Teacher(Pupil):
     def __init__(self, space: Space, folder: Path) -> None:
         super().__init__(space, folder)
         self._calls: list[tuple[Any, ...]] = []
+        # A subclass may need more than the notes hold.
+        self._notebook = Notebook(space) if type(space) is World else None
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
@@ -89,10 +149,19 @@ class Teacher(Pupil):
     def publish(self) -> int:
         """Write the calls since the last lesson as a new one; return the number of lessons."""
         if self._calls:
-            lesson = {"calls": self._calls, "hash": self._hash()}
-            write_json(self._folder / f"{self.lessons}.json", lesson)
+            hashes = self._hashes()
+            noted = tuple(hashes[at] for source in self._sources for at in source.numbered)
+            Lesson(self._calls, hash(hashes), self._notes(), hash(noted)).write(self._next_file())
             self._calls, self.lessons = [], self.lessons + 1
         return self.lessons
+
+    def _study(self, lesson: Lesson) -> Iterator[None]:
+        yield from self._repeat(lesson)
+        self._notes()  # the lesson has them already
+
+    def _notes(self) -> Notes | None:
+        sources, self._sources = self._sources, []
+        return None if self._notebook is None else self._notebook.notes(sources)
 
     def initial(self) -> Any:
         return self._teach("initial")

@@ -10,7 +10,7 @@ from comitia.check.ends import asks_of_runs
 from comitia.check.forms import check_forms
 from comitia.check.inbox import Box, inbox_of
 from comitia.check.observers import Observers
-from comitia.check.packing import BITS, Exact, Learning, Numbers, Unlearnt
+from comitia.check.packing import BITS, Exact, Learning, Numbers, Unlearnt, source
 from comitia.check.place import DOWN, Event, Place, Seat, Step
 from comitia.check.recorder import Envelope
 from comitia.check.script import Scripts
@@ -25,6 +25,8 @@ CRASH, STOP = 1, 1 << 8
 class Bundle(NamedTuple):
     """The messages that one move sends to another node."""
 
+    to: int
+    """The index of that node."""
     envelopes: tuple[int, ...]
     requests: int
 
@@ -43,18 +45,16 @@ class Move(NamedTuple):
     event: Event
 
 
-class _Puts(dict[int, int]):
-    """For one seat: the change of the state when a bundle arrives."""
+class Effect(NamedTuple):
+    """The part of a move that is the same in all seats of a local state."""
 
-    def __init__(self, cast: Cast, index: int, seat: int) -> None:
-        self._cast, self._index, self._seat = cast, index, seat
-
-    def __missing__(self, bundle: int) -> int:
-        if not Learning.allowed:
-            raise Unlearnt
-        after = self._cast.put(self._index, self._seat, bundle)
-        delta = self[bundle] = (after - self._seat) << (BITS * self._index)
-        return delta
+    step: Step
+    own: tuple[int, ...]
+    """The envelopes that the node sends to itself."""
+    asked: int
+    """The requests that clients next ask of the node."""
+    sends: tuple[tuple[int, int], ...]
+    loud: int | None
 
 
 class Memo(dict[int, Any]):
@@ -93,7 +93,7 @@ class Cast:
             raise WrongModel(f"there is no network {model.network!r}: {known}")
         self.strangers: set[tuple[NodeId, NodeId]] = set()
         """(sender, receiver) of messages to unknown nodes."""
-        self.observers = Observers((*promises, *model.promises), model.clients)
+        self.observers = Observers((*promises, *model.promises), model.clients, self._up)
         self.envelopes: Numbers[Envelope] = Exact()
         self.scripts = Scripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
@@ -106,11 +106,21 @@ class Cast:
             for id, make in sorted(model.nodes.items())
         ]
         self._bundles: Numbers[Bundle] = Numbers()
+        self._effects: list[dict[tuple[int, Event], Effect | None]] = [{} for _ in self.ids]
         self._shifts = [BITS * index for index in range(len(self.ids))]
         self._record_shift = BITS * len(self.ids)
         self._budget_shift = self._record_shift + BITS
         self.stale = Stale(self._heeds) if drop_stale and not self.inbox.ordered else None
+        self.forgotten = 0
+        """How often the seats were forgotten."""
         self.forget_seats()
+
+    def _up(self, faces: tuple[int, ...]) -> dict[NodeId, Node]:
+        return {
+            place.id: place.nodes[face]
+            for place, face in zip(self.places, faces, strict=True)
+            if face != DOWN
+        }
 
     def brings(self, bundle: int) -> tuple[int, ...]:
         """Return the envelopes of `bundle`."""
@@ -121,7 +131,7 @@ class Cast:
         for index, place in enumerate(self.places):
             known = len(place.seats.values)
             for seat in range(self._warm[index], known):
-                self._moves[index][seat], self._faces[index][seat]
+                self._moves[index][seat]
                 if self.model.crashes or self.model.stops:
                     self._deaths[index][seat]
             self._warm[index] = known
@@ -129,19 +139,25 @@ class Cast:
     def forget_seats(self) -> None:
         """Begin anew, but keep the knowledge of local steps and of stale messages."""
         count = range(len(self.ids))
+        self.forgotten += 1
         self._warm = [0 for _ in count]
         for place in self.places:
             place.seats = Numbers()
         self._moves = [Memo(partial(self._find_moves, index)) for index in count]
         self._deaths = [Memo(partial(self._find_deaths, index)) for index in count]
-        self._puts = [Memo(partial(_Puts, self, index)) for index in count]
-        self._faces = [Memo(place.face_of_seat) for place in self.places]
+        self._cuts = [Memo(partial(self._find_cuts, index)) for index in count]
+        self._faces: list[dict[int, int]] = [{} for _ in count]
+        self.puts = Memo(lambda bundle: Memo(partial(self._put, bundle)))
+        """For each bundle, and each seat of its receiver: the number to add to the state."""
 
     def sit(self, index: int, seat: Seat) -> int:
         """Return the number of `seat`, without its stale messages."""
         if self.stale is not None:
             seat = seat._replace(box=self.stale.trim(index, seat.local, seat.box))
-        return self.places[index].seats.number(seat)
+        place = self.places[index]
+        number = place.seats.number(seat)
+        self._faces[index][number] = place.locals.values[seat.local].face
+        return number
 
     def _heeds(self, index: int, local: int, envelope: int) -> bool:
         """Return whether the delivery of `envelope` in `local` changes anything."""
@@ -154,16 +170,17 @@ class Cast:
             return asks_of_runs(self.model) and not self.model.final
         return step.local != local or bool(step.sent or step.ends or step.refused or step.error)
 
-    def put(self, index: int, seat: int, bundle: int) -> int:
-        """Return the seat that `seat` becomes when `bundle` is brought to it."""
+    def _put(self, bundle: int, seat: int) -> int:
+        """Return the change of the state when `bundle` is brought to `seat`."""
+        index, envelopes, requests = self._bundles.values[bundle]
         place = self.places[index]
         local, box, waiting, offered = place.seats.values[seat]
         if place.locals.values[local].face == DOWN:
-            return seat
-        envelopes, requests = self._bundles.values[bundle]
+            return 0
         news = requests & ~offered
         box = self.inbox.put(box, [e for e in envelopes if not self._under_way(e, box)])
-        return self.sit(index, Seat(local, box, waiting | news, offered | news))
+        after = self.sit(index, Seat(local, box, waiting | news, offered | news))
+        return (after - seat) << self._shifts[index]
 
     def _under_way(self, envelope: int, box: Box) -> bool:
         return bool(self.envelopes.values[envelope].snapshot) and envelope in box
@@ -180,7 +197,7 @@ class Cast:
                 moves.append(Move(delta, (), None, 0, "", Event("lose", envelope)))
         return tuple(move for move in moves if move is not None)
 
-    def _cuts(self, index: int, seat: int) -> list[Event]:
+    def _find_cuts(self, index: int, seat: int) -> list[Event]:
         """Return the events that the bound of the model excludes."""
         place = self.places[index]
         local = place.seats.values[seat].local
@@ -212,34 +229,57 @@ class Cast:
     def _move(self, index: int, seat: int, event: Event, box: Box, waiting: int) -> Move | None:
         place = self.places[index]
         now = place.seats.values[seat]
-        step = place.step(now.local, event)
-        if not step.within:
+        effect = self._effects[index].get((now.local, event), ...)
+        if effect is ...:
+            effect = self._effects[index][now.local, event] = self._effect(index, now.local, event)
+        if effect is None:
             return None
-        silent = step.local == now.local and not (step.sent or step.ends or step.error)
-        if silent and self._leaves_no_trace(event, step):
-            return None
-        own = [e for to, e in step.sent if to == place.id]
-        mask = self._asked(step, place.id) & ~now.offered
-        waiting |= step.refused | mask
-        after = Seat(step.local, self.inbox.put(box, own), waiting, now.offered | mask)
+        step, own, asked, sends, loud = effect
+        waiting |= step.refused | asked & ~now.offered
+        after = Seat(step.local, self.inbox.put(box, own), waiting, now.offered | asked)
         if self.stale is not None:
             self.stale.leads(index, now.local, step.local)
         delta = (self.sit(index, after) - seat) << self._shifts[index]
-        before: Node | None = place.nodes[place.locals.values[now.local].face]
+        if event.kind == "crash":
+            delta -= CRASH << self._budget_shift
+        elif event.kind == "stop":
+            delta -= STOP << self._budget_shift
+        return Move(delta, sends, loud, place.locals.values[step.local].face, step.error, event)
+
+    def _effect(self, index: int, local: int, event: Event) -> Effect | None:
+        """Return None if `event` is no move in `local`."""
+        place = self.places[index]
+        step = place.step(local, event)
+        silent = step.local == local and not (step.sent or step.ends or step.error)
+        if not step.within or (silent and self._leaves_no_trace(event, step)):
+            return None
+        own = tuple(e for to, e in step.sent if to == place.id)
+        sends, loud = self._sends(index, step, False), self._loud(index, local, event)
+        return Effect(step, own, self._asked(step, place.id), sends, loud)
+
+    @source
+    def _loud(self, index: int, local: int, event: Event) -> int | None:
+        """Return the number of the information that a step gives to invariants."""
+        place = self.places[index]
+        step = place.outcome(local, event)
+        before: Node | None = place.nodes[place.locals.values[local].face]
         heard = list(step.ends)
         if event.kind == "request":
             heard.insert(0, ("request", place.id, place.request(event)))
         elif event.kind == "crash":
-            heard.insert(0, ("restart", place.restored(now.local, event)))
+            heard.insert(0, ("restart", place.restored(local, event)))
             if event.what is not None and event.what.kind == "request":
                 heard.insert(0, ("request", place.id, place.request(event.what)))
             before = None
-            delta -= CRASH << self._budget_shift
-        elif event.kind == "stop":
-            delta -= STOP << self._budget_shift
         face = place.locals.values[step.local].face
-        loud = self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
-        return Move(delta, self._sends(index, step, False), loud, face, step.error, event)
+        return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
+
+    @source
+    def _loud_at_start(self, index: int) -> int | None:
+        place = self.places[index]
+        step = place.start()
+        node = place.nodes[place.locals.values[step.local].face]
+        return self.observers.loud(step.ends, None, node)
 
     def _leaves_no_trace(self, event: Event, step: Step) -> bool:
         """Return whether a step without effect leaves no trace: its event may as well be late."""
@@ -264,7 +304,7 @@ class Cast:
             if other == index and not own:
                 continue
             envelopes = tuple(e for to, e in step.sent if to == id)
-            bundle = Bundle(envelopes, self._asked(step, id))
-            if bundle != ((), 0):
+            bundle = Bundle(other, envelopes, self._asked(step, id))
+            if bundle.envelopes or bundle.requests:
                 sends.append((other, self._bundles.number(bundle)))
         return tuple(sends)

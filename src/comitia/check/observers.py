@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from comitia.check.contract import unsaid
-from comitia.check.packing import Exact, Numbers
+from comitia.check.packing import Exact, Numbers, source
 from comitia.check.space import Violation, WrongModel
 from comitia.kernel import Broken, Invariant, Node, NodeId
 from comitia.kernel.blame import RAISED, culprit
@@ -30,9 +30,15 @@ class Observers:
     """The invariants of a model."""
 
     def __init__(
-        self, promises: Sequence[Callable[[], Invariant]], clients: Sequence[Script] = ()
+        self,
+        promises: Sequence[Callable[[], Invariant]],
+        clients: Sequence[Script],
+        nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> None:
-        """`clients`: the requests in the model, see `comitia.check.contract`."""
+        """`clients`: the requests in the model, see `comitia.check.contract`.  `nodes` returns the
+        nodes of some faces, when an invariant must see them.
+        """
+        self._nodes = nodes
         for make in promises:
             if not callable(make):
                 raise WrongModel(
@@ -56,6 +62,10 @@ class Observers:
         """The record at the start."""
         self._louds: Numbers[tuple[tuple[Any, ...], tuple[int, ...]]] = Exact()
         self._verdicts: dict[Any, int | Violation] = {}
+
+    def numbers(self) -> list[Numbers[Any]]:
+        """Return all that gives out numbers here."""
+        return [*self._memories, self._records, self._louds]
 
     def _keep(self, which: int, invariant: Invariant) -> int:
         memory = vars(invariant)
@@ -103,38 +113,25 @@ class Observers:
         woken = self._woken(before, after)
         return self._louds.number((told, woken)) if told or woken else None
 
-    def observe(
-        self,
-        record: int,
-        loud: int,
-        me: NodeId,
-        faces: tuple[int, ...],
-        nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
-    ) -> int:
+    def observe(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int:
         """Return the record after a step of `me` that led to `faces`; raise Violation when the step
-        breaks an invariant.  `nodes` makes the nodes of some faces, when an invariant must see
-        them.
+        breaks an invariant.
         """
-        heard, woken = self._louds.values[loud]
+        _, woken = self._louds.values[loud]
         key = (record, loud, me, faces) if woken else (record, loud)
         verdict = self._verdicts.get(key)
         if verdict is None:
             if len(self._verdicts) >= FORGET:
                 self._verdicts.clear()
-            world = nodes(faces) if woken else {}
-            verdict = self._verdicts[key] = self._judge(record, heard, woken, me, world)
+            verdict = self._verdicts[key] = self._judge(record, loud, me, faces)
         if isinstance(verdict, Violation):
             raise Violation(verdict.property, verdict.reason)
         return verdict
 
-    def _judge(
-        self,
-        record: int,
-        heard: tuple[tuple[Any, ...], ...],
-        woken: tuple[int, ...],
-        me: NodeId,
-        nodes: Mapping[NodeId, Node],
-    ) -> int | Violation:
+    @source
+    def _judge(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int | Violation:
+        heard, woken = self._louds.values[loud]
+        nodes = self._nodes(faces) if woken else {}
         promises = [invariant.clone() for invariant in self.promises(record)]
         invariant: Invariant | None = None
         try:

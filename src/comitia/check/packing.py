@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping
-from typing import Any, ClassVar, Generic, TypeVar
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from functools import wraps
+from typing import Any, ClassVar, Generic, NamedTuple, TypeVar, cast
 
 import msgspec
 
 from comitia.kernel import Log, Table
 
 T = TypeVar("T", bound=Hashable)
+Method = TypeVar("Method", bound=Callable[..., Any])
 
 BITS = 24
 """The width of one part of a packed state."""
@@ -20,12 +22,46 @@ class Unlearnt(Exception):
     """A new value appeared where none may be learned."""
 
 
+class Source(NamedTuple):
+    """A call that has given numbers to values."""
+
+    owner: object
+    method: str
+    arguments: tuple[Any, ...]
+    numbered: range
+    """The positions of these values in `Learning.numbered`."""
+
+
 class Learning:
     """Whether new numbers may be given and new steps made: not in a child of a parallel search."""
 
     allowed: ClassVar[bool] = True
     numbered: ClassVar[list[Any] | None] = None
     """If set, it receives each value that gets a number, so that processes can be compared."""
+    sources: ClassVar[list[Source] | None] = None
+    """If set as well, it receives each outermost call of a `source` that gives out a number."""
+
+
+def source(method: Method) -> Method:
+    """Mark a method that may give numbers to a model's own values; see `comitia.check.notes`.
+
+    Its arguments are plain data, and it depends neither on seats nor on calls without new values.
+    """
+
+    @wraps(method)
+    def noted(owner: object, *arguments: Any) -> Any:
+        sources, numbered = Learning.sources, Learning.numbered
+        if sources is None or numbered is None:
+            return method(owner, *arguments)
+        Learning.sources, before = None, len(numbered)
+        try:
+            return method(owner, *arguments)
+        finally:
+            Learning.sources = sources
+            if new := range(before, len(numbered)):
+                sources.append(Source(owner, method.__name__, arguments, new))
+
+    return cast(Method, noted)
 
 
 class Numbers(Generic[T]):

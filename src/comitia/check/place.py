@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from comitia.check.dead import Twins
 from comitia.check.inbox import Box, Inbox
-from comitia.check.packing import Exact, Numbers
+from comitia.check.packing import Exact, Numbers, source
 from comitia.check.recorder import Envelope, Recorder
 from comitia.check.script import Scripts
 from comitia.check.space import WrongModel, ask
@@ -117,6 +117,7 @@ class Place:
             self.nodes.append(node)
         return number
 
+    @source
     def start(self) -> Step:
         """Return the outcome of the first start."""
         node = self.make()
@@ -137,6 +138,11 @@ class Place:
                 self._twins.compare(self, twin, told, known, step)
         return found
 
+    def outcome(self, local: int, event: Event) -> Step:
+        """Return the outcome of `event` in `local`, without comparing it with those of twins."""
+        return self._steps.get((local, event)) or self._make_step(local, event)
+
+    @source
     def _make_step(self, local: int, event: Event) -> Step:
         face, timers, applied, snapshot = self.locals.values[local]
         before = self.nodes[face]
@@ -159,17 +165,14 @@ class Place:
             return Step(local, (), (), (), 0, True, str(error))
         return step
 
-    def face_of_seat(self, seat: int) -> int:
-        """Return the face of `seat`, DOWN for a node that died for good."""
-        return self.locals.values[self.seats.values[seat].local].face
-
+    @source
     def restored(self, local: int, crash: Event) -> Node:
         """Return the node of `local` after `crash`, about to start; only clones may take steps."""
         before, node = self._node(local), self.make()
         for name in node.stable:
             setattr(node, name, getattr(before, name))
         if crash.written:
-            after = self._node(self._lost(local, crash).local)
+            after = self._node(self.outcome(local, crash.what).local)
             for group in node.apart[: crash.written]:
                 for name in group:
                     setattr(node, name, getattr(after, name))
@@ -177,11 +180,6 @@ class Place:
 
     def _node(self, local: int) -> Node:
         return self.nodes[self.locals.values[local].face]
-
-    def _lost(self, local: int, crash: Event) -> Step:
-        """Return the step that `crash` interrupts."""
-        event: Event = crash.what
-        return self._steps.get((local, event)) or self._make_step(local, event)
 
     def halfway(self, local: int, event: Event) -> list[int]:
         """Return how many groups of `Node.apart` may be on disk when a crash within the step leaves
@@ -204,7 +202,7 @@ class Place:
             return step
         # The step was lost with its messages and answers, except those that did not wait for the
         # disk.
-        return step._replace(sent=self._lost(local, event).early + step.sent)
+        return step._replace(sent=self.outcome(local, event.what).early + step.sent)
 
     def _run(self, node: Node, out: Recorder, event: Event) -> Step:
         error = ""

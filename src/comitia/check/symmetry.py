@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.check.cast import Cast, Memo
 from comitia.check.contract import Contract
-from comitia.check.packing import BITS, MASK
+from comitia.check.packing import BITS, MASK, source
 from comitia.check.place import DOWN, Local, Seat
 from comitia.check.recorder import Envelope
 from comitia.check.space import State, Violation, WrongModel
@@ -61,6 +61,11 @@ class Places:
             ]
             self._plans.append((moves, Memo(partial(self._record, self.changes[change]))))
 
+    def tables(self) -> list[Memo]:
+        """Return the tables that `images` reads."""
+        seats = [seats for moves, _ in self._plans for _, _, seats in moves]
+        return seats + [records for _, records in self._plans]
+
     def mirror(
         self, index: int, locals: tuple[int, ...], envelopes: tuple[int, ...]
     ) -> Iterator[tuple[int, tuple[int, ...], tuple[int, ...]]]:
@@ -94,6 +99,7 @@ class Places:
                 return self._renames[kind](value, lambda id: new.get(id, id))
         return {}
 
+    @source
     def _local(self, change: int, index: int, local: int) -> int:
         place = self._cast.places[index]
         target = self._cast.places[self._targets[change][index]]
@@ -117,6 +123,7 @@ class Places:
         twin.id = new.get(node.id, node.id)
         return twin
 
+    @source
     def _envelope(self, new: Mapping[NodeId, NodeId], number: int) -> int:
         src, message, snapshot = self._cast.envelopes.values[number]
         if changed := self._changed(new, message):
@@ -135,6 +142,7 @@ class Places:
                 renamed |= 1 << other
         return renamed
 
+    @source
     def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
         twins: list[Invariant] = []
         for invariant in self._cast.observers.promises(record):

@@ -14,8 +14,8 @@ from typing import Any
 from comitia.check.cast import CRASH, STOP, Cast, Move
 from comitia.check.ends import asks_of_runs, is_expected
 from comitia.check.observers import FORGET
-from comitia.check.packing import MASK, Learning, Unlearnt
-from comitia.check.place import DOWN, Event, Seat, Step
+from comitia.check.packing import MASK, Learning, Numbers, Unlearnt
+from comitia.check.place import Event, Seat, Step
 from comitia.check.prologue import NoSuchStep, Told, play
 from comitia.check.space import State, Violation, WrongModel, ask
 from comitia.check.story import Story, tell
@@ -25,6 +25,8 @@ from comitia.kernel import Codec, Fate, Invariant, Model, Node, NodeId
 
 class World(Cast):
     """The space of a `Model`."""
+
+    _places: Places | None = None
 
     def __init__(
         self,
@@ -53,7 +55,6 @@ class World(Cast):
         runs = asks_of_runs(model)
         self.width = (self._budget_shift + 16) // 8
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
-        self._places: Places | None = None
         if symmetric and model.symmetry is not None and not runs:
             plain = World(model, promises, drop_stale=False, symmetric=False, codec=codec)
             refute(plain, Places(plain, model.symmetry))
@@ -68,9 +69,26 @@ class World(Cast):
         self.dead_end = None
         wrong = self.stale is not None and self.stale.next_pass()
         self.forget_seats()
+        return not wrong
+
+    def forget_seats(self) -> None:
+        super().forget_seats()
         if self._places is not None:
             self._places.forget_seats()
-        return not wrong
+
+    def tables(self) -> list[dict[int, Any]]:
+        """Return all that `expand` knows about seats, except `puts`."""
+        images = [] if self._places is None else self._places.tables()
+        return [*self._moves, *self._deaths, *self._cuts, *self._faces, *images]
+
+    def owners(self) -> list[object]:
+        """Return the objects that have a `source`."""
+        return [self, self.observers, self._places, *self.places]
+
+    def numbers(self) -> list[Numbers[Any]]:
+        """Return all that gives numbers to the model's own values."""
+        local = [it for place in self.places for it in (place.faces, place.locals)]
+        return [self.envelopes, *local, *self.observers.numbers()]
 
     @property
     def symmetric(self) -> bool:
@@ -92,13 +110,6 @@ class World(Cast):
         return self._up(
             tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
         )
-
-    def _up(self, faces: tuple[int, ...]) -> dict[NodeId, Node]:
-        return {
-            place.id: place.nodes[face]
-            for place, face in zip(self.places, faces, strict=True)
-            if face != DOWN
-        }
 
     def initial(self) -> list[State]:
         return [self.representative(self.start())]
@@ -139,11 +150,10 @@ class World(Cast):
             state |= seat << self._shifts[index]
         for index, (_, step) in enumerate(starts):
             for other, bundle in self._sends(index, step, True):
-                state += self._puts[other][state >> self._shifts[other] & MASK][bundle]
+                state += self.puts[bundle][state >> self._shifts[other] & MASK]
         faces = tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
-        for index, (place, step) in enumerate(starts):
-            loud = self.observers.loud(step.ends, None, place.nodes[faces[index]])
-            if loud is not None:
+        for index in range(len(starts)):
+            if (loud := self._loud_at_start(index)) is not None:
                 state = self._observe(state, index, loud, faces)
         return state
 
@@ -156,7 +166,7 @@ class World(Cast):
     def expand(self, state: State) -> list[State]:
         successors: list[State] = []
         seats = [state >> shift & MASK for shift in self._shifts]
-        puts, budget = self._puts, state >> self._budget_shift
+        puts, budget = self.puts, state >> self._budget_shift
         alive = not budget  # a crash does not keep a run going
         for index, seat in enumerate(seats):
             moves = self._moves[index][seat]
@@ -166,7 +176,7 @@ class World(Cast):
             for delta, sends, loud, face, error, _ in moves:
                 after = state + delta
                 for other, bundle in sends:
-                    after += puts[other][seats[other]][bundle]
+                    after += puts[bundle][seats[other]]
                 if error:
                     raise Violation(f"n{self.ids[index]} works", error, len(successors))
                 if loud is not None:
@@ -189,7 +199,7 @@ class World(Cast):
     def _end(self, state: State) -> None:
         """Handle a `state` with no possible event, except crashes and events beyond the bound."""
         cut = not self.model.final and any(
-            self._cuts(index, seat) for index, seat in enumerate(self.seats(state))
+            self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
         )
         # A crashed node may have forgotten its obligations: only the `ends` of a model covers that.
         whole = state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
@@ -210,7 +220,7 @@ class World(Cast):
             for move in self._moves[index][seat] + self._affordable(index, seat, budget):
                 after = state + move.delta
                 for other, bundle in move.sends:
-                    after += self._puts[other][seats[other]][bundle]
+                    after += self.puts[bundle][seats[other]]
                 found.append((index, move, None if move.error else self._seen(after, index, move)))
         return found
 
@@ -261,7 +271,7 @@ class World(Cast):
 
     def _observe(self, state: State, index: int, loud: int, faces: tuple[int, ...]) -> State:
         record = state >> self._record_shift & MASK
-        after = self.observers.observe(record, loud, self.ids[index], faces, self._up)
+        after = self.observers.observe(record, loud, self.ids[index], faces)
         return state + ((after - record) << self._record_shift)
 
     def inspect(self, state: State) -> None:
@@ -289,7 +299,7 @@ class World(Cast):
             (_owed(self.ids[index], move.event), after) for index, move, after in self.steps(state)
         ]
         for index, seat in enumerate(() if self.model.final else self.seats(state)):
-            found += [(_owed(self.ids[index], event), None) for event in self._cuts(index, seat)]
+            found += [(_owed(self.ids[index], event), None) for event in self._cuts[index][seat]]
         return found
 
 
