@@ -5,15 +5,19 @@ from __future__ import annotations
 import signal
 import tracemalloc
 from functools import partial
-from itertools import count
+from itertools import count, pairwise
 
 import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns, protocols
 from comitia.campaigns import CampaignError, levels, searching, steps
+from comitia.campaigns.crew import Crew
+from comitia.campaigns.engines import Engine
+from comitia.campaigns.lessons import Pupil, Teacher, not_learning
 from comitia.check import Limits, System, breadth_first, space_of
 from comitia.cli.check import command
+from comitia.kernel import Message, Model, Node
 
 from .own import Inline, facts, model, run, start, until
 
@@ -24,6 +28,7 @@ slow = pytest.mark.slow
 def divided(monkeypatch):
     """Let workers handle all but the smallest levels, in many pieces and parts."""
     monkeypatch.setattr(searching, "ALONE", 5)
+    monkeypatch.setattr(searching, "SMALLEST", 4)
     monkeypatch.setattr(levels, "BLOCK", 20)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     yield
@@ -89,7 +94,7 @@ def test_a_model_gives_the_report_of_one_process(line, jobs, divided, tmp_path):
 @slow
 def test_a_search_that_is_interrupted_again_and_again_ends_with_the_same_counts(divided, tmp_path):
     def interrupt(number, given):
-        if number == 12:
+        if number == 30:
             raise KeyboardInterrupt
         return ""
 
@@ -156,6 +161,7 @@ def cube(size):
 def test_memory_does_not_grow_with_the_number_of_states(divided, tmp_path, monkeypatch):
     """In memory, the second search takes a hundred bytes more for each further state."""
     monkeypatch.setattr(levels, "BLOCK", 256)
+    monkeypatch.setattr(searching, "SMALLEST", 256)
     monkeypatch.setattr(searching, "PIECE", 256)
     monkeypatch.setattr(searching, "ARRIVED", 1024)
     campaigns.search(partial(cube, 3), tmp_path / "imports", on=Inline(), jobs=1)
@@ -182,6 +188,71 @@ def unsteady():
 def test_a_model_that_differs_between_processes_is_refused(divided, tmp_path):
     with pytest.raises(CampaignError, match="takes them in another order, in another process"):
         campaigns.search(unsteady, tmp_path, on=Inline(), jobs=1)
+
+
+class Greeting(Message):
+    """Says nothing but that it has arrived."""
+
+
+class Greeter(Node):
+    """Adds `word` to a sum for each greeting."""
+
+    def __init__(self, id, word):
+        self.id, self.word, self.heard = id, word, 0
+
+    def on_start(self, out):
+        for other in {1, 2, 3} - {self.id}:
+            out.send(other, Greeting())
+
+    def on_message(self, src, message, out):
+        self.heard += self.word
+
+
+def unsteady_world():
+    """Each process has nodes with other values, but just as many."""
+    word = 1 + next(_built)
+    return space_of(Model({id: partial(Greeter, id, word) for id in (1, 2, 3)}))
+
+
+def test_nodes_that_differ_between_processes_are_refused(divided, tmp_path):
+    with pytest.raises(CampaignError, match="takes them in another order, in another process"):
+        campaigns.search(unsteady_world, tmp_path, on=Inline(), jobs=1)
+
+
+@pytest.mark.parametrize("line", ["commit three_phase_splits", "paxos quorums_that_miss"])
+def test_a_pupil_expands_like_its_teacher_without_finding_any_seat(line, tmp_path):
+    teacher, pupil = Teacher(model(line)(), tmp_path), Pupil(model(line)(), tmp_path)
+    for _ in range(2):  # a new pass gives other numbers to the seats
+        level, successors = teacher.initial(), {}
+        for _ in range(5):
+            successors |= {state: teacher.expand(state) for state in level}
+            level = sorted({after for state in level for after in successors[state]}, reverse=True)
+            teacher.publish()
+        list(pupil.catch_up(teacher.lessons))
+        with not_learning():
+            assert {state: pupil.space.expand(state) for state in successors} == successors
+        assert not any(place.seats.values for place in pupil.space.places)
+        teacher.confirmed()
+
+
+def test_a_damaged_lesson_is_refused(tmp_path):
+    campaigns.search(partial(grid, 3), tmp_path, Limits(depth=3))
+    path = tmp_path / "lessons" / "1.lesson"
+    path.write_bytes(path.read_bytes().replace(b"expand", b"exband"))
+    with pytest.raises(CampaignError, match="lesson is damaged"):
+        campaigns.search(partial(grid, 3), tmp_path)
+
+
+@pytest.mark.parametrize("slots", [1, 2, 100])
+@pytest.mark.parametrize("total", [1, 7, 1000, 1_000_003])
+def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
+    crew = Crew(Engine(Inline(), lambda: slots, local=True), campaigns.Bundle())
+    bounds = crew.cut(total, smallest=10, largest=5000, rounds=4)
+    sizes = [stop - start for start, stop in pairwise(bounds)]
+    assert (bounds[0], bounds[-1]) == (0, total)
+    assert 0 < min(sizes) <= max(sizes) <= 5000
+    assert len(sizes) >= min(total, slots)
+    assert sizes[-1] <= max(20, sizes[0] // 4)
 
 
 def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):

@@ -97,11 +97,14 @@ class _Child:
         self.campaign, self.busy = setup.campaign, True
         self._pipe, theirs = Pipe()
         home = str(Path(comitia.__file__).parents[1])
+        environment = {**os.environ, "PYTHONHASHSEED": setup.hash_seed, "OMP_NUM_THREADS": "1"}
+        # Dask sets this for its workers.  A child would get each large array anew from the system.
+        environment.pop("MALLOC_TRIM_THRESHOLD_", None)
         with theirs:
             self.process = subprocess.Popen(
                 [sys.executable, "-P", "-c", _START, home, str(theirs.fileno())],
                 stdin=subprocess.DEVNULL,
-                env={**os.environ, "PYTHONHASHSEED": setup.hash_seed, "OMP_NUM_THREADS": "1"},
+                env=environment,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,  # Ctrl-C is for the driver
             )

@@ -27,6 +27,8 @@ PER_SLOT = 2
 """The most tasks per slot that the engine holds: one runs, and the next is at hand."""
 HALVINGS = 4
 """The number of times that the driver halves a lost piece of work before it gives up."""
+TAPER = 8
+"""The last pieces of some work are at most this many times smaller than the first."""
 RECOUNT_S = 10.0
 """The driver asks this often how many slots the engine has."""
 LOOK_S = 1.0
@@ -47,6 +49,7 @@ class Crew:
         here = (Bundle(sources=bundle.sources), tuple(sys.path)) if engine.local else (bundle, ())
         self._setup = Setup(self.campaign, versions(), hash_seed(), *here)
         self._out: dict[Future[Answer], Any] = {}
+        self._woken: list[Future[Answer]] = []
         self._slots, self._recount = 1, 0.0
         self.losses: list[str] = []
         """The reasons for which `spread` has lost tasks."""
@@ -103,6 +106,32 @@ class Crew:
             f"the workers run no task: {why}.  Are they up, and is Comitia installed there?"
         )
 
+    def wake(self, task: Task, *arguments: Any) -> None:
+        """Let each slot start its child and run `task`, while the driver does something else.
+
+        Only the first call counts.  Nobody waits for the answers, so `task` must be something that
+        later tasks repeat if it has failed.
+        """
+        if not self._woken:
+            self._woken = [self._submit(PATIENCE_S, task, arguments) for _ in range(self.slots)]
+
+    def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
+        """Return the bounds of pieces of `range(total)`, from 0 to `total`.
+
+        Each slot gets at least `rounds` pieces, and they shrink towards the end, so that all slots
+        finish together.  But no slot's share is cut into pieces that are not worth a task: on this
+        machine, those below `smallest`.
+        """
+        slots, bounds = self.slots, [0]
+        usual = min(largest, total // slots // rounds)
+        smallest = max(smallest * self._engine.grain, usual // TAPER, 1)
+        while left := total - bounds[-1]:
+            share = -(-left // slots)
+            size = share if share < 2 * smallest else max(smallest, min(share // 2, usual))
+            for _ in range(slots):
+                bounds.append(min(bounds[-1] + min(size, largest), total))
+        return sorted(set(bounds))
+
     def spread(
         self,
         pieces: Iterable[range],
@@ -145,6 +174,8 @@ class Crew:
     def close(self) -> None:
         """Cancel the tasks that wait, and end the children within reach."""
         self._abandon()
+        for future in self._woken:
+            future.cancel()
         if self.local:
             dismiss(self.campaign)
             return

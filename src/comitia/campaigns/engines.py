@@ -39,6 +39,11 @@ class Engine:
     gone: Callable[[], bool] = lambda: False
     """Returns True once the connection is lost for good; Dask then leaves its futures pending."""
 
+    @property
+    def grain(self) -> int:
+        """How many times larger than on this machine a task must be to be worth its delivery."""
+        return 1 if self.local else 12 if isinstance(self.executor, SparkJobs) else 2
+
 
 @contextmanager
 def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
@@ -100,6 +105,8 @@ def _spark(master: str) -> Iterator[Any]:
         settings |= {"spark.driver.host": "127.0.0.1", "spark.driver.bindAddress": "127.0.0.1"}
         os.environ.setdefault("SPARK_LOCAL_IP", "127.0.0.1")
         os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
+        # Java only passes messages here; its optimising compiler would take cores from the tasks.
+        os.environ.setdefault("SPARK_SUBMIT_OPTS", "-XX:TieredStopAtLevel=1")
     try:
         context = pyspark.SparkContext(conf=pyspark.SparkConf().setAll(list(settings.items())))
     except Exception as error:

@@ -213,10 +213,11 @@ class Level:
         for path in self.folder.glob("*.next"):
             path.unlink()
 
-    def pieces(self, count: int) -> list[range]:
-        """Return up to `count` ranges of keys, which hold about equal shares of the states."""
+    def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
+        """Return ranges that hold all keys, and meet at about these ranks."""
         sample = self._keys(max(self.parts, key=lambda part: part.size))
-        inner = {int(sample[len(sample) * share // count]) for share in range(1, count)}
+        size = self.size
+        inner = {int(sample[len(sample) * rank // size]) for rank in ranks if 0 < rank < size}
         return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
 
     def states(self, keys: range) -> tuple[int, list[State]]:

@@ -3,7 +3,7 @@
 The driver handles one level in three stages.
 
 1. Workers expand pieces of the level.  They leave the states from which they would learn.
-2. The driver expands those in their order, and passes on what it has learned (`lessons.py`).
+2. Meanwhile the driver expands those in order, and passes on what it has learned (`lessons.py`).
 3. Workers unite the successors: they drop repetitions and known states, and write the next level.
 
 Every state keeps the rank that it would have in one process (`levels.py`), so counts, verdict and
@@ -32,7 +32,16 @@ from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.folder import claimed, named, read_json, write_json
 from comitia.campaigns.lessons import UNSTEADY, Teacher
 from comitia.campaigns.levels import HEADS, Level, Part, Successors, key_of, origin, width_of
-from comitia.campaigns.steps import Course, Expanded, Union, United, expand, unite, with_space
+from comitia.campaigns.steps import (
+    Course,
+    Expanded,
+    Union,
+    United,
+    expand,
+    prepare,
+    unite,
+    with_space,
+)
 from comitia.campaigns.versions import hash_seed
 from comitia.check.breadth import BreadthFirst
 from comitia.check.report import Limits, OnProgress, Outcome, Report
@@ -41,6 +50,8 @@ from comitia.check.space import Space, State, Violation
 
 ALONE = 20_000
 """The driver handles a level of at most this many states without the workers."""
+SMALLEST = 2_500
+"""The fewest states whose expansion is worth a task; uniting needs eight times as many."""
 PIECE = 1 << 17
 """The most states that one task expands."""
 ARRIVED = 1 << 21
@@ -173,7 +184,9 @@ class OnDisk(BreadthFirst):
         """
         level = self._levels[-1]
         if level.size <= ALONE:
-            (keys,) = level.pieces(1)
+            if level.size > SMALLEST:  # the workers will probably be needed soon
+                self._crew.wake(with_space, self._course(), prepare)
+            (keys,) = level.pieces()
             yield keys, Expanded(0, 0, list(enumerate(level.states(keys)[1])))
             return
 
@@ -183,7 +196,8 @@ class OnDisk(BreadthFirst):
         def task(keys: range) -> tuple[Any, ...]:
             return with_space, self._course(), expand, level, keys, file(keys)
 
-        pieces = level.pieces(max(4 * self._crew.slots, -(-level.size // PIECE)))
+        # The driver has nothing to learn before the first piece is back, so that must be short.
+        pieces = level.pieces(self._crew.cut(level.size, SMALLEST, PIECE, rounds=8))
         early: dict[int, tuple[range, Expanded]] = {}
         due = 0
         with closing(self._crew.spread(pieces, task)) as answers:
@@ -233,10 +247,10 @@ class OnDisk(BreadthFirst):
         if count == 1 and records <= ALONE * 4:
             found += filter(None, unite(self._teacher.space, union(HEADS)))
         else:
-            count += -count % self._crew.slots
-            ends = [len(HEADS) * share // count for share in range(count + 1)]
+            smallest = len(HEADS) * 8 * SMALLEST // max(records, 1)
+            bounds = self._crew.cut(len(HEADS), smallest, -(-len(HEADS) // count))
             answers = self._crew.spread(
-                [range(*pair) for pair in pairwise(ends)],
+                [range(*pair) for pair in pairwise(bounds)],
                 lambda heads: (with_space, self._course(), unite, union(heads)),
             )
             found += [united for _, united in answers]

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from comitia.campaigns.bundle import Bundle
 from comitia.campaigns.child import Answer
-from comitia.campaigns.crew import PER_SLOT, Crew, halves, hired
+from comitia.campaigns.crew import Crew, halves, hired
 from comitia.campaigns.engines import PROCESSES
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.folder import claimed, named
@@ -142,7 +142,7 @@ class _Dealer:
         slots = self._crew.slots
         per_second = self._ended / slots / (time.monotonic() - self._began)
         usual = max(FIRST_TASK, int(per_second * TASK_S[self._crew.local]))
-        fair = sum(map(len, self._waiting)) // (2 * PER_SLOT * slots)
+        fair = sum(map(len, self._waiting)) // (2 * slots)
         size = max(1, usual // LAST_TASKS, min(fair, usual))
         first = self._waiting.popleft()
         self._again(first[size:])

@@ -76,6 +76,11 @@ def with_space(
     yield from task(pupil.space, *arguments)
 
 
+def prepare(space: Space) -> Iterator[None]:
+    """Do nothing: `with_space` has prepared the child for its next task."""
+    yield None
+
+
 def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expanded | None]:
     """Write the successors of the states with these keys to `out`."""
     first, states = level.states(keys)
