@@ -5,8 +5,10 @@
 
 The clusters are local and have two workers.  The driver shares the cores of its workers, so one
 process gets no help from a second core.  The clock starts when an engine is ready, and includes the
-start of the children.  `--large` searches a model with that many states and cheap steps, and prints
-the memory that the driver and the largest child took.
+start of the children.  `--seeds 0` or `--states 0` leaves out that kind of campaign.  The engine
+`quiet-dask` is Dask without its profiler and with fewer health checks.  `--large` searches a model
+with that many states and cheap steps, and prints the memory that the driver and the largest child
+took.
 """
 
 from __future__ import annotations
@@ -30,6 +32,9 @@ from comitia.campaigns.engines import connected
 from comitia.check import Limits, Progress, System, SystemSpace, World
 from comitia.protocols.paxos import PROTOCOL
 from comitia.protocols.paxos.models import agreement
+
+QUIET = {"distributed.worker.profile.enabled": False, "distributed.admin.tick.interval": "500ms"}
+MODULES = {"dask": "distributed", "quiet-dask": "distributed", "spark": "pyspark"}
 
 
 def paxos() -> World:
@@ -69,8 +74,11 @@ def local_dask() -> Any:
 @contextmanager
 def engine(name: str) -> Iterator[Any]:
     """Provide the argument `on` for a local cluster."""
-    if name == "dask":
-        with local_dask() as cluster:
+    if MODULES.get(name) == "distributed":
+        import dask
+        import distributed  # noqa: F401 - it defines the settings
+
+        with dask.config.set(QUIET if name == "quiet-dask" else {}), local_dask() as cluster:
             yield cluster.scheduler_address
     elif name == "spark":
         with connected("local[2,4]") as spark:
@@ -81,15 +89,17 @@ def engine(name: str) -> Iterator[Any]:
         yield name
 
 
-def rates(on: Any, jobs: int, seeds: int, states: int) -> tuple[float, float]:
-    """Return seeds and states per second."""
+def seeds_per_s(count: int, on: Any, jobs: int) -> float:
     began = time.monotonic()
-    results = campaigns.seeds(partial(protocols.load, "raft"), range(seeds), on=on, jobs=jobs)
-    assert results.tally.seeds == seeds
-    seeds_per_s = seeds / (time.monotonic() - began)
+    results = campaigns.seeds(partial(protocols.load, "raft"), range(count), on=on, jobs=jobs)
+    assert results.tally.seeds == count
+    return count / (time.monotonic() - began)
+
+
+def states_per_s(count: int, on: Any, jobs: int) -> float:
     with tempfile.TemporaryDirectory() as folder:
-        report = campaigns.search(paxos, folder, Limits(states=states), on=on, jobs=jobs)
-    return seeds_per_s, report.states / report.seconds
+        report = campaigns.search(paxos, folder, Limits(states=count), on=on, jobs=jobs)
+    return report.states / report.seconds
 
 
 @contextmanager
@@ -108,24 +118,26 @@ def cores(count: int) -> Iterator[None]:
 
 def compare(engines: list[str], seeds: int, states: int, rounds: int) -> None:
     """Print a row for each engine: the medians of its rates, and of its ratios in each round."""
+    kinds = {"seeds": partial(seeds_per_s, seeds)} if seeds else {}
+    kinds |= {"states": partial(states_per_s, states)} if states else {}
     one, two = ("processes", 1), ("processes", 2)
-    found: dict[tuple[str, int], list[tuple[float, float]]] = {one: [], two: []}
+    found: dict[tuple[str, int], list[list[float]]] = {one: [], two: []}
     for name in engines:
-        if find_spec({"dask": "distributed", "spark": "pyspark"}[name]):
+        if find_spec(MODULES[name]):
             found[name, 2] = []
         else:
-            print(f"{name} needs: pip install 'comitia[{name}]'")
+            print(f"{name} needs: pip install 'comitia[{name.removeprefix('quiet-')}]'")
     for number in range(rounds):
         for name, jobs in reversed(found) if number % 2 else found:
             with cores(jobs), engine(name) as on:
-                found[name, jobs].append(rates(on, jobs, seeds, states))
-            print(name, jobs, *map(round, found[name, jobs][-1]), file=sys.stderr)
-    print("| engine | seeds/s and core | ratio | states/s and core | ratio |")
-    print("|---|---|---|---|---|")
+                found[name, jobs].append([rate(on, jobs) for rate in kinds.values()])
+            print(name, jobs, *(f"{it:.1f}" for it in found[name, jobs][-1]), file=sys.stderr)
+    print("| engine |", *(f"{kind}/s and core | ratio |" for kind in kinds))
+    print("|---|" + "---|---|" * len(kinds))
     for (name, jobs), own in found.items():
         others, word = (found[one], "one") if name == "processes" else (found[two], "two")
         cells = []
-        for kind in (0, 1):
+        for kind in range(len(kinds)):
             ratio = median(it[kind] / other[kind] for it, other in zip(own, others, strict=True))
             cells.append(f"{median(it[kind] for it in own) / jobs:,.1f} | {ratio:.2f} of {word}")
         print(f"| {name}, {jobs} | {' | '.join(cells)} |")
