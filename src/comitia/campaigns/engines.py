@@ -18,6 +18,7 @@ from importlib import import_module
 from typing import Any
 
 from comitia.campaigns.errors import CampaignError
+from comitia.check.parallel import cores
 
 PROCESSES = "processes"
 CONNECTING_S = 30
@@ -48,7 +49,7 @@ class Engine:
 @contextmanager
 def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
     """Provide the engine that `on` names; `jobs` replaces its own number of slots."""
-    here = jobs or os.cpu_count() or 1
+    here = jobs or cores()
     if isinstance(on, Executor):
         yield Engine(on, lambda: here)
     elif on == PROCESSES:

@@ -71,7 +71,8 @@ class Pace:
             self._seconds[forks] = seconds / states
 
 
-def _cores() -> int:
+def cores() -> int:
+    """Return on how many cores this process may run."""
     affinity = getattr(os, "sched_getaffinity", None)  # not on macOS
     return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
 
@@ -88,7 +89,7 @@ class ParallelBreadthFirst(BreadthFirst):
     ) -> None:
         """`jobs`: the number of processes, by default the number of cores."""
         super().__init__(space, limits, on_progress)
-        self.jobs = jobs or _cores()
+        self.jobs = jobs or cores()
         self.pace = Pace()
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:
