@@ -16,7 +16,23 @@ from typing import Any
 import pytest
 from zookeeper_member import Alone
 from zookeeper_random import request_by
-from zookeeper_raw import CLOSE, Frame, Raw, add_watch, auth, create, said, stat_in, until
+from zookeeper_raw import (
+    CLOSE,
+    Frame,
+    Raw,
+    add_watch,
+    auth,
+    children,
+    create,
+    delete,
+    exists,
+    fields,
+    put,
+    remove_watches,
+    said,
+    stat_in,
+    until,
+)
 
 from comitia.net.ports import free_ports
 
@@ -110,6 +126,24 @@ def test_random_requests_are_answered_as_zookeeper_does(real: int, alone: Alone,
     for side in (theirs, ours):
         side.clients[2].do(CLOSE)
     assert sorted(ours.clients[0].told()) == sorted(theirs.clients[0].told())
+
+
+def test_a_client_checks_its_watches_as_with_zookeeper(real: int, alone: Alone) -> None:
+    """One client, and watches that end with their event: in the other cases version 3.8 mistakes
+    one watch for another, which its successors have corrected.
+    """
+    dice, top = random.Random(0), "/checked"
+    theirs, ours = Side(real, top), Side(alone.port, top)
+    answers = set()
+    for _ in range(400):
+        path = f"{top}/{dice.choice('ab')}"
+        check = 17, fields(path, dice.randrange(4))
+        watches = [exists(path, True), children(path, True), remove_watches(path, 3)]
+        request = dice.choice([check, check, create(path), delete(path), put(path), *watches])
+        told = ours.ask(0, [request])
+        assert told == theirs.ask(0, [request]), request
+        answers |= {told[0][1]} if request is check else set()
+    assert answers == {b"", -5, -121}
 
 
 @pytest.mark.parametrize("recursive", [False, True])

@@ -6,10 +6,13 @@ import contextlib
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from zookeeper_raw import (
     CLOSE,
+    DATA,
     DELETED,
     EPHEMERAL,
     SEQUENTIAL,
@@ -26,15 +29,17 @@ from zookeeper_raw import (
     until,
 )
 
+from comitia.cli import main
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.ports import free_block
 
 pytestmark = pytest.mark.slow
+CONFIG = "/zookeeper/config"
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    made = LocalCluster(tmp_path_factory.mktemp("cluster"), Ports.free(3), {"timeout_ms": "60000"})
+@contextlib.contextmanager
+def running(data: Path) -> Iterator[LocalCluster]:
+    made = LocalCluster(data, Ports.free(3), {"timeout_ms": "60000"})
     made.doors = {"zookeeper": free_block(range(3))}
     try:
         made.start_all()
@@ -42,6 +47,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield made
     finally:
         made.stop()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with running(tmp_path_factory.mktemp("cluster")) as made:
+        yield made
 
 
 def at(cluster: LocalCluster, id: int, timeout_ms: int = 600_000) -> Raw:
@@ -80,6 +91,31 @@ def killed(cluster: LocalCluster, *ids: int) -> Iterator[None]:
         for id in ids:
             cluster.start(id)
         list(cluster.wait_until_served())
+
+
+def test_the_node_config_lists_the_members_and_tells_when_one_leaves(tmp_path: Path) -> None:
+    with running(tmp_path) as cluster:
+        lines = [
+            f"server.{id}=127.0.0.1:{ports.peer}:0:participant;"
+            f"127.0.0.1:{cluster.door('zookeeper', id)}"
+            for id, ports in cluster.ports.items()
+        ]
+        client = at(cluster, 1)
+        assert client(get(CONFIG)).text.count("server.") == 3
+        until(lambda: client(get(CONFIG)).text.splitlines()[:-1] == lines)
+        found = at(cluster, 2)(get(CONFIG))
+        assert found.text.endswith(f"\nversion={found.stat.mzxid:x}")
+        cluster.kill(3)
+        client.do(get(CONFIG, watch=True))
+        remove = ["members", "remove", "n3", "--yes", f"--node={cluster.http(1)}"]
+
+        def removed() -> bool:
+            CliRunner().invoke(main, remove)  # it may meet an election
+            return (status := cluster.status(1)) is not None and 3 not in status.voters
+
+        until(removed)
+        assert client.hear().event == (DATA, CONFIG)
+        until(lambda: client(get(CONFIG)).text.splitlines()[:-1] == lines[:2])
 
 
 def test_a_session_moves_to_another_member_and_the_first_lets_it_go(cluster: LocalCluster) -> None:

@@ -176,6 +176,17 @@ def test_watches_of_two_modes_on_one_path_are_independent(client: Raw, top: str)
     assert client.told() == [(DATA, top)]
 
 
+def test_a_client_that_checks_a_watch_finds_only_its_own_of_that_mode(
+    client: Raw, other: Raw, top: str
+) -> None:
+    """As ZooKeeper answers since version 3.9."""
+    checks = [(17, fields(top, kind)) for kind in range(1, 6)]
+    other.do(get(top, watch=True), children(top, watch=True))
+    assert [each.error for each in client.all(*checks)] == [-121] * 5
+    client.do(add_watch(top))
+    assert [each.error for each in client.all(*checks)] == [-121, -121, 0, 0, -121]
+
+
 def test_a_recursive_watcher_hears_nothing_about_children(client: Raw, top: str) -> None:
     """ZOOKEEPER-4475."""
     deep = f"{top}/a/b"

@@ -60,6 +60,16 @@ def test_each_read_between_writes_sees_its_own_moment(client: Raw, top: str) -> 
     assert [each.zxid for each in replies] == sorted(each.zxid for each in replies)
 
 
+def test_a_reply_precedes_the_events_of_later_writes_in_its_batch(
+    alone: Alone, client: Raw, other: Raw, top: str
+) -> None:
+    client.do(create(f"{top}/mine"), get(top, watch=True))
+    writes = [(client, put(f"{top}/mine")), (other, put(top))]
+    sent = [(served(alone, each), each.frames([request])) for each, request in writes]
+    alone.inside(lambda: [connection.data_received(data) for connection, data in sent])
+    assert [client.hear().xid, client.hear().event] == [client.xid, (DATA, top)]
+
+
 def test_requests_may_come_byte_by_byte_and_with_the_first_frame(alone: Alone, top: str) -> None:
     frames = fields(fields(1, 5) + put(top, b"x")[1], fields(2, -11))
     for size in (1, 1000):

@@ -25,7 +25,7 @@ from comitia.kernel import DecodeError
 from comitia.machines.zookeeper.access import joined
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
-from comitia.machines.zookeeper.tree import CONTAINER_MS
+from comitia.machines.zookeeper.tree import CHUNK, CONTAINER_MS
 from comitia.machines.zookeeper.writes import WORDS
 
 HERE = joined([(b"ip", b"127.0.0.1")])
@@ -84,7 +84,8 @@ def derived(machine: ZooKeeper) -> Any:
         (delete("/a"), -111),
         (delete("/a/e", 1), -103),
         (delete("/zookeeper"), -8),
-        (put("/a/"), -8),
+        *[(put(path), -8) for path in ("", "a", "/a/", "//a")],
+        (delete("a"), -8),
         (put("/zookeeper/config"), -102),
         (set_acl("/a", [(1, "world", "anyone")], 3), -103),
         ((5, fields("/a", 100)), -5),
@@ -157,6 +158,27 @@ def test_a_write_of_an_earlier_connection_is_refused() -> None:
 )
 def test_a_command_that_no_front_door_makes_gets_an_error(command: list[bytes]) -> None:
     assert ZooKeeper().apply([command]) == [RESULT.pack(0, -5)]
+
+
+def test_a_list_of_members_yields_to_one_that_was_written_meanwhile() -> None:
+    machine = ZooKeeper()
+    replies = machine.apply([[b"CONFIG", fields(0), b"server.%d\n" % id] for id in (1, 2)])
+    assert replies == [RESULT.pack(1, 0), RESULT.pack(2, -103)]
+    (found,) = machine.read([[b"READ", b"4", b"/zookeeper/config", b""]])
+    assert found[RESULT.size : -68] == fields("server.1\nversion=1")
+
+
+def test_a_snapshot_keeps_its_moment_inside_a_large_directory() -> None:
+    write = Writer()
+    write(create("/d"), *[create(f"/d/{n}", bytes(n % 3 * 3000)) for n in range(600)])
+    digest, chunks = write.machine.digest(), []
+    for turn, chunk in enumerate(write.machine.snapshot()):
+        chunks.append(chunk)
+        assert write(delete(f"/d/{599 - turn}"), put("/d/500"), create(f"/d/new{turn}")) == [0] * 3
+    assert len(chunks) > 3 and max(map(len, chunks)) < 2 * CHUNK
+    copy = ZooKeeper()
+    copy.restore(chunks)
+    assert (copy.digest(), len(copy.tree)) == (digest, 605)
 
 
 def test_a_read_is_a_command_too() -> None:

@@ -6,11 +6,12 @@
 | `ATTACH session timeout seen password cluster` | `ATTACHED`, all zero if the session has ended |
 | `ALIVE sessions` | none; renews the sessions whose names are joined in the argument |
 | `EXPIRE session renewal` | none; ends the session unless it was renewed again |
+| `CONFIG version servers` | a zxid and an error; lists the members in `/zookeeper/config` |
 | `CLOSE sender` | a zxid and an error |
 | `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
 
-A session's name, `seen` and `renewal` have 8 bytes, and `timeout` has 4; `sender` is a `SENDER`.
-A password ends with `cluster`, a mark of the cluster that opened the session.
+A session's name, `seen` and `renewal` have 8 bytes, `timeout` and `version` have 4; `sender` is a
+`SENDER`.  A password ends with `cluster`, a mark of the cluster that opened the session.
 
 If a write is *prompt*, the machine hands out its reply before it executes the next command.  So a
 front door can answer the reads that a client sent between two writes from the tree, without any
@@ -31,6 +32,7 @@ import msgspec
 from comitia.kernel import DecodeError
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
+from comitia.machines.zookeeper.access import SUPER, joined
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import (
     CONNECTION_LOSS,
@@ -43,9 +45,10 @@ from comitia.machines.zookeeper.records import (
     RESULT,
     Refused,
     code_of,
+    string,
 )
 from comitia.machines.zookeeper.sessions import Session
-from comitia.machines.zookeeper.tree import DETACHED, TIME_BITS, Tree, session_name
+from comitia.machines.zookeeper.tree import CONFIG, DETACHED, TIME_BITS, Tree, session_name
 from comitia.machines.zookeeper.writes import WRITES
 
 SENDER: Final = struct.Struct(">8sqq??")
@@ -103,7 +106,7 @@ class ZooKeeper:
                     session = self._session(name, attachment, serial)
                     reply = self._write(name, session, word, request, may_repeat)
                 else:
-                    reply = _OF_SESSIONS[command[0]](self, *command[1:])
+                    reply = _OTHERS[command[0]](self, *command[1:])
             except FAULTS as fault:
                 reply = RESULT.pack(tree.zxid, code_of(fault))
             except (LookupError, TypeError, ValueError):
@@ -167,6 +170,11 @@ class ZooKeeper:
         if changes := tree.changes[first:]:
             session.remember(zxid, word, request, reply, changes)
         return reply
+
+    def _config(self, version: bytes, servers: bytes) -> bytes:
+        zxid, self.tree.client = self._next_zxid(), joined([SUPER])
+        self.tree.set_data(CONFIG, string(b"%bversion=%x" % (servers, zxid)), *INT.unpack(version))
+        return RESULT.pack(zxid, 0)
 
     # -- sessions --
 
@@ -307,14 +315,15 @@ class ZooKeeper:
             self._tell(None)
 
 
-_OF_SESSIONS: Final[dict[bytes, Callable[..., bytes]]] = {
+_OTHERS: Final[dict[bytes, Callable[..., bytes]]] = {
     b"OPEN": ZooKeeper._open,
     b"ATTACH": ZooKeeper._attach,
     b"ALIVE": ZooKeeper._alive,
     b"EXPIRE": ZooKeeper._expire,
     b"CLOSE": ZooKeeper._close,
+    b"CONFIG": ZooKeeper._config,
 }
-_LENGTHS: Final = {b"OPEN": 3, b"ATTACH": 6, b"ALIVE": 2, b"EXPIRE": 3, b"CLOSE": 2}
+_LENGTHS: Final = {b"OPEN": 3, b"ATTACH": 6, b"ALIVE": 2, b"EXPIRE": 3, b"CLOSE": 2, b"CONFIG": 3}
 
 
 def _is_command(command: Command) -> bool:

@@ -8,5 +8,6 @@
 | `watches.py` | the watches of this member's clients, of which the log knows nothing |
 | `missed.py` | the events that a client missed while it had no connection |
 | `renewals.py` | keeps the sessions of this member's clients alive |
+| `ensemble.py` | keeps the list of members in `/zookeeper/config` up to date |
 | `words.py` | the words of four letters, for operators and exporters |
 """

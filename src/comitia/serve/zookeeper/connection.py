@@ -179,6 +179,7 @@ class Client(Connection):
             times = INT.pack(timeout_ms), LONG.pack(connect.seen)
             command = [b"ATTACH", connect.session, *times, connect.password, self.door.mark]
         self.busy, self._awaited, asked_s = True, 1, monotonic()
+        self.door.ensemble.greet()
         # By the time of the reply, this member has applied all that the client can have seen.
         self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
 
@@ -239,7 +240,13 @@ class Client(Connection):
             return
         if self.last_s > self._renewed_s + self.timeout_s * RENEW_AFTER and self.admitted:
             self.door.renewals.want(self, urgent=False)
-        self._requests += self._frames.cut(data)
+        requests = self._frames.cut(data)
+        if len(requests) == 1 and requests[0][1] == PING and not self._requests:
+            self._go_on(
+                REPLY.pack(16, requests[0][0], self._seen or self.door.machine.tree.zxid, 0)
+            )
+            return
+        self._requests += requests
         self._confirmed = False
         self._advance()
 
@@ -296,7 +303,7 @@ class Client(Connection):
             self._go_on(self._answer())
 
     def _go_on(self, frame: bytes) -> None:
-        """The cluster has answered all calls, and `frame` is the reply that has waited for it."""
+        """Send the reply `frame`, and go on: no call to the backend is under way."""
         now_s = monotonic()
         more = self._requests or self._out or self.closing or self._frames.fault
         if more or now_s >= self._speaks_until_s:

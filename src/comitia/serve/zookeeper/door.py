@@ -15,6 +15,7 @@ from comitia.machines.zookeeper.tree import ACL_CHANGED, DETACHED, Change
 from comitia.net.application import Hosting
 from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
+from comitia.serve.zookeeper.ensemble import Ensemble
 from comitia.serve.zookeeper.missed import History
 from comitia.serve.zookeeper.renewals import Renewals
 from comitia.serve.zookeeper.watches import Watches
@@ -45,6 +46,7 @@ class Door(Port["Client"]):
         self.watches: Watches[Client] = Watches()
         self.history = History(machine.tree.zxid)
         self.renewals = Renewals(backend)
+        self.ensemble = Ensemble(backend, machine)
         self.latency = Latency()
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
@@ -61,11 +63,13 @@ class Door(Port["Client"]):
         self.host = host
         self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
         self._follow()
+        self.ensemble.start(host)
         await super().open(host, listen)
 
     async def close(self) -> None:
         await super().close()
         self.renewals.stop()
+        self.ensemble.stop()
 
     def connection(self) -> Client:
         from comitia.serve.zookeeper.connection import Client  # most nodes never need it

@@ -76,7 +76,8 @@ def _add_watch(client: Client, request: bytes) -> bytes:
 def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     watches = client.door.watches
-    modes = NAMED.get(INT.unpack_from(request, at)[0], ())
+    if (modes := NAMED.get(INT.unpack_from(request, at)[0])) is None:
+        raise Refused(records.MALFORMED)
     found = [mode for mode in modes if watches.has(client, mode, path)]
     if not found:
         raise Refused(records.NO_WATCHER)
