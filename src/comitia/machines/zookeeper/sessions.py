@@ -32,8 +32,8 @@ from comitia.machines.zookeeper.tree import (
     stat_of,
 )
 
-KEPT: Final = 32 << 10
-"""The approximate bytes of memory for a session's newest writes: about 50 small ones."""
+KEPT: Final = 16 << 10
+"""The most bytes of a session's newest writes: 50 or more small ones."""
 SHORT: Final = 160
 """A longer request is remembered by its digest."""
 
@@ -46,7 +46,6 @@ class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
     request: bytes
     reply: bytes
     changes: Sequence[Change]
-    size: int
 
     def stands(self, tree: Tree) -> bool:
         """Return whether the nodes are still as this write left them."""
@@ -65,6 +64,10 @@ class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return True
 
 
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Write).decode
+
+
 def _digest(request: bytes) -> bytes:
     return blake2b(request, digest_size=16).digest()
 
@@ -81,7 +84,8 @@ class Session(msgspec.Struct, array_like=True, gc=False):
     """The number of writes of the present connection: a write after a lost one is refused."""
     seen: int = 0
     """The writes above this zxid are open; 0 if none is."""
-    writes: list[Write] = []
+    writes: list[bytes] = []
+    """Each is an encoded `Write`: one object is quicker to keep and to drop than its parts."""
     size: int = 0
 
     def attach(self, zxid: int, timeout_ms: int, seen: int) -> None:
@@ -90,27 +94,25 @@ class Session(msgspec.Struct, array_like=True, gc=False):
         A client that has seen nothing may be a new process, which knows of no earlier write.
         """
         self.attachment, self.timeout_ms, self.serial = zxid, timeout_ms, 0
-        self.seen = seen if self.writes and 0 < seen < self.writes[-1].zxid else 0
+        self.seen = seen if self.writes and 0 < seen < _decode(self.writes[-1]).zxid else 0
 
     def remember(
         self, zxid: int, word: bytes, request: bytes, reply: bytes, changes: Sequence[Change]
     ) -> None:
         """Keep a write, and forget the oldest ones if there is no room."""
-        size = 400 + len(reply)
-        for change in changes:
-            size += 120 + len(change[2])
-        if size <= KEPT:
-            mark, writes = request if len(request) <= SHORT else _digest(request), self.writes
-            writes.append(Write(zxid, word, mark, reply, changes, size))
-            size += self.size
+        mark = request if len(request) <= SHORT else _digest(request)
+        write, writes = _encode((zxid, word, mark, reply, changes)), self.writes
+        if len(write) <= KEPT:
+            writes.append(write)
+            size = self.size + len(write)
             while size > KEPT:
-                size -= writes.pop(0).size
+                size -= len(writes.pop(0))
             self.size = size
 
     def repeated(self, tree: Tree, word: bytes, request: bytes) -> bytes | None:
         """Return the reply to the open write that `request` repeats, if there is one."""
         mark = request if len(request) <= SHORT else _digest(request)
-        for write in self.writes:
+        for write in map(_decode, self.writes):
             if write.zxid > self.seen and (write.word, write.request) == (word, mark):
                 if not write.stands(tree):
                     return None
