@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import random
-from itertools import islice
+from itertools import islice, product
 
 import pytest
 from etcd_requests import KEYS, Requests
 
 from comitia.kernel import DecodeError
 from comitia.machines.etcd import machine as module
-from comitia.machines.etcd import retention, store
+from comitia.machines.etcd import records, retention, store, transactions
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, Rights
@@ -99,6 +99,75 @@ def test_a_compaction_frees_everything_that_no_revision_shows():
         pass
     kept = machine.store
     assert (kept._older, list(kept._gone), len(kept._log), kept.attached) == ({}, [], 1, {})
+
+
+def test_a_record_gives_its_numbers_back_even_if_they_look_like_tags():
+    numbers = (1, 0x18, 0x20, 0x30, 0x18 << 7, 0x20 << 14, 0x30 << 42)
+    for key, create, mod, lease in product((b"\x18", bytes(200)), numbers, numbers, (0, 0x30, -1)):
+        for value in (b"", b"0\x18"):
+            made = records.record(key, create, mod, mod, lease, value)
+            assert (records.mod_of(made), records.lease_of(made)) == (mod, lease)
+            following = records.record(key, create, 5, mod + 1, 7, b"new")
+            assert records.following(made, 5, 7, b"new") == following
+
+
+@pytest.mark.parametrize("word", [b"DELETE", b"REVOKE"])
+def test_many_keys_are_deleted_at_once_and_freed_in_pieces(word, monkeypatch):
+    monkeypatch.setattr(store, "PAGE", 10)
+    machine, keys = Etcd(), [b"%03d" % n for n in range(300)]
+    doomed = keys[20:280] if word == b"DELETE" else keys[20:280:2]
+    do(machine, b"GRANT", ID=1, TTL=60)
+    for key in keys:
+        before = do(machine, b"PUT", key=key, lease=int(key in doomed))[0]
+    do(machine, b"COMPACT", revision=before)
+    do(machine, word, key=b"020", range_end=b"280", ID=1)
+    assert [kv["key"] for kv in listed(machine)["kvs"]] == sorted({*keys} - {*doomed})
+    assert [kv["key"] for kv in listed(machine, revision=before)["kvs"]] == keys
+    kept = machine.store
+    kept.compact(do(machine, b"PUT", key=b"last")[0])
+    while len(kept._older) == len(doomed):
+        assert kept.free(10)
+    assert len(doomed) - 10 <= len(kept._older) < len(doomed)
+    assert not kept.free(300)
+    assert (kept._older, list(kept._gone), kept.attached) == ({}, [], {})
+
+
+def test_nested_transactions_do_not_compare_every_put_with_every_deletion(monkeypatch):
+    """One such request could occupy all members for minutes, and again after each restart."""
+    compared = []
+    monkeypatch.setattr(transactions, "within", lambda *a: compared.append(a) or store.within(*a))
+
+    def nested(step, prefix):
+        inner = [
+            [{step: {"key": b"%b%d/%d" % (prefix, i, j)}} for j in range(20)] for i in range(20)
+        ]
+        return {"request_txn": {"success": [{"request_txn": {"success": each}} for each in inner]}}
+
+    puts = nested("request_put", b"b")
+    assert do(Etcd(), b"TXN", success=[puts, nested("request_delete_range", b"a")])[0] == 2
+    assert len(compared) == 400
+    assert (
+        "duplicate" in do(Etcd(), b"TXN", success=[puts, nested("request_delete_range", b"b")]).text
+    )
+
+
+def test_rights_that_were_just_used_end_with_a_change_of_the_users_and_with_a_snapshot():
+    machine = Etcd()
+    do(machine, b"ROLEADD", name="writers")
+    do(machine, b"ROLEGRANTPERMISSION", name="writers", perm={"permType": WRITE, "key": b"a"})
+    for name, role in (("root", "root"), ("ann", "writers")):
+        do(machine, b"USERADD", name=name)
+        do(machine, b"USERGRANTROLE", user=name, role=role)
+    assert do(machine, b"PUT", key=b"a")[0] == 2
+    do(machine, b"AUTHENABLE", secret=b"secret")
+    assert "user name is empty" in do(machine, b"PUT", key=b"a").text
+    behind = Etcd()
+    behind.restore(machine.snapshot())
+    assert [do(each, b"PUT", b"Cann", key=b"a")[0] for each in (machine, behind)] == [3, 3]
+    do(machine, b"USERREVOKEROLE", OPERATOR, name="ann", role="writers")
+    behind.restore(machine.snapshot())
+    for each in (machine, behind):
+        assert "permission denied" in do(each, b"PUT", b"Cann", key=b"a").text
 
 
 def test_the_machine_compacts_by_itself_what_is_both_old_and_far_back(monkeypatch):

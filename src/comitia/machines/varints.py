@@ -2,25 +2,17 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 MASK = (1 << 64) - 1
-_SMALL = [bytes([each]) for each in range(128)]
 
 
+@lru_cache(4096)  # sizes, versions, leases and the high bits of revisions recur
 def varint(value: int) -> bytes:
     """Return `value` in groups of seven bits; a negative one takes ten bytes."""
     if 0 <= value < 0x80:
-        return _SMALL[value]
-    if 0 < value < 1 << 21:  # most revisions and sizes, without a loop
-        if value < 1 << 14:
-            return b"%c%c" % (value & 0x7F | 0x80, value >> 7)
-        return b"%c%c%c" % (value & 0x7F | 0x80, value >> 7 & 0x7F | 0x80, value >> 14)
-    value &= MASK
-    groups = []
-    while value > 0x7F:
-        groups.append(value & 0x7F | 0x80)
-        value >>= 7
-    groups.append(value)
-    return bytes(groups)
+        return b"%c" % value
+    return b"%c%b" % (value & 0x7F | 0x80, varint((value & MASK) >> 7))
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
@@ -28,14 +20,18 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
 
     Raises IndexError if the number does not end within `data`, or within ten bytes.
     """
-    value = shift = 0
+    if (value := data[at]) < 0x80:
+        return value, at + 1
+    if (byte := data[at + 1]) < 0x80:
+        return value - 0x80 + (byte << 7), at + 2
+    value, shift, at = value - 0x80 + ((byte - 0x80) << 7), 14, at + 2
     while (byte := data[at]) > 0x7F:
-        value |= (byte & 0x7F) << shift
+        value += (byte - 0x80) << shift
         shift += 7
         at += 1
         if shift > 63:
             raise IndexError("a number of more than ten bytes")
-    return (value | byte << shift) & MASK, at + 1
+    return (value + (byte << shift)) & MASK, at + 1
 
 
 def signed(value: int) -> int:

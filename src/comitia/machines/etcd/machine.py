@@ -37,6 +37,8 @@ LEAP, REVISIONS_PER_MS = 10**9, 1000
 """After a restore, revisions leap at least this far, and to the time in microseconds: so they
 also grow when the same backup is restored twice.  They still fit into a JavaScript number.
 """
+REMEMBERED = 4096
+"""The number of credentials whose rights are kept at hand."""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
 _KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
@@ -77,6 +79,7 @@ class Etcd:
         self.users = Users()
         self.alarms: set[tuple[int, int]] = set()
         """The member and the kind of each alarm that a client has raised."""
+        self._rights: dict[bytes, Rights | None] = {}  # by credentials, until the users change
         self._retention = Retention()
         self._loading: Loading | None = None
         self._loaded = 0  # the ID of the finished import
@@ -91,7 +94,7 @@ class Etcd:
         told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
-        replies = [self._execute(each, True) for each in commands]
+        replies = self._execute(commands, _commands())
         store = self.store
         if (cut := self._retention.note(time_ms, store.revision, store.written)) > store.compacted:
             self._compact_at(cut)
@@ -105,30 +108,42 @@ class Etcd:
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
-        replies = [self._execute(each, False) for each in commands]
+        replies = self._execute(commands, _commands(False))
         if told is not None:
             told(replies)
         return replies
 
-    def _execute(self, command: Command, may_write: bool) -> Reply:
-        try:
-            name, credentials, encoded = command
-            decode, execute, writes = _commands()[name]
-            request = decode(encoded)
-        except (ValueError, KeyError, msgspec.MsgspecError, RecursionError):
-            return _MALFORMED
-        if writes and not may_write:
-            return _MALFORMED
-        try:
-            response = execute(self, credentials, request)
-        except Refused as refusal:
-            return refusal.status.failure()
-        store = self.store
-        if store.pending:
-            self._changes.append((store.revision + 1, store.commit()))
-        return (
-            (store.revision, response) if type(response) is bytes else (store.revision, *response)
-        )
+    def _execute(self, commands: Sequence[Command], known: _Commands) -> list[Reply]:
+        replies: list[Reply] = []
+        for command in commands:
+            try:
+                name, credentials, encoded = command
+                decode, execute = known[name]
+                request = decode(encoded)
+            except (ValueError, KeyError, msgspec.MsgspecError, RecursionError):
+                replies.append(_MALFORMED)
+                continue
+            try:
+                response = execute(self, credentials, request)
+            except Refused as refusal:
+                replies.append(refusal.status.failure())
+                continue
+            store = self.store
+            if store.pending:
+                self._changes.append((store.revision + 1, store.commit()))
+            if type(response) is bytes:
+                replies.append((store.revision, response))
+            else:
+                replies.append((store.revision, *response))
+        return replies
+
+    def rights(self, credentials: bytes) -> Rights | None:
+        """Return the client's rights, or None if it may do everything.  Raises Refused."""
+        if credentials not in self._rights:
+            if len(self._rights) >= REMEMBERED:
+                self._rights.clear()
+            self._rights[credentials] = self.users.rights(credentials)
+        return self._rights[credentials]
 
     def follow(self, tell: Callable[[Sequence[Change] | None], None] | None) -> None:
         """Call `tell` with the changes of each batch, before its replies."""
@@ -143,7 +158,7 @@ class Etcd:
 
     def _range(self, credentials: bytes, request: requests.Range) -> Any:
         ranges.validate(request)
-        if rights := self.users.rights(credentials):
+        if rights := self.rights(credentials):
             rights.require(READ, request.key, request.range_end)
         store = self.store
         if request.range_end or request != requests.Range(request.key):
@@ -157,7 +172,7 @@ class Etcd:
 
     def _put(self, credentials: bytes, request: requests.Put) -> bytes:
         transactions.validate_put(request)
-        if rights := self.users.rights(credentials):
+        if rights := self.rights(credentials):
             self._permit(rights, request)
         if self.alarms:
             self._require_space()
@@ -168,13 +183,13 @@ class Etcd:
     def _delete(self, credentials: bytes, request: requests.Delete) -> bytes:
         if not request.key:
             raise Refused(errors.EMPTY_KEY)
-        if rights := self.users.rights(credentials):
+        if rights := self.rights(credentials):
             self._permit(rights, request)
         return transactions.delete(self.store, request)
 
     def _txn(self, credentials: bytes, request: requests.Txn) -> bytes:
         transactions.validate(request)
-        if rights := self.users.rights(credentials):
+        if rights := self.rights(credentials):
             for part in transactions.parts(request):
                 self._permit(rights, part)
         if self.alarms and any(type(p) is requests.Put for p in transactions.parts(request)):
@@ -202,7 +217,7 @@ class Etcd:
                 rights.require(access, key)
 
     def _compact(self, credentials: bytes, request: requests.Compact) -> bytes:
-        self.users.name(credentials)
+        self.rights(credentials)
         # As in etcd, a store that was never compacted accepts revision 0.
         if request.revision <= (self.store.compacted or -1):
             raise Refused(errors.COMPACTED)
@@ -217,21 +232,20 @@ class Etcd:
     # -- leases --
 
     def _grant(self, credentials: bytes, request: requests.Lease) -> bytes:
-        self.users.name(credentials)
+        self.rights(credentials)
         self._require_space()
         return number(2, request.ID) + number(3, self.leases.grant(request.ID, request.TTL))
 
     def _keep_alive(self, credentials: bytes, request: requests.Lease) -> bytes:
-        self.users.name(credentials)
+        self.rights(credentials)
         return number(2, request.ID) + number(3, self.leases.renew(request.ID))
 
     def _revoke(self, credentials: bytes, request: requests.Lease) -> bytes:
-        self._permit_lease(self.users.rights(credentials), WRITE, request.ID)
+        self._permit_lease(self.rights(credentials), WRITE, request.ID)
         if request.ID not in self.leases.held:
             raise Refused(errors.LEASE_NOT_FOUND)
         self.leases.end(request.ID)
-        for key in sorted(self.store.attached.get(request.ID, ())):
-            self.store.delete(key)
+        self.store.delete(sorted(self.store.attached.get(request.ID, ())))
         return b""
 
     def _expire(self, credentials: bytes, request: requests.Lease) -> bytes:
@@ -241,7 +255,7 @@ class Etcd:
 
     def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
         """Return the response without the remaining time, and the name and time of the lease."""
-        rights, lease = self.users.rights(credentials), self.leases.held.get(request.ID)
+        rights, lease = self.rights(credentials), self.leases.held.get(request.ID)
         if lease is None:
             return number(2, request.ID) + number(3, -1)
         response = number(2, request.ID) + number(4, lease.ttl_s)
@@ -251,8 +265,8 @@ class Etcd:
         return response, self.leases.name(request.ID), lease.ttl_s
 
     def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
-        self.users.name(credentials)
-        return listed(2, (number(1, id) for id in sorted(self.leases.held)))
+        self.rights(credentials)
+        return listed(2, [number(1, id) for id in sorted(self.leases.held)])
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
         """Return each lease that began or was renewed since the last call."""
@@ -386,13 +400,13 @@ class Etcd:
         store.compacted, store.written = head.compacted, head.written
         self.store, self.leases = store, Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
-        self._loading, self._loaded = loading, head.loaded
+        self._loading, self._loaded, self._rights = loading, head.loaded, {}
         if self._tell is not None:
             self._tell(None)
 
 
 def _alarmed(alarms: Iterable[tuple[int, int]]) -> bytes:
-    return listed(2, (number(1, member) + number(2, kind) for member, kind in sorted(alarms)))
+    return listed(2, [number(1, member) + number(2, kind) for member, kind in sorted(alarms)])
 
 
 def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:
@@ -409,6 +423,7 @@ def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:
 
 
 _Execute = Callable[[Etcd, bytes, Any], Any]
+_Commands = dict[bytes, tuple[Callable[[bytes], Any], _Execute]]
 
 
 def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> Any:
@@ -416,12 +431,13 @@ def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Au
 
 
 def _change_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> bytes:
+    machine._rights.clear()
     return machine.users.change(how, credentials, request)
 
 
 @cache
-def _commands() -> dict[bytes, tuple[Callable[[bytes], Any], _Execute, bool]]:
-    """Return for each command the decoder of its request, its function, and whether it writes."""
+def _commands(writing: bool = True) -> _Commands:
+    """Return for each command the decoder of its request, and its function."""
     reads: dict[bytes, tuple[type, _Execute]] = {
         b"RANGE": (requests.Range, Etcd._range),
         b"READINGTXN": (requests.Txn, Etcd._reading_txn),
@@ -462,6 +478,6 @@ def _commands() -> dict[bytes, tuple[Callable[[bytes], Any], _Execute, bool]]:
     }.items():
         writes[name] = requests.Auth, partial(_change_users, how)
     return {
-        name: (msgspec.msgpack.Decoder(kind).decode, execute, name in writes)
-        for name, (kind, execute) in (reads | writes).items()
+        name: (msgspec.msgpack.Decoder(kind).decode, execute)
+        for name, (kind, execute) in (reads | writes if writing else reads).items()
     }

@@ -46,11 +46,7 @@ def select(store: Store, request: Range, page: int = _NEVER) -> tuple[list[Recor
     Records are only missing beyond `page`, and are those that follow by key.
     """
     key, end, revision = request.key, request.range_end, request.revision
-    count = (
-        store.count(key, end, revision)
-        if end
-        else sum(1 for _ in store.records(key, end, revision))
-    )
+    count = store.count(key, end, revision) if end else len([*store.records(key, end, revision)])
     if request.count_only:
         return [], 0, number(4, count)
     limit = request.limit if request.limit > 0 else _NEVER

@@ -6,12 +6,13 @@ of a deletion has only key and mod_revision, as in etcd's events.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
+from operator import add
 
 from comitia.machines.varints import read_varint, signed, varint
 
 Record = bytes
-_CREATE, _LEASE = 0x10, 0x30
+_CREATE, _MOD, _LEASE = 0x10, 0x18, 0x30  # the tags
 
 
 def record(key: bytes, create: int, mod: int, version: int, lease: int, value: bytes) -> Record:
@@ -28,25 +29,20 @@ def record(key: bytes, create: int, mod: int, version: int, lease: int, value: b
     )
 
 
-def following(before: Record, mod: int, lease: int, value: bytes) -> tuple[Record, int]:
-    """Return the next record of a key that exists, and the lease that the key had before."""
-    at = _behind_key(before) + 1
+def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
+    """Return the next record of a key that exists."""
+    begin = at = _mod_at(before)
     while before[at] > 0x7F:
         at += 1
-    same = before[: at + 2]  # the key, create_revision, and the tag of mod_revision
-    at += 2
-    while before[at] > 0x7F:
-        at += 1
-    version, at = read_varint(before, at + 2)
-    held = signed(read_varint(before, at + 1)[0]) if before[at : at + 1] == b"0" else 0
+    version = read_varint(before, at + 2)[0]
     return b"%b%b %b%b%b%b" % (
-        same,
+        before[:begin],
         varint(mod),
         varint(version + 1),
         b"0" + varint(lease) if lease else b"",
         b"*" + varint(len(value)) if value else b"",
         value,
-    ), held
+    )
 
 
 def deletion(key: bytes, mod: int) -> Record:
@@ -56,6 +52,15 @@ def deletion(key: bytes, mod: int) -> Record:
 
 def _behind_key(of: Record) -> int:
     return of[1] + 2 if of[1] < 0x80 else sum(read_varint(of, 1))
+
+
+def _mod_at(of: Record) -> int:
+    """Return the place of mod_revision."""
+    at = _behind_key(of)
+    if of[at] != _CREATE:
+        return at + 1
+    at = of.index(_MOD, at + 2)
+    return at + 2 if of[at - 1] > 0x7F else at + 1  # a number's last byte may look like the tag
 
 
 def key_of(of: Record) -> bytes:
@@ -71,13 +76,17 @@ def is_deletion(of: Record) -> bool:
 
 def mod_of(of: Record) -> int:
     """Return the revision that wrote the record."""
-    at = _behind_key(of)
-    if of[at] == _CREATE:
-        at += 1
+    return read_varint(of, _mod_at(of))[0]
+
+
+def lease_of(of: Record) -> int:
+    """Return the lease of a key that exists, or 0."""
+    at = _mod_at(of)
+    for _ in ("mod_revision", "version"):
         while of[at] > 0x7F:
             at += 1
-        at += 1
-    return read_varint(of, at + 1)[0]
+        at += 2
+    return signed(read_varint(of, at)[0]) if at < len(of) and of[at - 1] == _LEASE else 0
 
 
 def numbers_of(of: Record) -> tuple[int, int, int, int, int]:
@@ -102,7 +111,7 @@ def without_value(of: Record) -> Record:
     return of[: numbers_of(of)[4]]
 
 
-def listed(field: int, records: Iterable[Record]) -> bytes:
+def listed(field: int, records: Sequence[Record]) -> bytes:
     """Return `records` as a repeated field of a message."""
-    tag = field << 3 | 2
-    return b"".join([b"%c%b%b" % (tag, varint(len(each)), each) for each in records])
+    sized = map(add, map(varint, map(len, records)), records)
+    return varint(field << 3 | 2).join([b"", *sized])

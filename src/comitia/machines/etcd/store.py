@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import islice, repeat
 from weakref import WeakSet
 
 from sortedcontainers import SortedList
@@ -23,8 +23,8 @@ from comitia.machines.etcd.records import (
     following,
     is_deletion,
     key_of,
+    lease_of,
     mod_of,
-    numbers_of,
     record,
 )
 
@@ -72,6 +72,7 @@ class Store:
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
         self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
         self._freed = 0  # so many entries at the front of the log are empty
+        self._freeing: list[Record] = []  # what is left of the last of them
         self._copies: WeakSet[Copy] = WeakSet()
 
     # -- reading --
@@ -111,8 +112,15 @@ class Store:
         keys = _between(self._order, begin, end)
         if newest:
             return map(self.live.__getitem__, keys)
-        keys = merge(keys, _between(self._gone, begin, end))
-        return filter(None, (self.at(key, revision) for key in keys))
+        if any(_between(self._gone, begin, end)):
+            keys = merge(keys, _between(self._gone, begin, end))
+        return filter(None, map(self.at, keys, repeat(revision)))
+
+    def keys(self, begin: bytes, end: bytes) -> list[bytes]:
+        """Return the keys that a range has now, in order."""
+        if end:
+            return list(_between(self._order, begin, end))
+        return [begin] if begin in self.live else []
 
     def count(self, begin: bytes, end: bytes, revision: int = 0) -> int:
         """Return the number of keys in a range that has an end."""
@@ -145,17 +153,19 @@ class Store:
             new = record(key, revision, revision, 1, lease, value)
             self._add(key, new, lease)
         else:
-            new, held = following(before, revision, lease, value)
-            self._replace(key, before, held, new, lease)
+            new = following(before, revision, lease, value)
+            self._replace(key, before, new, lease)
         self.pending.append((key, new, before))
         self.written += len(new) + OVERHEAD
         return before
 
-    def delete(self, key: bytes) -> None:
-        """Delete `key`, which exists."""
-        mark = deletion(key, self.revision + 1)
-        self.pending.append((key, mark, self._remove(key, mark)))
-        self.written += len(mark) + OVERHEAD
+    def delete(self, keys: list[bytes]) -> list[Record]:
+        """Delete `keys`, which exist and are sorted; return their records."""
+        marks = list(map(deletion, keys, repeat(self.revision + 1)))
+        records = self._remove(keys, marks)
+        self.pending += zip(keys, marks, records, strict=True)
+        self.written += sum(map(len, marks)) + OVERHEAD * len(marks)
+        return records
 
     def commit(self) -> list[Event]:
         """Complete the coming revision, which has changed something; return its events."""
@@ -173,26 +183,36 @@ class Store:
         if lease:
             self.attached.setdefault(lease, set()).add(key)
 
-    def _replace(self, key: bytes, before: Record, held: int, new: Record, lease: int) -> None:
+    def _replace(self, key: bytes, before: Record, new: Record, lease: int) -> None:
         self.live[key] = new
         self.size += len(new) - len(before)
         self._older.setdefault(key, []).append(before)
-        if held != lease:
-            self._detach(key, held)
-            if lease:
-                self.attached.setdefault(lease, set()).add(key)
+        if not lease:
+            if self.attached:
+                self._detach(key, before)
+        elif key not in self.attached.get(lease, ()):
+            self._detach(key, before)
+            self.attached.setdefault(lease, set()).add(key)
 
-    def _remove(self, key: bytes, mark: Record) -> Record:
-        before = self.live.pop(key)
-        self.size -= len(before)
-        self._order.remove(key)
-        self._gone.add(key)
-        self._older.setdefault(key, []).extend((before, mark))
-        self._detach(key, numbers_of(before)[3])
-        return before
+    def _remove(self, keys: list[bytes], marks: list[Record]) -> list[Record]:
+        records, order, older = list(map(self.live.pop, keys)), self._order, self._older
+        if 8 * len(keys) > len(order) > PAGE:  # it is faster to make the order anew
+            first, last = order.index(keys[0]), order.index(keys[-1]) + 1
+            others = filter(self.live.__contains__, order[first:last])
+            self._order = SortedList([*order[:first], *others, *order[last:]])
+        else:
+            for key in keys:
+                order.remove(key)
+        self._gone.update(keys)
+        self.size -= sum(map(len, records))
+        for key, before, mark in zip(keys, records, marks, strict=True):
+            older.setdefault(key, []).extend((before, mark))
+            if self.attached:
+                self._detach(key, before)
+        return records
 
-    def _detach(self, key: bytes, lease: int) -> None:
-        if lease:
+    def _detach(self, key: bytes, before: Record) -> None:
+        if lease := lease_of(before):
             self.attached[lease].remove(key)
             if not self.attached[lease]:
                 del self.attached[lease]
@@ -205,17 +225,19 @@ class Store:
         self.floor = max(self.floor, revision - 1)
 
     def free(self, most: int = PAGE) -> bool:
-        """Free the records of about `most` compacted events; return whether there are more."""
+        """Free the records of `most` compacted events; return whether there are more."""
         unwanted = len(self._log) - (self.revision - self.floor)
         if not unwanted or self._copies:
             return False
-        while self._freed < unwanted and most > 0:
-            entry, self._log[self._freed] = self._log[self._freed], ()
-            self._freed += 1
-            for each in entry if isinstance(entry, tuple) else (entry,):
-                self._trim(key_of(each))
-                most -= 1
-        if self._freed < unwanted:
+        for _ in range(most):
+            if not self._freeing:
+                if self._freed == unwanted:
+                    break
+                entry, self._log[self._freed] = self._log[self._freed], ()
+                self._freeing = list(entry) if isinstance(entry, tuple) else [entry]
+                self._freed += 1
+            self._trim(key_of(self._freeing.pop()))
+        if self._freeing or self._freed < unwanted:
             return True
         del self._log[:unwanted]
         self._freed = 0
@@ -246,7 +268,7 @@ class Store:
     def load(self, records: Iterable[Record]) -> None:
         """Add keys that existed at `floor`."""
         for each in records:
-            self._add(key_of(each), each, numbers_of(each)[3])
+            self._add(key_of(each), each, lease_of(each))
 
     def replay(self, records: Iterable[Record]) -> None:
         """Add records of the history in their order; `commit` the last revision afterwards."""
@@ -255,11 +277,11 @@ class Store:
             if self.pending and mod_of(each) > self.revision + 1:
                 self.commit()
             if is_deletion(each):
-                self._remove(key, each)
+                self._remove([key], [each])
             elif (before := self.live.get(key)) is None:
-                self._add(key, each, numbers_of(each)[3])
+                self._add(key, each, lease_of(each))
             else:
-                self._replace(key, before, numbers_of(before)[3], each, numbers_of(each)[3])
+                self._replace(key, before, each, lease_of(each))
             self.pending.append((key, each, None))
 
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Container, Iterator
 
 from comitia.machines.etcd import errors, ranges
 from comitia.machines.etcd.errors import Refused
-from comitia.machines.etcd.records import Record, key_of, listed, numbers_of, value_of
+from comitia.machines.etcd.records import Record, lease_of, listed, mod_of, numbers_of, value_of
 from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
 from comitia.machines.etcd.store import Store, within
-from comitia.machines.varints import delimited, number
+from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128
 EQUAL, GREATER, LESS, NOT_EQUAL = range(4)
@@ -45,20 +46,21 @@ def _validate(request: Txn, most: int) -> None:
     size = max(len(request.compare), len(request.success), len(request.failure))
     if size > most:
         raise Refused(errors.TOO_MANY_OPERATIONS)
-    if not all(each.key for each in request.compare):
-        raise Refused(errors.EMPTY_KEY)
-    for operation in (*request.success, *request.failure):
-        match operation.request:
-            case Range() as step:
-                ranges.validate(step)
-            case Put() as step:
-                validate_put(step)
-            case Delete(key=b""):
+    for compare in request.compare:
+        if not compare.key:
+            raise Refused(errors.EMPTY_KEY)
+    for operation in request.success + request.failure:
+        if operation.request_range:
+            ranges.validate(operation.request_range)
+        elif operation.request_put:
+            validate_put(operation.request_put)
+        elif operation.request_delete_range:
+            if not operation.request_delete_range.key:
                 raise Refused(errors.EMPTY_KEY)
-            case Txn() as inner:
-                _validate(inner, most - size)
-            case None:
-                raise Refused(errors.KEY_NOT_FOUND)
+        elif operation.request_txn:
+            _validate(operation.request_txn, most - size)
+        else:
+            raise Refused(errors.KEY_NOT_FOUND)
 
 
 def _writes(branch: list[Operation]) -> tuple[set[bytes], list[Delete]]:
@@ -87,7 +89,15 @@ def _writes(branch: list[Operation]) -> tuple[set[bytes], list[Delete]]:
 
 
 def _meet(keys: set[bytes], deletes: list[Delete]) -> bool:
-    return any(within(key, each.key, each.range_end) for each in deletes for key in keys)
+    """Return whether any of `keys` is deleted; nested transactions may have 100,000 of each."""
+    if not (keys and deletes):
+        return False
+    ordered = sorted(keys)
+    for each in deletes:
+        at = bisect_left(ordered, each.key)
+        if at < len(ordered) and within(ordered[at], each.key, each.range_end):
+            return True
+    return False
 
 
 def parts(request: Txn) -> Iterator[Step | Compare]:
@@ -105,53 +115,63 @@ def parts(request: Txn) -> Iterator[Step | Compare]:
 
 def plan(store: Store, leases: Container[int], request: Txn) -> Plan:
     """Return the steps that `request` takes.  Raises Refused if any of them would fail."""
-    made = _plan(store, request)
-    steps = list(_steps(made))
+    steps: list[Step] = []
+    made = _plan(store, request, steps)
     for step in steps:
-        if isinstance(step, Put):
+        if type(step) is Put and (step.lease or step.ignore_value or step.ignore_lease):
             _check_key(store, step)
             _check_lease(leases, step)
     for step in steps:
-        if isinstance(step, Range):
+        if type(step) is Range:
             store.check(step.revision)
     return made
 
 
-def _plan(store: Store, request: Txn) -> Plan:
-    holds = all(_holds(store, each) for each in request.compare)
-    steps = [each.request for each in (request.success if holds else request.failure)]
-    return holds, [_plan(store, s) if isinstance(s, Txn) else s for s in steps if s is not None]
-
-
-def _steps(made: Plan) -> Iterator[Step]:
-    for step in made[1]:
-        if isinstance(step, tuple):
-            yield from _steps(step)
-        else:
-            yield step
+def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
+    """Return the plan, and add its steps at any depth to `steps`."""
+    holds = True
+    for compare in request.compare:
+        holds = holds and _holds(store, compare)
+    taken: list[Step | Plan] = []
+    for operation in request.success if holds else request.failure:
+        if isinstance(step := operation.request, Txn):
+            taken.append(_plan(store, step, steps))
+        elif step is not None:
+            taken.append(step)
+            steps.append(step)
+    return holds, taken
 
 
 def _holds(store: Store, compare: Compare) -> bool:
+    if not compare.range_end:
+        return _compares(compare, store.live.get(compare.key))
     records = list(store.records(compare.key, compare.range_end))
-    if not records:  # a missing key has zeros, and no value to compare
-        return compare.target != VALUE and _compares(compare, None)
-    return all(_compares(compare, each) for each in records)
+    return (
+        all(_compares(compare, each) for each in records) if records else _compares(compare, None)
+    )
 
 
 def _compares(compare: Compare, record: Record | None) -> bool:
-    if record is not None and compare.target == VALUE:
+    """A missing key has zeros, and no value to compare."""
+    target = compare.target
+    if target == MOD:
+        sign = (mod_of(record) if record else 0) - compare.mod_revision
+    elif target == CREATE:
+        sign = (numbers_of(record)[0] if record else 0) - compare.create_revision
+    elif target == VERSION:
+        sign = (numbers_of(record)[2] if record else 0) - compare.version
+    elif target == LEASE:
+        sign = (lease_of(record) if record else 0) - compare.lease
+    elif target != VALUE:
+        sign = 0
+    elif record is None:
+        return False
+    else:
         value = value_of(record)
         sign = (value > compare.value) - (value < compare.value)
-    else:
-        create, mod, version, lease, _ = numbers_of(record) if record else (0, 0, 0, 0, 0)
-        sign = {
-            VERSION: version - compare.version,
-            CREATE: create - compare.create_revision,
-            MOD: mod - compare.mod_revision,
-            LEASE: lease - compare.lease,
-        }.get(compare.target, 0)
-    results = {EQUAL: sign == 0, GREATER: sign > 0, LESS: sign < 0, NOT_EQUAL: sign != 0}
-    return results.get(compare.result, True)
+    if compare.result == EQUAL:
+        return sign == 0
+    return {GREATER: sign > 0, LESS: sign < 0, NOT_EQUAL: sign != 0}.get(compare.result, True)
 
 
 def check_put(store: Store, leases: Container[int], request: Put) -> None:
@@ -177,32 +197,31 @@ def put(store: Store, request: Put) -> bytes:
     """Execute a put that was checked."""
     key = request.key
     value = value_of(store.live[key]) if request.ignore_value else request.value
-    lease = numbers_of(store.live[key])[3] if request.ignore_lease else request.lease
+    lease = lease_of(store.live[key]) if request.ignore_lease else request.lease
     before = store.put(key, value, lease)
     return delimited(2, before) if request.prev_kv and before else b""
 
 
 def delete(store: Store, request: Delete) -> bytes:
     """Delete a range."""
-    records = list(store.records(request.key, request.range_end))
-    for each in records:
-        store.delete(key_of(each))
+    records = store.delete(store.keys(request.key, request.range_end))
     return number(2, len(records)) + (listed(3, records) if request.prev_kv else b"")
 
 
 def execute(store: Store, made: Plan) -> bytes:
     """Take the steps of a transaction."""
-    responses = []
+    response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:
-        if isinstance(step, tuple):
-            responses.append(delimited(4, delimited(1, b"") + execute(store, step)))
-            continue
-        if isinstance(step, Range):
+        if isinstance(step, Put):
+            field, body = 2, put(store, step)
+        elif isinstance(step, Range):
             records, _, last = ranges.select(store, step)
             field, body = 1, listed(2, records) + last
-        elif isinstance(step, Put):
-            field, body = 2, put(store, step)
-        else:
+        elif isinstance(step, Delete):
             field, body = 3, delete(store, step)
-        responses.append(delimited(field, delimited(1, number(3, store.shown)) + body))
-    return number(2, made[0]) + listed(3, responses)
+        else:
+            field, body = 4, execute(store, step)
+        revision = b"" if field == 4 else b"\x18" + varint(store.shown)
+        body = b"\n%c%b%b" % (len(revision), revision, body)  # behind a header
+        response.append(delimited(3, delimited(field, body)))
+    return b"".join(response)

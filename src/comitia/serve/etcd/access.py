@@ -59,6 +59,8 @@ class Access:
 
     def credentials(self, client: Client, token: bytes) -> bytes:
         """Return the credentials of a call that has this token, or none."""
+        if client.certified and not token:
+            return CERTIFIED + client.certified
         token, guard = token.removeprefix(b"Bearer "), self._services.backend.guard
         if token.startswith(KNOWS):
             with contextlib.suppress(ValueError, Guessing):
@@ -73,7 +75,7 @@ class Access:
     def refusal(self, call: Call) -> Status | None:
         """Return why this member's copy of the users refuses the credentials of `call`, if so."""
         try:
-            self._services.machine.users.name(call.credentials)
+            self._services.machine.rights(call.credentials)
         except Refused as refused:
             return refused.status
         return None

@@ -18,7 +18,7 @@ from comitia.machines.etcd.machine import Change
 from comitia.machines.etcd.records import Record, is_deletion, key_of
 from comitia.machines.etcd.store import EVERYTHING, PAGE, within
 from comitia.machines.etcd.users import READ
-from comitia.machines.varints import delimited, number
+from comitia.machines.varints import delimited, number, varint
 from comitia.serve.etcd.call import LONGEST, Call
 from comitia.service.changes import Changes
 from comitia.wire.protobuf import Values
@@ -44,8 +44,11 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def _event(record: Record, before: Record | None) -> bytes:
+    """Return an event as a field of a response."""
     kind = b"\x08\x01" if is_deletion(record) else b""
-    return delimited(11, kind + delimited(2, record) + (delimited(3, before) if before else b""))
+    head = b"%b\x12%b" % (kind, varint(len(record)))
+    behind = b"\x1a%b%b" % (varint(len(before)), before) if before else b""
+    return b"\x5a%b%b%b%b" % (varint(len(head) + len(record) + len(behind)), head, record, behind)
 
 
 class Watch:
@@ -149,7 +152,7 @@ class Stream:
         watch = Watch(self, id, request, machine.store.revision)
         reason = ""
         try:
-            if rights := machine.users.rights(self.call.credentials):
+            if rights := machine.rights(self.call.credentials):
                 rights.require(READ, watch.key, watch.end)
         except Refused as refusal:
             code = refusal.status.code.name.title().replace("_", "")
