@@ -101,6 +101,12 @@ def test_damaged_bytes_are_refused_or_mean_the_same_to_the_library(name, seed, d
         assert ours == theirs
 
 
+def test_a_field_cannot_reach_beyond_its_message():
+    key_of_three = b"\x1a\x03k"
+    with pytest.raises(Malformed, match="cut off"):
+        MESSAGES["TxnRequest"].decode(delimited(1, key_of_three) + delimited(2, b""))
+
+
 def test_messages_cannot_be_nested_without_end():
     data, given = b"", {}
     for _ in range(100):

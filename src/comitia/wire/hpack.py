@@ -7,12 +7,14 @@ The server's own blocks never use the table: they are constant bytes.
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Iterator
+from functools import cache
+from itertools import islice
 
 TABLE = 4096
 """The size of the dynamic table: the default, which this server never changes."""
 LONGEST = 64 << 10
-"""The most bytes that the headers of a request may have when they are decoded."""
+"""The most bytes of a block.  Its headers take little more: they only refer to the table."""
 _ENTRY = 32  # section 4.1: each entry counts this much more than its bytes
 _REMEMBERED, _SHORT = 64, 512
 
@@ -31,6 +33,7 @@ strict-transport-security transfer-encoding user-agent vary via www-authenticate
 """.split()
     for name, _, value in [entry.partition(b"=")]
 ]
+_NEWEST = len(_STATIC) + 1
 
 _LENGTHS = bytes.fromhex(  # appendix B: the code is canonical, so its lengths define it
     "0d171c1c1c1c1c1c1c181e1c1c1e1c1c1c1c1c1c1c1c1e1c1c1c1c1c1c1c1c1c"
@@ -56,65 +59,72 @@ def _codes() -> dict[int, int]:
 
 
 _CODES = _codes()
-_STEPS: dict[int, tuple[int, bytes]] = {}
-"""By the bits that are left over and the next byte: the bits left over then, and the symbols."""
 
 
 class Undecodable(ValueError):
     """A header block is malformed; the decoder cannot be used any more."""
 
 
-def _step(bits: int, byte: int) -> tuple[int, bytes]:
-    symbols = []
-    for shift in range(7, -1, -1):
-        bits = bits << 1 | byte >> shift & 1
-        if (symbol := _CODES.get(bits)) == _END:
-            raise Undecodable("a string contains the end of the Huffman code")
-        if symbol is not None:
-            symbols.append(symbol)
-            bits = 1
-    return bits, bytes(symbols)
+class _Rest(dict[int, tuple["_Rest", bytes]]):
+    """The first `bits` of a code; for each byte that has followed, the rest and the symbols."""
+
+    __slots__ = ("bits",)
+
+    def __init__(self, bits: int) -> None:
+        self.bits = bits
+
+    def __missing__(self, byte: int) -> tuple[_Rest, bytes]:
+        bits, symbols = self.bits, []
+        for shift in range(7, -1, -1):
+            bits = bits << 1 | byte >> shift & 1
+            if (symbol := _CODES.get(bits)) == _END:
+                raise Undecodable("a string contains the end of the Huffman code")
+            if symbol is not None:
+                symbols.append(symbol)
+                bits = 1
+        step = self[byte] = _rest(bits), bytes(symbols)
+        return step
 
 
-def _unpacked(data: bytes) -> bytes:
-    bits, text = 1, b""
-    for byte in data:
-        step = _STEPS.get(key := bits << 8 | byte)
-        if step is None:
-            step = _STEPS[key] = _step(bits, byte)
-        bits = step[0]
-        text += step[1]
-    if bits > 0xFF or bits & (bits + 1):  # section 5.2: up to seven ones
-        raise Undecodable("a string has wrong padding")
-    return text
+_rest = cache(_Rest)
+_NO_REST = _rest(1)
+_PADDINGS = {(2 << ones) - 1 for ones in range(8)}  # section 5.2: up to seven ones
 
 
-def _integer(block: bytes, at: int, mask: int) -> tuple[int, int]:
-    """Return the integer with a prefix of `mask` (section 5.1), and the place behind it."""
-    value = block[at] & mask
-    if value < mask:
-        return value, at + 1
+def _continued(prefix: int, unread: Iterator[int]) -> int:
+    """Return an integer that does not fit into its `prefix` (section 5.1)."""
     for shift in range(0, 35, 7):
-        at += 1
-        value += (block[at] & 0x7F) << shift
-        if block[at] < 0x80:
-            return value, at + 1
+        byte = next(unread)
+        prefix += (byte & 0x7F) << shift
+        if byte < 0x80:
+            return prefix
     raise Undecodable("an integer is too long")
 
 
-def _string(block: bytes, at: int) -> tuple[bytes, int]:
-    size, begin = _integer(block, at, 0x7F)
-    text = block[begin : begin + size]
-    if len(text) < size:
+def _string(unread: Iterator[int]) -> bytes:
+    first = next(unread)
+    size = first & 0x7F
+    if size == 0x7F:
+        size = _continued(size, unread)
+    data = bytes(islice(unread, size))
+    if len(data) < size:
         raise Undecodable("a string is cut off")
-    return _unpacked(text) if block[at] & 0x80 else text, begin + size
+    if first < 0x80:
+        return data
+    rest, text = _NO_REST, b""
+    for byte in data:
+        rest, symbols = rest[byte]
+        text += symbols
+    if rest.bits not in _PADDINGS:
+        raise Undecodable("a string has wrong padding")
+    return text
 
 
 class Decoder:
     """Decodes the header blocks of one connection, in their order."""
 
     def __init__(self) -> None:
-        self._table: deque[tuple[bytes, bytes]] = deque()  # the newest entry first
+        self._table = [(b"", b""), *_STATIC]  # by index; dynamic entries follow, the newest first
         self._size, self._most = 0, TABLE
         self._known: dict[bytes, dict[bytes, bytes]] = {}
 
@@ -127,7 +137,7 @@ class Decoder:
         if headers is None:
             try:
                 headers, changed = self._decode(block)
-            except IndexError:
+            except (IndexError, StopIteration):
                 raise Undecodable("a block is cut off, or names a missing entry") from None
             if changed or len(self._known) >= _REMEMBERED:
                 self._known.clear()
@@ -137,43 +147,31 @@ class Decoder:
 
     def _decode(self, block: bytes) -> tuple[dict[bytes, bytes], bool]:
         headers: dict[bytes, bytes] = {}
-        at, size, changed, end = 0, 0, False, len(block)
-        while at < end:
-            first = block[at]
-            if 0xBE <= first < 0xFF:  # section 6.1, for a recent entry
-                name, value = self._table[first - 0xBE]
-                at += 1
-            elif first & 0x80:  # section 6.1
-                index, at = _integer(block, at, 0x7F)
-                name, value = self._entry(index)
-            elif first & 0xE0 == 0x20:  # section 6.3
-                self._most, at = _integer(block, at, 0x1F)
+        changed, table, unread = False, self._table, iter(block)
+        for first in unread:
+            if first > 0x80:  # section 6.1
+                name, value = table[first - 0x80 if first < 0xFF else _continued(0x7F, unread)]
+                headers[name] = value
+            elif first == 0x80:
+                raise Undecodable("no entry has the index 0")
+            elif 0x20 <= first < 0x40:  # section 6.3
+                self._most = first - 0x20 if first < 0x3F else _continued(0x1F, unread)
                 if self._most > TABLE or headers:
                     raise Undecodable("the size of the table is too large, or comes too late")
                 self._evict()
                 changed = True
-                continue
             else:  # section 6.2
-                index, at = _integer(block, at, 0x3F if first & 0x40 else 0x0F)
-                name, at = (self._entry(index)[0], at) if index else _string(block, at)
-                value, at = _string(block, at)
-                if first & 0x40:
-                    self._table.appendleft((name, value))
+                mask = 0x3F if first >= 0x40 else 0x0F
+                if (index := first & mask) == mask:
+                    index = _continued(mask, unread)
+                name = table[index][0] if index else _string(unread)
+                value = headers[name] = _string(unread)
+                if first >= 0x40:
+                    table.insert(_NEWEST, (name, value))
                     self._size += len(name) + len(value) + _ENTRY
                     self._evict()
                     changed = True
-            headers[name] = value
-            size += len(name) + len(value) + _ENTRY
-        if size > LONGEST:
-            raise Undecodable(f"the headers have more than {LONGEST} bytes")
         return headers, changed
-
-    def _entry(self, index: int) -> tuple[bytes, bytes]:
-        if not index:
-            raise Undecodable("no entry has the index 0")
-        return (
-            _STATIC[index - 1] if index <= len(_STATIC) else self._table[index - len(_STATIC) - 1]
-        )
 
     def _evict(self) -> None:
         while self._size > self._most:

@@ -34,7 +34,9 @@ PORTION = 256 << 10
 """The bytes of data that one call of `output` returns, roughly."""
 
 _head = Struct(">IBI")  # the length and the type share the first number
+_parts = Struct(">BHBBI").unpack_from  # the same bytes, with the length in two parts
 _setting = Struct(">HI")
+_SIZES = {RST_STREAM: 4, WINDOW_UPDATE: 4, PING: 8}
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -97,27 +99,31 @@ class Session:
 
     # -- from the client --
 
-    def feed(self, data: bytes) -> None:
-        """Handle the client's bytes.  Raises Violation, after which the session is useless."""
+    def feed(self, data: bytes) -> bool:
+        """Handle the client's bytes; return whether there may be `output`.
+
+        Raises Violation, after which the session is useless.
+        """
         if self._rest:
-            data = self._rest + data
+            data, self._rest = self._rest + data, b""
         at, end = 0, len(data)
         if not self._greeted:
             if not PREFACE.startswith(data[: len(PREFACE)]):
                 raise Violation(PROTOCOL_ERROR, "the connection does not begin as HTTP/2 does")
             if end < len(PREFACE):
                 self._rest = data
-                return
+                return True
             at, self._greeted = len(PREFACE), True
-        while end - at >= 9:
-            first, flags, id = _head.unpack_from(data, at)
-            kind, behind = first & 0xFF, at + 9 + (first >> 8)
-            if first >> 8 > FRAME:
+        while (begin := at + 9) <= end:
+            huge, size, kind, flags, id = _parts(data, at)
+            if huge or size > FRAME:
                 raise Violation(FRAME_SIZE_ERROR, f"a frame has more than {FRAME} bytes")
-            if behind > end:
+            if begin + size > end:
                 break
-            payload, at, id = data[at + 9 : behind], behind, id & LARGEST_WINDOW
-            if self._unfinished is not None or kind == CONTINUATION:
+            payload = data[begin : (at := begin + size)]
+            if id > LARGEST_WINDOW:
+                id &= LARGEST_WINDOW  # a reserved bit
+            if self._unfinished is not None:
                 self._continuation(kind, flags, id, payload)
             elif kind == DATA:
                 self._data(flags, id, payload)
@@ -127,7 +133,9 @@ class Session:
                 self._headers(flags, id, payload)
             else:
                 self._control(kind, flags, id, payload)
-        self._rest = data[at:]
+        if at < end:
+            self._rest = data[at:]
+        return bool(self._out or self._waiting)
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
@@ -170,21 +178,19 @@ class Session:
         if not stream.receiving:
             self._abandon(stream, STREAM_CLOSED)
             return
-        if flags & END_STREAM:
+        if last := bool(flags & END_STREAM):
             stream.receiving = False
         else:
             stream.taken += len(payload)
             if stream.taken > WINDOW // 2:
                 self._out.append(_update(id, stream.taken))
                 stream.taken = 0
-        stream.received(
-            _unpadded(flags, payload) if flags & PADDED else payload, not stream.receiving
-        )
+        stream.received(_unpadded(flags, payload) if flags & PADDED else payload, last)
 
     def _control(self, kind: int, flags: int, id: int, payload: bytes) -> None:
-        if len(payload) != {RST_STREAM: 4, WINDOW_UPDATE: 4, PING: 8}.get(kind, len(payload)):
+        if len(payload) != _SIZES.get(kind, len(payload)):
             raise Violation(FRAME_SIZE_ERROR, f"a frame of type {kind} has a wrong size")
-        if kind == PUSH_PROMISE or (id and kind in (SETTINGS, PING, GOAWAY)):
+        if kind in (PUSH_PROMISE, CONTINUATION) or (id and kind in (SETTINGS, PING, GOAWAY)):
             raise Violation(PROTOCOL_ERROR, f"a frame of type {kind} is out of place")
         if kind == WINDOW_UPDATE:
             self._widen(id, int.from_bytes(payload) & LARGEST_WINDOW)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from comitia.machines.varints import MASK, delimited, read_varint, signed, varint
@@ -42,56 +42,96 @@ class Field(NamedTuple):
     """The `Message` inside, or the names of the enum's values."""
 
 
+_Reading = tuple[str, str, Any]
+"""A field's name, its kind with a star if it is repeated, and the message or number inside."""
+
+
 class Message:
     """One type of message."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.fields: dict[str, Field] = {}
-        self._numbered: dict[int, Field] = {}
         self._spelled: dict[str, Field] = {}
-        self._plain: dict[int, str] = {}  # the names of single fields of bytes, by tag
+        self._tagged: dict[int, _Reading] = {}
+        self._short: list[_Reading | None] = [None] * 256  # the same, for tags of one byte
 
     def add(self, field: Field) -> None:
         """Declare a field."""
         camel = re.sub(r"_(.)", lambda found: found[1].upper(), field.name)
-        self.fields[field.name] = self._numbered[field.number] = field
+        self.fields[field.name] = field
         self._spelled[field.name] = self._spelled[camel] = field
-        if field.kind == "bytes" and not field.repeated and field.number < 16:
-            self._plain[field.number << 3 | _DELIMITED] = field.name
+        kind, of = field.kind + "*" * field.repeated, field.of
+        if field.kind not in (*_RANGES, "bool"):
+            self._tag(field.number << 3 | _DELIMITED, (field.name, kind, of))
+        elif field.repeated:
+            self._tag(field.number << 3 | _DELIMITED, (field.name, "packed", field.kind))
+            self._tag(field.number << 3 | _VARINT, (field.name, "number*", field.kind))
+        else:
+            self._tag(field.number << 3 | _VARINT, (field.name, kind, of))
+
+    def _tag(self, tag: int, reading: _Reading) -> None:
+        self._tagged[tag] = reading
+        if tag < 0x80:
+            self._short[tag] = reading
 
     def decode(self, data: bytes) -> Values:
         """Return the fields in `data`, without unknown ones.  Raises Malformed."""
         try:
-            return self._decode(data, {}, DEEPEST)
+            return self._decode(data, 0, len(data), {}, DEEPEST)
         except (IndexError, UnicodeDecodeError) as error:
             raise Malformed(f"a {self.name} is cut off or damaged: {error}") from None
 
-    def _decode(self, data: bytes, values: Values, depth: int) -> Values:
-        at, end, plain = 0, len(data), self._plain
+    def _decode(self, data: bytes, at: int, end: int, values: Values, depth: int) -> Values:
+        """Add the fields between `at` and `end` to `values`."""
+        if not depth:
+            raise Malformed(f"messages are more than {DEEPEST} deep")
+        short = self._short
         while at < end:
-            name = plain.get(data[at])
-            if name is not None and (size := data[at + 1]) < 0x80:  # most keys and short values
-                at += 2 + size
-                values[name] = data[at - size : at]
-                continue
-            tag, at = read_varint(data, at)
-            form, field = tag & 7, self._numbered.get(tag >> 3)
-            if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
-                raise Malformed(f"a {self.name} has the impossible tag {tag}")
-            if form in (_FIXED64, _FIXED32):
-                at += 8 if form == _FIXED64 else 4
-                continue
-            number, at = read_varint(data, at)
-            if form == _DELIMITED:
-                at += number
-                if field is not None and at <= end:
-                    _take(field, data[at - number : at], values, depth)
-            elif field is not None and (field.kind in _RANGES or field.kind == "bool"):
-                _set(field, _scalar(field.kind, number), values)
+            field = short[data[at]]
+            if field is None:
+                tag, at = read_varint(data, at)
+                if (field := self._tagged.get(tag)) is None:
+                    at = self._skip(tag, data, at)
+                    continue
+                at -= 1
+            number = data[at + 1]  # the value, or its length
+            at += 2
+            if number > 0x7F:
+                number, at = read_varint(data, at - 1)
+            name, kind, of = field
+            if kind == "bytes":
+                values[name] = data[at : (at := at + number)]
+            elif kind == "message":  # parts are merged
+                inner = values.setdefault(name, {})
+                of._decode(data, at, at := at + number, inner, depth - 1)
+            elif kind == "message*":
+                inner = of._decode(data, at, at := at + number, {}, depth - 1)
+                values.setdefault(name, []).append(inner)
+            elif kind in _RANGES:
+                values[name] = number if number < 1 << 31 else _scalar(kind, number)
+            elif kind == "bool":
+                values[name] = number != 0
+            elif kind == "string":
+                values[name] = data[at : (at := at + number)].decode()
+            elif kind == "number*":
+                values.setdefault(name, []).append(_scalar(of, number))
+            else:
+                for value in _several(kind, of, data[at : (at := at + number)]):
+                    values.setdefault(name, []).append(value)
         if at > end:
             raise Malformed(f"a {self.name} is cut off")
         return values
+
+    def _skip(self, tag: int, data: bytes, at: int) -> int:
+        """Return the place behind an unknown field, whose tag ends `at` this place."""
+        form = tag & 7
+        if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
+            raise Malformed(f"a {self.name} has the impossible tag {tag}")
+        if form in (_FIXED64, _FIXED32):
+            return at + (8 if form == _FIXED64 else 4)
+        number, at = read_varint(data, at)
+        return at + number if form == _DELIMITED else at
 
     def encode(self, values: Mapping[str, Any]) -> bytes:
         """Return the bytes of a message; single fields that are zero or empty are left out."""
@@ -146,27 +186,15 @@ def _scalar(kind: str, number: int) -> int:
     return number if kind == "uint64" else number & 0xFFFFFFFF
 
 
-def _set(field: Field, value: object, values: Values) -> None:
-    if field.repeated:
-        values.setdefault(field.name, []).append(value)
-    else:
-        values[field.name] = value
-
-
-def _take(field: Field, data: bytes, values: Values, depth: int) -> None:
-    """Add a field that came with a length."""
-    if field.kind == "message":
-        if depth == 1:
-            raise Malformed(f"messages are more than {DEEPEST} deep")
-        before = {} if field.repeated else values.get(field.name, {})  # parts are merged
-        _set(field, field.of._decode(data, before, depth - 1), values)
-    elif field.kind in ("bytes", "string"):
-        _set(field, data if field.kind == "bytes" else data.decode(), values)
-    elif field.repeated:  # packed numbers
-        at = 0
-        while at < len(data):
-            number, at = read_varint(data, at)
-            _set(field, _scalar(field.kind, number), values)
+def _several(kind: str, of: str, data: bytes) -> Iterator[object]:
+    """Yield the values in one part of a repeated field."""
+    if kind != "packed":
+        yield data if kind == "bytes*" else data.decode()
+        return
+    at = 0
+    while at < len(data):
+        number, at = read_varint(data, at)
+        yield _scalar(of, number)
 
 
 def _to_json(field: Field, value: Any) -> Any:

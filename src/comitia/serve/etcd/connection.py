@@ -25,13 +25,14 @@ if TYPE_CHECKING:
 
 LISTS = 8
 """The number of long lists that are sent to one client at a time."""
+_REPLY = (tuple, list)
 
 
 class Speech(Protocol):
     """The protocol of a connection."""
 
-    def feed(self, data: bytes) -> None:
-        """Handle the client's bytes."""
+    def feed(self, data: bytes) -> bool:
+        """Handle the client's bytes; return whether there may be something to `flush`."""
 
     def flush(self) -> None:
         """Write what the client can take."""
@@ -41,17 +42,6 @@ class Speech(Protocol):
 
     def close(self) -> None:
         """The connection has ended, and with it all calls."""
-
-
-class Portion:
-    """Commands of one client that go to the backend together."""
-
-    __slots__ = ("calls", "commands", "size")
-
-    def __init__(self) -> None:
-        self.calls: list[Call] = []
-        self.commands: list[Command] = []
-        self.size = 0
 
 
 class Client(Connection):
@@ -71,7 +61,9 @@ class Client(Connection):
         self.lists = asyncio.Semaphore(LISTS)
         self._speech: Speech | None = None
         self._first = b""
-        self._portions: dict[bool, Portion] = {}  # by whether they write
+        # The commands that go to the backend together, and their calls, by whether they write.
+        self._portions: dict[bool, tuple[list[Command], list[Call]]] = {}
+        self._sizes = [0, 0]  # the bytes of each portion
         self._due = 0  # portions that await replies
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -99,36 +91,39 @@ class Client(Connection):
                 self._first = data
                 return
             self._speech = Grpc(self) if data[:4] == PREFACE[:4] else Gateway(self)
-        self._speech.feed(data)
+        unwritten = self._speech.feed(data)
         self.hand_in()
-        self.flush()
+        if unwritten or self.blocked:
+            self.flush()
 
     def submit(self, call: Call, command: Command, size: int, writes: bool) -> None:
         """Note a command for `hand_in`; its reply goes to the client."""
-        portion = self._portions.get(writes)
-        if portion is None:
-            portion = self._portions[writes] = Portion()
-        portion.calls.append(call)
-        portion.commands.append(command)
-        portion.size += size
         call.due += 1
-        if portion.size > MAX_BATCH:
+        if writes in self._portions:
+            commands, calls = self._portions[writes]
+            commands.append(command)
+            calls.append(call)
+            self._sizes[writes] += size
+        else:
+            self._portions[writes] = [command], [call]
+            self._sizes[writes] = size
+        if self._sizes[writes] > MAX_BATCH:
             self.hand_in()
 
     def hand_in(self) -> None:
         """Give the noted commands to the backend."""
         backend = self.services.backend
         while self._portions:
-            writes, portion = self._portions.popitem()
+            writes, (commands, calls) = self._portions.popitem()
             self._due += 1
-            done = partial(self._answer, portion.calls, writes)
-            (backend.write if writes else backend.read)(portion.commands, portion.size, done)
+            done = partial(self._answer, calls, writes)
+            (backend.write if writes else backend.read)(commands, self._sizes[writes], done)
 
     def _answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
         services, self.answering = self.services, True
-        for call, outcome in zip(calls, outcomes, strict=True):
+        for at, call in enumerate(calls):
             call.due -= 1
-            if isinstance(outcome, (tuple, list)):
+            if isinstance(outcome := outcomes[at], _REPLY):
                 services.respond(call, outcome)
                 if call.complete and call.method.many_requests and not call.due:
                     call.end()

@@ -59,14 +59,15 @@ class Gateway:
         self._ahead = 0  # bytes that came since the present request was complete
         self._bodiless = False  # the request is a HEAD
 
-    def feed(self, data: bytes) -> None:
+    def feed(self, data: bytes) -> bool:
         if self.http.their_state not in (h11.IDLE, h11.SEND_BODY):
             self._ahead += len(data)
         if self._ahead > LONGEST_BODY:
             self.client.abort()
-            return
-        self.http.receive_data(data)
-        self._proceed()
+        else:
+            self.http.receive_data(data)
+            self._proceed()
+        return False
 
     def _proceed(self) -> None:
         http = self.http

@@ -49,12 +49,11 @@ class Grpc:
         """The bytes of requests that have not arrived completely."""
 
     def _accept(self, headers: dict[bytes, bytes]) -> Stream:
-        call, client = GrpcCall(), self.client
-        call.grpc, call.client = self, client
         method = _BY_PATH.get(headers.get(b":path", b""))
         if method is None:
             return Unknown(self.session, headers.get(b":path", b"").decode("latin-1"))
-        call.method = method
+        call, client = GrpcCall(), self.client
+        call.grpc, call.client, call.method = self, client, method
         token = headers.get(b"token") or headers.get(b"authorization", b"")
         if token or client.certified or client.services.backend.guard.protected:
             call.credentials = client.services.access.credentials(client, token)
@@ -62,13 +61,14 @@ class Grpc:
             call.needs_leader = headers.get(b"hasleader") == b"true"
         return call
 
-    def feed(self, data: bytes) -> None:
+    def feed(self, data: bytes) -> bool:
         try:
-            self.session.feed(data)
+            return self.session.feed(data)
         except Violation as violation:
             self.session.leave(violation.code, str(violation))
             self.session.close()
             self.client.finish()
+            return True
 
     def flush(self) -> None:
         session, client = self.session, self.client

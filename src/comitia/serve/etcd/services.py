@@ -15,6 +15,7 @@ from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.machine import GET, LONG, encode
 from comitia.machines.etcd.records import Record, key_of, without_value
 from comitia.machines.etcd.store import PAGE
+from comitia.machines.machine import Command
 from comitia.machines.reply import Failure
 from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
@@ -86,8 +87,8 @@ class Services:
         self._flushing = self._looks = False
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._led_s = time.monotonic()  # when this member last knew of a leader
-        self._who = self._term = b""
-        self._header = 0, b""
+        self._who = b""  # all fields of a header but the revision
+        self._revision, self._header = 0, b""  # the latest header
 
     # -- requests --
 
@@ -131,26 +132,31 @@ class Services:
         if not call.due and call.on_request is None:
             call.end()
 
-    def _read(self, call: Call, word: bytes, request: Values, size: int, stale: bool) -> None:
-        command = [word, call.credentials, encode(request)]
-        if not stale:
-            call.client.submit(call, command, size, False)
-        elif isinstance(reply := self.backend.glance(command), Failure):
+    def _glance(self, call: Call, command: Command) -> None:
+        if isinstance(reply := self.backend.glance(command), Failure):
             call.end(Status.of(reply))
         else:
             self.respond(call, reply)
 
     def _range(self, call: Call, request: Values, size: int) -> None:
         call.request = request
-        self._read(call, b"RANGE", request, size, request.get("serializable", False))
+        command = [b"RANGE", call.credentials, encode(request)]
+        if request.get("serializable"):
+            self._glance(call, command)
+        else:
+            call.client.submit(call, command, size, False)
 
     def _txn(self, call: Call, request: Values, size: int) -> None:
-        steps = [*request.get("success", ()), *request.get("failure", ())]
-        if all(step.keys() == {"request_range"} for step in steps):
-            stale = bool(steps) and all(step["request_range"].get("serializable") for step in steps)
-            self._read(call, b"READINGTXN", request, size, stale)
+        steps = request.get("success", []) + request.get("failure", [])
+        for step in steps:
+            if "request_range" not in step:
+                call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
+                return
+        command = [b"READINGTXN", call.credentials, encode(request)]
+        if steps and all(step["request_range"].get("serializable") for step in steps):
+            self._glance(call, command)
         else:
-            call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
+            call.client.submit(call, command, size, False)
 
     def _grant(self, call: Call, request: Values, size: int) -> None:
         request["ID"] = request.get("ID") or new_lease()
@@ -215,10 +221,10 @@ class Services:
 
     def header(self, revision: int) -> bytes:
         """Return the first field of every response."""
-        if revision != self._header[0]:
-            fields = b"%b\x18%b%b" % (self._who, varint(revision), self._term)
-            self._header = revision, b"\n%c%b" % (len(fields), fields)
-        return self._header[1]
+        if revision != self._revision:
+            self._revision, who, last = revision, self._who, varint(revision)
+            self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
+        return self._header
 
     def respond(self, call: Call, reply: Any) -> None:
         """Send the response for a reply of the machine."""
@@ -282,8 +288,8 @@ class Services:
         view, gate = host.view, host.links.gate
         cluster = host.cluster_name.encode() + (gate.admission.papers.cluster if gate else b"")
         cluster_id = int.from_bytes(blake2b(cluster, digest_size=8).digest())
-        self._who, self._term = number(1, cluster_id) + number(2, host.id), number(4, view.epoch)
-        self._header = 0, b""
+        self._who = number(1, cluster_id) + number(2, host.id) + number(4, view.epoch)
+        self._revision = 0
         if view.leader is not None:
             self._led_s = now_s
         elif now_s - self._led_s > LEADERLESS_S:
