@@ -311,7 +311,7 @@ def test_etcdctl_with_a_certificate_or_the_password(guarded, certificates):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [p for p in served() if p not in ("pbft", "abd", "caspaxos")])
-def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol):
+def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol, monkeypatch):
     with Stage(tmp_path, 3, protocol) as trio:
         clients = [trio.client(id) for id in (1, 2, 3)]
         stream = clients[0].watch(b"a")
@@ -324,18 +324,26 @@ def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol):
             lambda: [m.get("clientURLs") for m in clients[0].call("MemberList")["members"]] == urls
         )
 
+        answered_under = []  # the leader that the member knew of when it answered
+        send = grpc.GrpcCall.send
+
+        def noting(call, message):
+            if call.method.name == "MoveLeader":
+                answered_under.append(call.client.services.door.host.view.leader)
+            send(call, message)
+
         def moved():
             leader = trio.leader()
             try:
                 clients[leader - 1].call("MoveLeader", targetID=leader % 3 + 1)
             except Failed:  # a busy machine has had an election meanwhile
-                return False
-            assert clients[leader - 1].call("Status").get("leader") != leader
-            return True
+                return None
+            return leader % 3 + 1
 
-        term = clients[0].call("Status").get("raftTerm", 0)
-        until(moved)
-        until(lambda: clients[0].call("Status").get("raftTerm", 0) > term)
+        monkeypatch.setattr(grpc.GrpcCall, "send", noting)
+        assert [until(moved)] == answered_under
+        refusals = {(9, "etcdserver: not leader"), (9, "etcdserver: bad leader transferee")}
+        until(lambda: {each.refusal("MoveLeader", targetID=9) for each in clients} == refusals)
         assert "comitia members" in clients[0].refusal("MemberAdd")[1]
 
 

@@ -58,6 +58,20 @@ def test_progress_never_overtakes_an_event(stage, client):
     assert response["header"]["revision"] == last
 
 
+def test_an_event_is_written_in_the_turn_that_applies_its_change(stage, client):
+    stream = client.watch(b"a")
+    (connection,) = stage.door().connections.values()
+
+    def applied():
+        written, write = [], connection.write
+        connection.write = lambda data: written.append(data) or write(data)
+        stage.door().machine.apply([[b"PUT", b"", encode({"key": b"a", "value": b"at once"})]])
+        return b"".join(written)
+
+    assert b"at once" in stage.inside(applied)
+    assert revisions(stream.events(1)) == [2]
+
+
 def test_a_new_and_quiet_watch_gets_progress(client):
     """#17507."""
     revision = client.put(b"other")
