@@ -1,0 +1,203 @@
+"""The control plane of Kubernetes on three members, whose leader is killed again and again.
+
+It needs the programs of conda-forge's package kubernetes-server on the PATH.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import ssl
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from threading import Event
+from typing import Any
+
+import pytest
+
+from comitia.net.local import LocalCluster, Ports
+from comitia.net.ports import free_block, free_ports
+
+PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+PATIENCE_S = 300
+BETWEEN_KILLS_S = 3
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
+
+pytestmark = [
+    pytest.mark.campaign,
+    pytest.mark.skipif(not all(map(shutil.which, PROGRAMS)), reason="needs Kubernetes' servers"),
+]
+
+
+def until(condition: Callable[[], Any], what: str) -> Any:
+    deadline_s = time.monotonic() + PATIENCE_S
+    while not (found := condition()):
+        assert time.monotonic() < deadline_s, f"waited in vain for {what}"
+        time.sleep(0.5)
+    return found
+
+
+class Kubernetes(ExitStack):
+    """The three programs, and a client of the API server."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder, self.port = folder, free_ports(1)[0]
+        trusting = ssl.create_default_context()  # the server makes its own certificate
+        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trusting)
+        self._open = urllib.request.build_opener(*handlers).open
+
+    def start(self, endpoints: list[str]) -> None:
+        subprocess.run(["openssl", "genrsa", "-out", "key", "2048"], cwd=self.folder, check=True)
+        (self.folder / "tokens").write_text("sesame,tester,1,system:masters\n")
+        server = {"server": f"https://127.0.0.1:{self.port}", "insecure-skip-tls-verify": True}
+        config = {
+            "clusters": [{"name": "here", "cluster": server}],
+            "users": [{"name": "tester", "user": {"token": "sesame"}}],
+            "contexts": [{"name": "test", "context": {"cluster": "here", "user": "tester"}}],
+            "current-context": "test",
+        }
+        (self.folder / "config").write_text(json.dumps(config))
+        self._run(
+            f"""kube-apiserver --etcd-servers={",".join(endpoints)} --etcd-compaction-interval=5s
+            --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={self.port}
+            --endpoint-reconciler-type=none --cert-dir=. --token-auth-file=tokens
+            --service-account-issuer=https://127.0.0.1 --service-account-key-file=key
+            --service-account-signing-key-file=key --service-cluster-ip-range=10.0.0.0/24"""
+        )
+        until(lambda: self.call("GET", "/api/v1/namespaces/kube-node-lease")[0] == 200, "the API")
+        for program in PROGRAMS[1:]:
+            self._run(f"{program} --kubeconfig=config --secure-port=0")
+
+    def _run(self, command: str) -> None:
+        words = command.split()
+        with (self.folder / f"{words[0]}.log").open("wb") as log:
+            process = subprocess.Popen(words, cwd=self.folder, stdout=log, stderr=log)
+        self.enter_context(process)
+        self.callback(process.kill)
+
+    def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
+        """Return status and answer; the status is 503 if the server is not there."""
+        kind = "merge-patch+json" if method == "PATCH" else "json"
+        headers = {"Authorization": "Bearer sesame", "Content-Type": f"application/{kind}"}
+        data = None if body is None else json.dumps(body).encode()
+        url = f"https://127.0.0.1:{self.port}{path}"
+        try:
+            with self._open(urllib.request.Request(url, data, headers, method=method)) as answer:
+                return answer.status, json.load(answer)
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, error.read()
+        except urllib.error.URLError as error:
+            return 503, error
+
+    def do(self, method: str, path: str, body: object = None) -> Any:
+        """Return the answer; repeat a request whose member has died, as controllers do."""
+        repeated = False
+        while (told := self.call(method, path, body))[0] >= 500:
+            repeated = True
+            time.sleep(0.1)
+        assert told[0] < 300 or (repeated and told[0] in (404, 409)), told
+        return told[1]
+
+
+@contextmanager
+def killing_leaders(cluster: LocalCluster) -> Iterator[list[int]]:
+    """Yield the list of the members that were killed so far."""
+    killed: list[int] = []
+    enough = Event()
+
+    def kill() -> None:
+        while not enough.wait(BETWEEN_KILLS_S):
+            leader = cluster.leader()
+            assert leader is not None
+            cluster.kill(leader)
+            killed.append(leader)
+            cluster.start(leader)
+            list(cluster.wait_until_served())
+
+    with ThreadPoolExecutor(1) as thread:
+        killer = thread.submit(kill)
+        try:
+            yield killed
+        finally:
+            enough.set()
+            killer.result()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    made = LocalCluster(tmp_path, Ports.free(3))
+    made.doors = {"etcd": free_block(range(3))}
+    try:
+        made.start_all()
+        list(made.wait_until_served())
+        yield made
+    finally:
+        made.stop()
+
+
+def stored_keys(endpoint: str) -> list[bytes]:
+    every = b64encode(b"\0").decode()
+    body = json.dumps({"key": every, "range_end": every, "keys_only": True}).encode()
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"{endpoint}/v3/kv/range", body, PATIENCE_S) as answer:
+        return [b64decode(each["key"]) for each in json.load(answer)["kvs"]]
+
+
+def test_a_deployment_gets_its_pods_and_its_namespace_disappears(
+    cluster: LocalCluster, tmp_path: Path
+) -> None:
+    endpoints = [f"http://127.0.0.1:{cluster.door('etcd', id)}" for id in cluster.ids]
+    room = {"pods": "100", "cpu": "8", "memory": "8Gi"}
+    node = {"metadata": {"name": "worker"}, "status": {"allocatable": room, "capacity": room}}
+    pod = {
+        "containers": [{"name": "web", "image": "web"}],
+        "tolerations": [{"operator": "Exists"}],
+        "terminationGracePeriodSeconds": 0,  # there is no kubelet that would confirm the end
+    }
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": pod}
+    spec = {"replicas": 20, "selector": {"matchLabels": labels}, "template": template}
+
+    with Kubernetes(tmp_path) as kubernetes:
+        kubernetes.start(endpoints)
+        do, node_leases = kubernetes.do, LEASES.format("kube-node-lease")
+        renewals: dict[str, set[str]] = {program: set() for program in PROGRAMS[1:]}
+
+        def leases_were_renewed() -> bool:
+            """Renew the node's lease as its kubelet would, and note those of the programs."""
+            renewal = {"renewTime": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"}
+            do("PATCH", f"{node_leases}/worker", {"spec": renewal})
+            assert do("GET", f"{node_leases}/worker")["spec"] == renewal
+            for lease in do("GET", LEASES.format("kube-system"))["items"]:
+                renewals.get(lease["metadata"]["name"], set()).add(lease["spec"]["renewTime"])
+            return all(len(times) >= 5 for times in renewals.values())
+
+        def placed() -> list[str]:
+            pods = do("GET", "/api/v1/namespaces/shop/pods")["items"]
+            return [each["spec"].get("nodeName") for each in pods]
+
+        with killing_leaders(cluster) as killed:
+            do("POST", "/api/v1/nodes", node)
+            do("POST", node_leases, {"metadata": {"name": "worker"}})
+            do("POST", "/api/v1/namespaces", {"metadata": {"name": "shop"}})
+            deployment = {"metadata": {"name": "web"}, "spec": spec}
+            do("POST", "/apis/apps/v1/namespaces/shop/deployments", deployment)
+            until(lambda: leases_were_renewed() and len(killed) >= 3, "renewed leases")
+            until(lambda: placed() == ["worker"] * 20, "pods on the node")
+            do("DELETE", "/api/v1/namespaces/shop")
+            until(lambda: kubernetes.call("GET", "/api/v1/namespaces/shop")[0] == 404, "its end")
+        for endpoint in endpoints:
+            keys = stored_keys(endpoint)
+            assert b"/registry/minions/worker" in keys
+            assert not [key for key in keys if b"shop" in key.split(b"/")]
