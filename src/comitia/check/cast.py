@@ -172,15 +172,19 @@ class Cast:
 
     def _put(self, bundle: int, seat: int) -> int:
         """Return the change of the state when `bundle` is brought to `seat`."""
-        index, envelopes, requests = self._bundles.values[bundle]
+        index = self._bundles.values[bundle].to
+        return (self.put(index, seat, bundle) - seat) << self._shifts[index]
+
+    def put(self, index: int, seat: int, bundle: int) -> int:
+        """Return the seat that `seat` becomes when `bundle` is brought to it."""
+        _, envelopes, requests = self._bundles.values[bundle]
         place = self.places[index]
         local, box, waiting, offered = place.seats.values[seat]
         if place.locals.values[local].face == DOWN:
-            return 0
+            return seat
         news = requests & ~offered
         box = self.inbox.put(box, [e for e in envelopes if not self._under_way(e, box)])
-        after = self.sit(index, Seat(local, box, waiting | news, offered | news))
-        return (after - seat) << self._shifts[index]
+        return self.sit(index, Seat(local, box, waiting | news, offered | news))
 
     def _under_way(self, envelope: int, box: Box) -> bool:
         return bool(self.envelopes.values[envelope].snapshot) and envelope in box
