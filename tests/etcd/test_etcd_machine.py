@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from itertools import islice, product
+from itertools import islice, permutations, product
+from random import Random
 
 import pytest
 from etcd_requests import KEYS, Requests
@@ -149,6 +150,50 @@ def test_nested_transactions_do_not_compare_every_put_with_every_deletion(monkey
     assert (
         "duplicate" in do(Etcd(), b"TXN", success=[puts, nested("request_delete_range", b"b")]).text
     )
+
+
+def test_a_key_that_one_operation_puts_and_another_deletes_is_found_at_any_depth():
+    random, verdicts = Random(1), set()
+
+    def operation(depth):
+        key, end = (bytes([97 + random.randrange(20)]) for _ in range(2))
+        if depth and random.random() < 0.5:
+            return {"request_txn": {"success": branch(depth - 1), "failure": branch(depth - 1)}}
+        if random.random() < 0.6:
+            return {"request_put": {"key": key}}
+        return {"request_delete_range": {"key": key, "range_end": random.choice([b"", end])}}
+
+    def branch(depth):
+        return [operation(depth) for _ in range(random.randrange(4))]
+
+    def steps(operation):
+        inner = operation.get("request_txn")
+        if inner is None:
+            return [*operation.values()]
+        return [step for each in inner["success"] + inner["failure"] for step in steps(each)]
+
+    def twice(branch):
+        inner = [each for o in branch for each in o.get("request_txn", {}).values()]
+        return any(map(twice, inner)) or any(
+            store.within(put["key"], step["key"], step.get("range_end", b""))
+            for one, other in permutations(branch, 2)
+            for put in steps(one)
+            if "range_end" not in put
+            for step in steps(other)
+        )
+
+    for _ in range(1000):
+        operations = branch(2)
+        refused = "duplicate" in str(do(Etcd(), b"TXN", success=operations))
+        assert refused == twice(operations), operations
+        verdicts.add(refused)
+    assert verdicts == {True, False}
+
+
+def test_long_credentials_are_not_kept():
+    machine = Etcd()
+    assert do(machine, b"PUT", b"t" + bytes(100_000), key=b"a")[0] == 2
+    assert not machine._rights
 
 
 def test_rights_that_were_just_used_end_with_a_change_of_the_users_and_with_a_snapshot():

@@ -37,8 +37,8 @@ LEAP, REVISIONS_PER_MS = 10**9, 1000
 """After a restore, revisions leap at least this far, and to the time in microseconds: so they
 also grow when the same backup is restored twice.  They still fit into a JavaScript number.
 """
-REMEMBERED = 4096
-"""The number of credentials whose rights are kept at hand."""
+REMEMBERED, SHORT = 4096, 512
+"""The number of credentials whose rights are kept at hand, and the most bytes of each."""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
 _KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
@@ -140,6 +140,8 @@ class Etcd:
     def rights(self, credentials: bytes) -> Rights | None:
         """Return the client's rights, or None if it may do everything.  Raises Refused."""
         if credentials not in self._rights:
+            if len(credentials) > SHORT:
+                return self.users.rights(credentials)
             if len(self._rights) >= REMEMBERED:
                 self._rights.clear()
             self._rights[credentials] = self.users.rights(credentials)

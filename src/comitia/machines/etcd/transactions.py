@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterator
+from itertools import accumulate, groupby, repeat
 
 from comitia.machines.etcd import errors, ranges
 from comitia.machines.etcd.errors import Refused
@@ -68,34 +69,39 @@ def _writes(branch: list[Operation]) -> tuple[set[bytes], list[Delete]]:
 
     Raises Refused if it may write a key twice: a revision has at most one event for each key.
     """
-    puts: set[bytes] = set()
-    deletes: list[Delete] = []
-    for operation in branch:
+    puts: dict[bytes, int] = {}  # both with the place of their operation
+    deletes: list[tuple[Delete, int]] = []
+    for place, operation in enumerate(branch):
         keys: set[bytes] = set()
-        spans: list[Delete] = []
         match operation.request:
             case Put(key=key):
                 keys = {key}
             case Delete() as step:
-                spans = [step]
+                deletes.append((step, place))
             case Txn() as inner:  # only one of its branches runs, so they may overlap
                 then, otherwise = _writes(inner.success), _writes(inner.failure)
-                keys, spans = then[0] | otherwise[0], then[1] + otherwise[1]
-        if not puts.isdisjoint(keys) or _meet(keys, deletes) or _meet(puts, spans):
+                keys = then[0] | otherwise[0]
+                deletes += zip(then[1] + otherwise[1], repeat(place))
+        if any(map(puts.__contains__, keys)):
             raise Refused(errors.DUPLICATE_KEY)
-        puts |= keys
-        deletes += spans
-    return puts, deletes
+        puts.update(zip(keys, repeat(place)))
+    if puts and deletes and _meet(puts, deletes):
+        raise Refused(errors.DUPLICATE_KEY)
+    return set(puts), [step for step, _ in deletes]
 
 
-def _meet(keys: set[bytes], deletes: list[Delete]) -> bool:
-    """Return whether any of `keys` is deleted; nested transactions may have 100,000 of each."""
-    if not (keys and deletes):
-        return False
-    ordered = sorted(keys)
-    for each in deletes:
-        at = bisect_left(ordered, each.key)
-        if at < len(ordered) and within(ordered[at], each.key, each.range_end):
+def _meet(puts: dict[bytes, int], deletes: list[tuple[Delete, int]]) -> bool:
+    """Return whether one operation deletes a key that another puts.
+
+    Nested transactions may have 100,000 of each, so this looks at one key for each deletion.
+    """
+    keys = sorted(puts)
+    ends = list(accumulate(len(list(run)) for _, run in groupby(keys, puts.__getitem__)))
+    for step, place in deletes:
+        at = bisect_left(keys, step.key)
+        if at < len(keys) and puts[keys[at]] == place:
+            at = ends[bisect_right(ends, at)]  # the next key of another operation
+        if at < len(keys) and within(keys[at], step.key, step.range_end):
             return True
     return False
 
