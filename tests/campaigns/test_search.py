@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import tracemalloc
+from enum import StrEnum
 from functools import partial
 from itertools import count, pairwise
 
@@ -15,7 +16,7 @@ from comitia.campaigns import CampaignError, levels, searching, steps
 from comitia.campaigns.crew import Crew
 from comitia.campaigns.engines import Engine
 from comitia.campaigns.lessons import Pupil, Teacher, not_learning
-from comitia.check import Limits, System, breadth_first, space_of
+from comitia.check import Limits, System, World, breadth_first, space_of
 from comitia.cli.check import command
 from comitia.kernel import Message, Model, Node
 
@@ -309,3 +310,26 @@ def test_every_model_gives_the_report_of_one_process(line, divided, tmp_path):
     limits = Limits(depth=breadth_first(space, Limits(states=5_000)).depth + 1)
     report = campaigns.search(load, tmp_path, limits, on=Inline(), jobs=2)
     assert facts(report) == facts(breadth_first(load(), limits))
+
+
+def test_a_pupil_learns_timers_whose_names_are_members_of_a_local_enum(tmp_path) -> None:
+    def world() -> World:
+        timers = StrEnum("Timers", ["TICK"])
+
+        class Ticking(Node):
+            ticks = 0
+
+            def on_start(self, out) -> None:
+                out.set_timer(timers.TICK, (1, 2))
+
+            def on_timer(self, timer, out) -> None:
+                self.ticks += timer is timers.TICK
+
+        return World(Model({1: lambda: Ticking(1)}))
+
+    teacher, pupil = Teacher(world(), tmp_path), Pupil(world(), tmp_path)
+    (first,) = teacher.initial()
+    expected = teacher.expand(first)
+    list(pupil.catch_up(teacher.publish()))
+    with not_learning():
+        assert pupil.space.expand(first) == expected != []

@@ -12,6 +12,7 @@ new values in their order, and a process that arrives at another hash ends the s
 
 from __future__ import annotations
 
+import io
 import pickle
 import zlib
 from collections.abc import Iterator
@@ -45,6 +46,13 @@ def not_learning() -> Iterator[None]:
         Learning.allowed = True
 
 
+class _Plain(pickle.Pickler):
+    """Writes the names of timers as text: other processes may not find the class of an enum."""
+
+    def reducer_override(self, value: object) -> Any:
+        return (str, (str.__str__(value),)) if isinstance(value, str) else NotImplemented
+
+
 @dataclass(frozen=True)
 class Lesson:
     """What the teacher has learned between two tasks."""
@@ -58,7 +66,9 @@ class Lesson:
 
     def write(self, path: Path) -> None:
         """Write the lesson behind its checksum."""
-        data = pickle.dumps(self)
+        buffer = io.BytesIO()
+        _Plain(buffer).dump(self)
+        data = buffer.getvalue()
         with whole(path) as file:
             file.write(_checksum(data) + data)
 

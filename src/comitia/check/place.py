@@ -154,6 +154,9 @@ class Place:
         armed = frozenset(timers)
         if event.kind == "timer":
             armed -= {event.what}
+            # Notes name a timer by its text, and the node gets the object that it has set.
+            name = next((timer for timer in timers if timer == event.what), event.what)
+            event = event._replace(what=name)
         law = ValuesLaw(before)
         out = Recorder(self.id, armed, applied, snapshot)
         if event.kind == "request" and isinstance(request := self.request(event), Compact):
