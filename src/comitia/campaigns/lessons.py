@@ -55,14 +55,14 @@ class _Plain(pickle.Pickler):
 
 @dataclass(frozen=True)
 class Lesson:
-    """What the teacher has learned between two tasks."""
+    """All that the teacher has learned between two tasks."""
 
     calls: list[tuple[Any, ...]]
     hash: int
-    """Of the values that get their numbers from the calls."""
+    """The hash of the values that get their numbers from the calls."""
     notes: Notes | None
     notes_hash: int
-    """Of the values that get their numbers from the notes."""
+    """The hash of the values that get their numbers from the notes."""
 
     def write(self, path: Path) -> None:
         """Write the lesson behind its checksum."""
