@@ -34,7 +34,8 @@ def heard(client: Any, *calls: str) -> list[Any]:
     with client.pubsub() as subscriber:
         for call in calls:
             getattr(subscriber, call)("news")
-            told.append(subscriber.get_message(timeout=10))
+            # Without a subscription, redis-py reads nothing, however long it may wait.
+            told.append(subscriber.get_message(timeout=10 if subscriber.subscribed else 0))
     return told
 
 
