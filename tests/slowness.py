@@ -1,4 +1,4 @@
-"""What lets a test of real processes hold on a slow and overloaded machine."""
+"""Settings and waits with which tests of real processes hold on a slow and overloaded machine."""
 
 from __future__ import annotations
 
