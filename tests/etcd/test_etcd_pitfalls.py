@@ -58,13 +58,15 @@ def test_progress_never_overtakes_an_event(stage, client):
     assert response["header"]["revision"] == last
 
 
-def test_an_event_is_written_in_the_turn_that_applies_its_change(stage, client):
+def test_an_event_is_written_in_the_turn_that_applies_its_change(stage, client, monkeypatch):
     stream = client.watch(b"a")
     (connection,) = stage.door().connections.values()
 
     def applied():
-        written, write = [], connection.write
-        connection.write = lambda data: written.append(data) or write(data)
+        written, write = [], type(connection).write
+        monkeypatch.setattr(
+            type(connection), "write", lambda self, data: written.append(data) or write(self, data)
+        )
         stage.door().machine.apply([[b"PUT", b"", encode({"key": b"a", "value": b"at once"})]])
         return b"".join(written)
 

@@ -89,7 +89,7 @@ def test_outputs_that_are_left_when_a_node_stops_begin_no_snapshot(tmp_path: Pat
         await cluster.propose([b"a"])
         begun = []
         host.compaction.begin = begun.append
-        host.backlog._held.append((host.compaction.keep, (host.applied,)))
+        host.backlog.append((host.compaction.keep, (host.applied,)))
         host._closing = True  # no further turn carries it out
         await cluster.stop(1)
         assert not host.backlog

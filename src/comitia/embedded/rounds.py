@@ -114,13 +114,13 @@ class Rounds(Outbox):
     @property
     def has_proposals(self) -> bool:
         """Return whether a round can begin."""
-        if not self._held or self._begins or self.distant:
+        if not self.held or self._begins or self.distant:
             return super().has_proposals
         now_s = time.monotonic()
         if self._proposed and now_s < self._moved_s + STUCK_S:
             return False
         left_s = self._decided_s + self._round_s / SHARE - now_s
-        if len(self._held) < self._expected and left_s > SHORTEST_S:
+        if len(self.held) < self._expected and left_s > SHORTEST_S:
             if self._timer is None:
                 self._timer = asyncio.get_running_loop().call_later(left_s, self._over)
             return False
@@ -137,4 +137,4 @@ class Rounds(Outbox):
         if under_way and not self._proposed:
             self._decided_s = time.monotonic()
             self._round_s += (self._decided_s - self._began_s - self._round_s) / 8
-            self._expected = self._last + len(self._held)
+            self._expected = self._last + len(self.held)

@@ -13,35 +13,25 @@ SLICE_S = 0.01
 Effect = tuple[Callable[..., None], tuple[Any, ...]]
 
 
-class Backlog:
+class Backlog(deque[Effect]):
     """The outputs of turns that the disk has, and that are still to be carried out: in order, slice
     by slice.
 
     A node that catches up with a log may deliver ten thousand values at once.
     """
 
-    def __init__(self) -> None:
-        self._held: deque[Effect] = deque()
-
-    def __len__(self) -> int:
-        return len(self._held)
-
     def add(self, held: list[Effect]) -> None:
         """Add an output; it is carried out at once if no other is waiting."""
-        free = not self._held
-        self._held.extend(held)
+        free = not self
+        self.extend(held)
         if free:
             self.work()
 
     def work(self) -> None:
         """Carry out as many outputs as fit into a slice, and at least one."""
         until_s = time.monotonic() + SLICE_S
-        while self._held:
-            act, arguments = self._held.popleft()
+        while self:
+            act, arguments = self.popleft()
             act(*arguments)
-            if self._held and time.monotonic() > until_s:
+            if self and time.monotonic() > until_s:
                 return
-
-    def clear(self) -> None:
-        """Drop all outputs."""
-        self._held.clear()

@@ -86,9 +86,10 @@ class Turn(Out):
         """The disk has the whole state: release the outputs."""
         for act, arguments in self._messages:
             act(*arguments)
-        if self._messages and self._held:
-            self._host.links.flush()
-        self._host.backlog.add(self._held)
+        if self._held:
+            if self._messages:
+                self._host.links.flush()
+            self._host.backlog.add(self._held)
 
     def hold(self, act: Callable[..., None], *arguments: Any) -> None:
         """Call `act` when the state is on disk, after the earlier outputs."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from comitia.machines.machine import Command
@@ -40,26 +40,27 @@ class Beside:
         they go through the log when keys of another machine have expired.
         """
         self._service, self._name, self._needs = service, name, needs
+        self._known = False  # the log says that all members have the machine
         self.guard = guard
         """Decides which clients the front door lets in."""
 
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""
-        self._execute(self._service.write, commands, size, done)
+        if self._known or self._admits(commands, done):
+            self._service.write([[self._name, *each] for each in commands], size, done)
 
     def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands`, all of which only read."""
-        self._execute(self._service.read, commands, size, done)
+        if self._known or self._admits(commands, done):
+            self._service.read([[self._name, *each] for each in commands], size, done)
 
-    def _execute(
-        self, act: Callable[..., None], commands: Sequence[Command], size: int, done: Done
-    ) -> None:
-        if self._service.usable < self._needs:
-            refused = GivenUp([OUTDATED] * len(commands), OUTDATED)
-            asyncio.get_running_loop().call_soon(done, refused)
-            return
-        name = self._name
-        act([[name, *each] for each in commands], size, done)
+    def _admits(self, commands: Sequence[Command], done: Done) -> bool:
+        """Return whether all members have the machine; if not, `commands` are refused."""
+        self._known = self._service.level >= self._needs
+        if self._service.usable >= self._needs:
+            return True
+        asyncio.get_running_loop().call_soon(done, GivenUp([OUTDATED] * len(commands), OUTDATED))
+        return False
 
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, at once, however old it is.

@@ -44,6 +44,13 @@ class Port(Protocol):
 class Connection(asyncio.Protocol):
     """The state of a client in the event loop."""
 
+    # Between two requests of a client, the kernel and other clients displace its state from the
+    # processor's caches.  So the fields that every request reads are slots of one object.
+    __slots__ = (
+        "__weakref__", "_backlog", "_choked", "_cut", "_ended", "_kept", "_paused", "_transport",
+        "address", "busy", "closing", "id", "intake", "last_s", "local_address", "port", "since_s",
+    )  # fmt: skip
+
     def __init__(self, port: Port) -> None:
         self.port = port
         self.id = 0
@@ -62,7 +69,7 @@ class Connection(asyncio.Protocol):
         self._ended = False  # the client will send no more, but may still read
         self._cut = False  # it sent more than the port will take
         self._backlog: list[bytes] = []
-        self._backlog_size = 0
+        self._kept = 0  # bytes in `_backlog`
 
     # -- for each front door --
 
@@ -94,6 +101,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport, self.closing = None, True
         self._backlog.clear()
+        self._kept = 0
         self.left()
         self.port.goodbye(self)
 
@@ -101,7 +109,7 @@ class Connection(asyncio.Protocol):
         self.last_s = time.monotonic()
         if self.busy or self._choked or self.closing:
             self._keep(data, BACKLOG)
-        elif self._backlog or self.intake.full:
+        elif self._kept or self.intake.full:
             self._keep(data, 0)
             self.port.stalled(self)
         else:
@@ -113,8 +121,8 @@ class Connection(asyncio.Protocol):
             self._cut = True
             return
         self._backlog.append(data)
-        self._backlog_size += len(data)
-        if self._backlog_size > most:
+        self._kept += len(data)
+        if self._kept > most:
             self._pause(True)
 
     def eof_received(self) -> bool:
@@ -179,7 +187,7 @@ class Connection(asyncio.Protocol):
             else:
                 data = self._backlog[0] if len(self._backlog) == 1 else b"".join(self._backlog)
                 self._backlog.clear()
-                self._backlog_size = 0
+                self._kept = 0
                 self._pause(False)
                 self.take(data)
 

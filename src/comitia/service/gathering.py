@@ -28,17 +28,23 @@ class Gathered:
         "_told",
         "_waiting",
         "asked_ms",
+        "awaited",
         "before",
         "commands",
         "level",
         "since_ms",
         "size",
+        "syncs",
     )
 
     def __init__(self, since_ms: int = 0, before: int = 0) -> None:
         self.commands: list[Command] | Packed = []
         """They stay packed as long as all of them arrive so."""
         self._waiting: list[tuple[int, Done]] = []  # the number of commands, and their callback
+        self.awaited = False
+        """Whether any client waits for this."""
+        self.syncs = 0
+        """The number of clients that wait for it without any command."""
         self._told = 0  # how many of them have their replies
         self._replies: Sequence[Reply] = ()  # the first replies for the client whose turn it is
         self.size = 0
@@ -56,11 +62,6 @@ class Gathered:
         """Return whether there is room for `size` more bytes."""
         return self.size + size <= MAX_BATCH
 
-    @property
-    def awaited(self) -> bool:
-        """Return whether any client waits for this."""
-        return bool(self._waiting)
-
     def add(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Add the commands of one connection."""
         if self.commands or type(commands) is not Packed:
@@ -69,6 +70,13 @@ class Gathered:
             self.commands = commands
         self._waiting.append((len(commands), done))
         self.size += size
+        self.awaited = True
+
+    def add_sync(self, done: Done) -> None:
+        """Add a client that only waits."""
+        self._waiting.append((0, done))
+        self.syncs += 1
+        self.awaited = True
 
     def tell_by(self, tell: Callable[[Done, Sequence[Reply] | GivenUp], None]) -> None:
         """Pass all replies to the clients through `tell`."""
@@ -91,15 +99,14 @@ class Gathered:
         """Pass on the next `replies`; a client with several commands gets them together."""
         if self._replies:
             replies = [*self._replies, *replies]
-        waiting, told, position = self._waiting, self._told, 0
-        while told < len(waiting):
-            count, done = waiting[told]
-            if position + count > len(replies):
+        told, begin, last = self._told, 0, len(replies)
+        for count, done in islice(self._waiting, told, None):
+            if (end := begin + count) > last:
                 break
-            done(replies[position : position + count])
-            told, position = told + 1, position + count
-        self._told, self._replies = told, replies[position:]
-        assert told < len(waiting) or not self._replies, f"{len(self._replies)} replies too many"
+            done(replies[begin:end])
+            told, begin = told + 1, end
+        self._told, self._replies = told, replies[begin:]
+        assert told < len(self._waiting) or begin == last, f"{last - begin} replies too many"
 
 
 class Outgoing:

@@ -31,7 +31,7 @@ EVERY_S: Final = 0.1
 ARGUMENTS, BYTES = 32, 128
 """The number and size of a slow command's arguments that are kept."""
 
-_name = itemgetter(0)
+_name, _word = itemgetter(0), itemgetter(1)
 
 
 class Vocabulary:
@@ -39,6 +39,8 @@ class Vocabulary:
 
     prefixes: frozenset[bytes] = frozenset()
     """First words that are not names of commands."""
+    machines: frozenset[bytes] = frozenset()
+    """Those of them that name a further machine: see `Several`."""
     bundle = b""
     """The name of a command that carries others."""
     unsaid: frozenset[str] = frozenset()
@@ -64,12 +66,12 @@ class Several(Vocabulary):
 
     def __init__(self, first: Vocabulary, further: Collection[bytes]) -> None:
         """`first` reads the commands that begin with none of the `further` machines' names."""
-        self._first, self._further = first, frozenset(further)
-        self.prefixes = first.prefixes | self._further
+        self._first, self.machines = first, frozenset(further)
+        self.prefixes = first.prefixes | self.machines
         self.bundle, self.unsaid, self.short = first.bundle, first.unsaid, first.short
 
     def bare(self, command: Command) -> Command:
-        if command[0] in self._further:
+        if command[0] in self.machines:
             return [b".".join(command[:2]), *command[2:]]
         return self._first.bare(command)
 
@@ -199,7 +201,7 @@ class Measures:
             for name, calls in commands.names().items():
                 self.count(name, calls, each_s)
         else:
-            commands = self._count_each(commands, each_s)
+            self._count_each(commands, each_s)
         misses = native.misses(replies) if USED else None
         if misses is None:
             kinds = set(map(type, replies))
@@ -207,14 +209,19 @@ class Measures:
             if Failure in kinds:
                 for command, reply in zip(commands, replies, strict=True):
                     if isinstance(reply, Failure):
-                        self.failed(command[0], reply)
+                        self.failed(self.vocabulary.bare(command)[0], reply)
         if reads:
             self.reads += len(commands)
             self.misses += misses
 
-    def _count_each(self, commands: Sequence[Command], each_s: float) -> Sequence[Command]:
-        """Count `commands` and those that they carry; return them from their names on."""
+    def _count_each(self, commands: Sequence[Command], each_s: float) -> None:
+        """Count `commands` and those that they carry."""
         names, vocabulary = set(map(_name, commands)), self.vocabulary
+        if len(names) == 1 and names <= vocabulary.machines:
+            words = [*map(_word, commands)]
+            for word in set(words):
+                self.count(b"%b.%b" % (commands[0][0], word), words.count(word), each_s)
+            return
         if not names.isdisjoint(vocabulary.prefixes):
             commands = list(map(vocabulary.bare, commands))
             names = set(map(_name, commands))
@@ -228,7 +235,6 @@ class Measures:
                 carried = vocabulary.carried(command) if command[0] == vocabulary.bundle else ()
                 for each in carried:
                     self.count(each[0], 1, each_s / len(carried))
-        return commands
 
     def count(self, name: bytes, calls: int, each_s: float) -> None:
         """Count `calls` of a command."""

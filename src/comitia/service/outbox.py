@@ -61,7 +61,8 @@ class Outbox:
         self._pace_s = SOON_S  # the recent duration of a batch
         self._sent = 0  # bytes in `batches`
         self._proposed = 0  # bytes proposed here for all members, and not decided yet
-        self._held: deque[bytes] = deque()  # batches that wait for room
+        self.held: deque[bytes] = deque()
+        """The batches of all members that wait here, at the leader, to be proposed."""
         self._moved_s = 0.0  # the time of the last proposal or decision
 
     def attach(self, host: Hosting) -> None:
@@ -80,7 +81,7 @@ class Outbox:
             if leader != self.leader:
                 self._proposed = 0
                 if self.leader == self.member:
-                    self._held.clear()  # every member sends its batches to the next leader
+                    self.held.clear()  # every member sends its batches to the next leader
             self.leader, self.again = leader, False
             for outgoing in self.batches:
                 self._send(outgoing)
@@ -104,19 +105,19 @@ class Outbox:
     def _send(self, outgoing: Outgoing) -> None:
         if (leader := self.leader) is None:
             return
-        outgoing.sent(self._host.now_ms())
+        outgoing.sent(now_ms := self._host.now_ms())
         value = self.sessions.encode(
             Batch(
                 self.member,
                 self._incarnation,
                 outgoing.sequence,
                 self.batches[0].sequence,
-                self._host.now_ms(),
+                now_ms,
                 outgoing.gathered.commands,
             )
         )
         if leader == self.member:
-            self._held.append(value)
+            self.held.append(value)
         else:
             self._host.send_application(leader, _FORWARD + value)
 
@@ -124,7 +125,7 @@ class Outbox:
         """Return the batches for which there is room, in order: an overtaking one arrives early."""
         found: list[Propose] = []
         while self.has_proposals:
-            value = self._held.popleft()
+            value = self.held.popleft()
             self._proposed += len(value)
             self._moved_s = time.monotonic()
             found.append(Propose(value))
@@ -133,11 +134,11 @@ class Outbox:
     @property
     def has_proposals(self) -> bool:
         """Return whether there is a batch to propose, and room for it."""
-        if not self._held:
+        if not self.held:
             return False
         if self._proposed and time.monotonic() > self._moved_s + STUCK_S:
             self._proposed = 0
-        return not self._proposed or self._proposed + len(self._held[0]) <= MAX_PROPOSED
+        return not self._proposed or self._proposed + len(self.held[0]) <= MAX_PROPOSED
 
     def decided(self, size: int) -> None:
         """A value of `size` bytes was decided, or refused: there may be room for another."""
@@ -159,7 +160,7 @@ class Outbox:
     def on_message(self, payload: bytes) -> None:
         """Handle another member's batch to propose, or its message about one of ours."""
         if payload.startswith(_FORWARD):
-            self._held.append(stamped(payload[1:], self._host.now_ms()))
+            self.held.append(stamped(payload[1:], self._host.now_ms()))
         elif payload.startswith(_REFUSED):
             try:
                 refused = _decode_refused(memoryview(payload)[1:])

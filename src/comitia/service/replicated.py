@@ -28,7 +28,7 @@ from comitia.service.gathering import RESEND_MS, Gathered
 from comitia.service.inquiries import Inquiries, is_inquiry
 from comitia.service.measures import Timed
 from comitia.service.outbox import Outbox
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason, Unknown
+from comitia.service.outcome import Done, NotExecuted, Reason, Unknown
 
 MAX_MOVES = 8
 """The most batches under way that only move the time."""
@@ -63,6 +63,8 @@ class Service(Served):
         Otherwise it is linearizable; the protocol's option decides how, by lease or by index.
         """
         super().__init__(deadline_ms)
+        self.member = 0
+        """This member's number; 0 until there is a host."""
         self.sessions = Sessions(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[Gathered] = deque()  # not yet in a batch
@@ -83,15 +85,10 @@ class Service(Served):
         self._changed = True  # changes of the machine since the last look of `_expiry`
         self._timed: Timed | None = None  # our batch that is being executed
 
-    @property
-    def member(self) -> int:
-        """Return this member's number; 0 until there is a host."""
-        return self._outbox.member
-
     def attach(self, host: Hosting) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
         super().attach(host)
-        self._node = host.node
+        self._node, self.member = host.node, host.node.id
         self._outbox.attach(host)
         self.inquiries.attach(host)
 
@@ -102,12 +99,13 @@ class Service(Served):
 
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""
-        if not self._writes or not self._writes[-1].has_room(size):
-            self._writes.append(Gathered(self._begin()))
+        writes = self._writes
+        if not writes or not writes[-1].has_room(size):
+            writes.append(Gathered(self._begin()))
             self._upgrading = self.machine.level < self.machine.knows
         if self._upgrading:
-            self._raise_level(self._writes[-1])
-        self._writes[-1].add(commands, size, done)
+            self._raise_level(writes[-1])
+        writes[-1].add(commands, size, done)
         self.intake.came(len(commands), size)
 
     def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
@@ -119,12 +117,9 @@ class Service(Served):
 
     def sync(self, done: Done) -> None:
         """Call `done`, without replies, once reads show all that was decided before this call."""
-
-        def synced(replies: Sequence[Reply] | GivenUp) -> None:
-            self.intake.answered(1, 0)
-            done(replies)
-
-        self.read((), 0, synced)
+        if not self._reads.awaited:
+            self._reads.since_ms = self._begin()
+        self._reads.add_sync(done)
         self.intake.came(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
@@ -213,7 +208,7 @@ class Service(Served):
 
     def _answering(self, gathered: Gathered) -> OnReplies:
         """Return the callback that gives clients their replies; they no longer count as waiting."""
-        self.intake.answered(len(gathered.commands), gathered.size)
+        self.intake.answered(len(gathered.commands) + gathered.syncs, gathered.size)
         return gathered.answer
 
     def _fail(self, gathered: Gathered, outcome: NotExecuted | Unknown) -> None:
@@ -237,7 +232,7 @@ class Service(Served):
         # Gathered commands should wait for the answers of the batch under way.  A batch costs the
         # members almost the same whatever its size, and answered clients send new commands, which
         # then share the next batch.
-        if len(self._writes) > 1 or not self._outbox.answers_soon():
+        if len(self._writes) != 1 or not self._outbox.answers_soon():
             while self._writes and (self._outbox.has_room or self.no_writes):
                 gathered = self._writes.popleft()
                 if self.no_writes is None:
@@ -247,38 +242,41 @@ class Service(Served):
             self._stopped = bool(self._writes)
         self._count()
         asked, self._asked = self._asked, []
-        return asked + self._outbox.proposals()
+        return asked + self._outbox.proposals() if self._outbox.held else asked
 
     def _count(self) -> None:
         """Count the commands that wait for the next turn."""
-        waiting = sum([len(each.commands) for each in self._writes])
-        self.intake.waiting = waiting + len(self._reads.commands)
+        self.intake.waiting = len(self._reads.commands) + self._reads.syncs
+        for gathered in self._writes:
+            self.intake.waiting += len(gathered.commands)
 
     def _ask(self) -> None:
         reads, self._reads = self._reads, Gathered()
+        now_ms = self.host.now_ms()
         # Some key has expired, which only the log may decide.
-        due = self.no_writes is None and self.machine.due(self.host.now_ms())
+        due = self.no_writes is None and self.machine.due(now_ms)
         if self._stale:
             if due and not self._outbox.batches:
-                self._writes.append(Gathered(self.host.now_ms()))  # a batch that moves the time
+                self._writes.append(Gathered(now_ms))  # a batch that moves the time
             self._execute(reads)
         elif due and reads.commands:  # no batch answers a client that only waits
             self._writes.append(reads)
         else:
-            self._question(reads)
+            self._question(reads, now_ms)
 
-    def _question(self, reads: Gathered) -> None:
+    def _question(self, reads: Gathered, now_ms: int) -> None:
         self._token += 1
         self._questions[self._token] = reads
-        reads.asked_ms = self.host.now_ms()
+        reads.asked_ms = now_ms
         self._asked.append(Read(self._token))
 
     def _execute(self, reads: Gathered) -> None:
+        if not reads.commands:
+            self._answering(reads)(())
+            return
         timed = self.measures.timed(reads, self._answering(reads))
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.tell)
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
-        if not replies:
-            reads.answer(())
         self.measures.executed(timed, replies, reads=True)
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
@@ -336,15 +334,16 @@ class Service(Served):
 
     def after_turn(self) -> None:
         """Execute the reads whose slot has been applied."""
-        super().after_turn()
+        self.idle()
         while self._writes and self.no_writes is not None:  # a full disk may stop `requests`
             self._fail(self._writes.popleft(), self.no_writes)
         if self._answered:
-            applied = self.host.applied
-            ready = [reads for slot, reads in self._answered if slot <= applied]
-            self._answered = [waiting for waiting in self._answered if waiting[0] > applied]
-            for reads in ready:
-                self._execute(reads)
+            answered, self._answered = self._answered, []
+            for slot, reads in answered:
+                if slot <= self.host.applied:
+                    self._execute(reads)
+                else:
+                    self._answered.append((slot, reads))
         if self._changed:
             self._changed = False
             self._expiry.watch()
@@ -352,8 +351,8 @@ class Service(Served):
             return
         outbox = self._outbox
         room = self._stopped and outbox.has_room
-        changed = self._taker != outbox.leader and not self._outside
-        if outbox.again or room or outbox.has_proposals or (outbox.batches and changed):
+        astray = outbox.batches and self._taker != outbox.leader and not self._outside
+        if outbox.again or room or astray or (outbox.held and outbox.has_proposals):
             self._stopped = False
             self.host.wake()
 
@@ -406,7 +405,7 @@ class Service(Served):
             if reads.since_ms < too_old:
                 self._fail(self._questions.pop(token), refusal)
             elif reads.asked_ms < now_ms - RESEND_MS:
-                self._question(self._questions.pop(token))
+                self._question(self._questions.pop(token), now_ms)
         too_late = [reads for _, reads in self._answered if reads.since_ms < too_old]
         self._answered = [each for each in self._answered if each[1].since_ms >= too_old]
         for reads in too_late:

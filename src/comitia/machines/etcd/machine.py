@@ -159,13 +159,14 @@ class Etcd:
     # -- keys --
 
     def _range(self, credentials: bytes, request: requests.Range) -> Any:
-        ranges.validate(request)
+        key, store = request.key, self.store
+        if not (usual := key and not request.range_end and request == requests.Range(key)):
+            ranges.validate(request)
         if rights := self.rights(credentials):
-            rights.require(READ, request.key, request.range_end)
-        store = self.store
-        if request.range_end or request != requests.Range(request.key):
+            rights.require(READ, key, request.range_end)
+        if not usual:
             store.check(request.revision)
-        elif len(found := store.live.get(request.key, b"")) < LONG:  # the usual request
+        elif len(found := store.live.get(key, b"")) < LONG:
             return found and b"\x12%b%b\x20\x01" % (varint(len(found)), found)  # kvs and count
         records, missing, last = ranges.select(store, request, PAGE)
         if missing or sum(map(len, records)) > LONG:

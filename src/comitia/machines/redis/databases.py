@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
@@ -160,7 +161,7 @@ class Databases:
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key, in ms; infinity if there is none."""
-        return min([db.next_deadline() for db in self._used.values()], default=float("inf"))
+        return min(map(Keyspace.next_deadline, self._used.values()), default=math.inf)
 
     def raise_to(self, level: int) -> None:
         """All members know the features of `level`.  Raises TooOld if this member does not."""

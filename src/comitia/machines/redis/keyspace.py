@@ -19,6 +19,7 @@ and `update`.  Those for containers read one with `look`, and change it like thi
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from typing import TYPE_CHECKING, TypeVar, cast
@@ -315,7 +316,7 @@ class Keyspace:
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key, in ms; infinity if there is none."""
-        return self._queue[0][0] if self._queue else float("inf")
+        return self._queue[0][0] if self._queue else math.inf
 
     # The following methods change a shard that is already writable.
 

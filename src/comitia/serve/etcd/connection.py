@@ -47,6 +47,11 @@ class Speech(Protocol):
 class Client(Connection):
     """A connection with its calls."""
 
+    __slots__ = (
+        "_due", "_first", "_portions", "_sizes", "_speech", "answering", "blocked", "certified",
+        "lasting", "lists", "services",
+    )  # fmt: skip
+
     def __init__(self, services: Services) -> None:
         super().__init__(services.door)
         self.services = services
@@ -117,7 +122,10 @@ class Client(Connection):
             writes, (commands, calls) = self._portions.popitem()
             self._due += 1
             done = partial(self._answer, calls, writes)
-            (backend.write if writes else backend.read)(commands, self._sizes[writes], done)
+            if writes:
+                backend.write(commands, self._sizes[True], done)
+            else:
+                backend.read(commands, self._sizes[False], done)
 
     def _answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
         services, self.answering = self.services, True

@@ -114,11 +114,18 @@ class Access:
         """The users that ACL has changed."""
         self.refused: deque[Refused] = deque(maxlen=REFUSALS)
         """The latest refusals, the newest first."""
+        self.protected = False
+        """Whether a client that gives no password may do less than everything."""
         self._guesses = Guesses()
 
     def set_password(self, *passwords: bytes) -> None:
         """The user default needs one of these passwords, until ACL changes it."""
         self._default = ruled(EVERYBODY, [b"#" + hashed(password) for password in passwords])
+        self._note_protection()
+
+    def _note_protection(self) -> None:
+        default = self.everybody[DEFAULT]
+        self.protected = not (default.on and default.nopass and default.everything)
 
     @property
     def everybody(self) -> dict[bytes, User]:
@@ -191,6 +198,7 @@ class Access:
     def learn(self, users: Users) -> None:
         """Replace all users; the user default is added if it is unchanged."""
         self.users = users
+        self._note_protection()
         self.refresh()
 
     def _plain(self, user: User | None) -> Plain:

@@ -60,6 +60,13 @@ _name = itemgetter(0)
 class Connection(connection.Connection):
     """A client's state and its place in the event loop."""
 
+    __slots__ = (
+        "_begun", "_commands", "_due", "_held", "_packed", "_packs", "_portion", "_refused_s",
+        "_refusing", "_replies", "_requests", "copies", "database", "door", "name", "named",
+        "plain", "restricted", "said", "silent", "silent_once", "subscribed", "transaction", "user",
+        "version", "waiter",
+    )  # fmt: skip
+
     def __init__(self, door: Doorway) -> None:
         super().__init__(door)
         self.door = door
@@ -88,6 +95,7 @@ class Connection(connection.Connection):
         """Client-side caching: the invalidations that this client wants, see `copies.py`."""
         self._requests = Requests()
         self._packs = door.packs  # and the next byte begins a command
+        self._packed = False  # the latest portion was packed, and so has changed none of the above
         self._due = 0  # replies to plain commands that went to the backend together
         self._begun = 0  # bytes of an incomplete command
         self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
@@ -141,22 +149,19 @@ class Connection(connection.Connection):
 
     def take(self, data: bytes) -> None:
         door = self.door
-        ordinary = not (
-            self.transaction.open
-            or self.silent
-            or self.silent_once
-            or self.subscribed
-            or self.copies is not None
-            or door.pause.on
-        )
+        ordinary = not door.pause.on and (self._packed or self._is_ordinary())
         if self._packs and ordinary and not self.database:
             packed = native.parse(data, self.plain)
             if packed is not None:
-                self.said, self.busy, self._due = packed.last, True, len(packed)
+                self._packed = self.busy = True
+                self.said, self._due = packed.last, len(packed)
                 backend = self._refusing or door.backend
-                (backend.write if packed.writes else backend.read)(packed, len(data), self._replied)
+                if packed.writes:
+                    backend.write(packed, len(data), self._replied)
+                else:
+                    backend.read(packed, len(data), self._replied)
                 return
-        requests = self._requests
+        self._packed, requests = False, self._requests
         commands = requests.feed(data)
         size = self._begun + len(data)
         self._begun = 0 if commands or not requests.pending else size
@@ -166,6 +171,11 @@ class Connection(connection.Connection):
             self.proceed()
             if self.user is None and self._begun > STRANGE:
                 self.abort()  # an unauthenticated client may not fill the memory
+
+    def _is_ordinary(self) -> bool:
+        """Return whether the client's commands are simply executed and answered."""
+        special = self.transaction.open or self.silent or self.silent_once or self.subscribed
+        return not special and self.copies is None
 
     @property
     def backend(self) -> Backend:
@@ -217,7 +227,8 @@ class Connection(connection.Connection):
             self._transport.write(b"+OK\r\n" if reply is OK else ENCODERS[self.version](reply))
         else:
             self._transport.write(join(replies, self.version))
-        if self._backlog or self._commands or self._ended or self.closing or self._requests.error:
+        unfinished = not self._packed and (self._commands or self._requests.error)
+        if unfinished or self._kept or self._ended or self.closing:
             self.proceed()
 
     def _write(self, replies: Sequence[Reply]) -> None:

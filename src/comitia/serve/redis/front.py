@@ -6,7 +6,6 @@ from typing import Literal
 
 from comitia.machines.redis import Redis, graves
 from comitia.machines.redis.databases import COUNT
-from comitia.machines.redis.users import DEFAULT
 from comitia.net.config import TIMEOUT_MS
 from comitia.serve.redis.bounds import Bounds
 from comitia.serve.redis.door import Door
@@ -50,8 +49,7 @@ class RedisFront(Front):
     @property
     def protected(self) -> bool:
         """Return whether a client that gives no password may do less than everything."""
-        default = self.door.access.everybody[DEFAULT]
-        return not (default.on and default.nopass and default.everything)
+        return self.door.access.protected
 
     def admits(self, user: str, password: str, source: str = "") -> bool:
         """Return whether a user with this password may operate the cluster: only one that may

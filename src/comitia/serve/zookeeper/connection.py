@@ -316,7 +316,7 @@ class Client(Connection):
             self.busy = False
             self.door.latency.add(now_s - self.last_s)
             self.write(frame)
-        if not self.busy and (self._backlog or self._ended):
+        if not self.busy and (self._kept or self._ended):
             self.proceed()
 
     def _is_patient(self) -> bool:
