@@ -178,6 +178,23 @@ class Etcd(Client):
         return done
 
 
+class Redis(Client):
+    """A connection that sends SET, with the keys and values of the other loads."""
+
+    def __init__(self, port: int, number: int) -> None:
+        super().__init__(port)
+        form = b"*3\r\n$3\r\nSET\r\n$11\r\nkey-%03d-%03d\r\n$%d\r\n%b\r\n"
+        self._requests = cycle([form % (number, key, len(VALUE), VALUE) for key in range(KEYS)])
+
+    def send(self) -> None:
+        self.socket.send(next(self._requests))
+
+    def receive(self) -> bool:
+        if (reply := self.more()) != b"+OK\r\n":
+            raise ConnectionError(f"an error: {reply!r}")
+        return True
+
+
 def fill(clients: Sequence[Client]) -> None:
     """Let each client send one request for each of its keys."""
     for _ in range(KEYS):

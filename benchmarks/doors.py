@@ -5,7 +5,9 @@
 64 clients, spread over the three members, each wait for the answer to one request of 100 bytes.
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`
 first, so Comitia's read is compared with that pair.  For the failover time the leader is killed,
-and clients of the other members try a write every 25 ms until one succeeds.
+and clients of the other members try a write every 25 ms until one succeeds.  The same writes also
+go to Comitia's Redis door, whose parser and commands are written in C: that shows how much a faster
+front door could gain.
 
 All systems have their default settings and sync their logs.  They share this machine's processors
 and its disk with the load, one system at a time, in alternating rounds: trust the ratios, not the
@@ -51,14 +53,20 @@ JAVA_WARM_UP_S = 4.0
 """Each load runs this long before it is measured, so that Java has compiled its code."""
 CLIENT = {"zookeeper": door_load.ZooKeeper, "etcd": door_load.Etcd}
 LOADS = {"zookeeper": ("write", "read", "sync and read"), "etcd": ("write", "read")}
+SET = "SET of Redis"
 RATIOS = {
     "zookeeper": [
         ("writes", "write", "write", 2.5),
+        ("writes through the Redis door", SET, "write", 0.0),
         ("linearizable reads", "read", "sync and read", 3.0),
         ("reads after sync", "sync and read", "sync and read", 0.0),
         ("reads, stale in the original", "read", "read", 0.0),
     ],
-    "etcd": [("writes", "write", "write", 3.0), ("linearizable reads", "read", "read", 4.0)],
+    "etcd": [
+        ("writes", "write", "write", 3.0),
+        ("writes through the Redis door", SET, "write", 0.0),
+        ("linearizable reads", "read", "read", 4.0),
+    ],
 }
 """The name of a ratio, Comitia's load, the original's load, and the aim."""
 
@@ -120,6 +128,11 @@ class Comitia(Trio):
         flags = f"--node {member + 1} --members {members} --data data --log-level warning"
         flags += "".join(f" --{name} 127.0.0.1:{port}" for name, port in ports.items())
         return [sys.executable, "-m", "comitia", "serve", *flags.split()]
+
+    def clients(self, door: str, load: str) -> list[door_load.Client]:
+        if load == SET:
+            return [door_load.Redis(self.inner[n % 3][2], n) for n in range(CLIENTS)]
+        return super().clients(door, load)
 
     def leads(self, member: int) -> bool | None:
         at = f"127.0.0.1:{self.inner[member][1]}"
@@ -222,7 +235,7 @@ def compare(door: str, ours: Trio, theirs: Trio, rounds: int, seconds: float) ->
     if isinstance(theirs, ZooKeeper):
         for load in LOADS[door]:
             door_load.measure(theirs.clients(door, load), JAVA_WARM_UP_S * min(1, seconds))
-    turns = [(trio, load) for load in LOADS[door] for trio in (ours, theirs)]
+    turns = [(ours, SET), *((trio, load) for load in LOADS[door] for trio in (ours, theirs))]
     found: dict[tuple[Trio, str], list[Measured]] = {turn: [] for turn in turns}
     for round in range(rounds):
         for trio, load in turns if round % 2 == 0 else reversed(turns):
