@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 
+from comitia.machines.machine import Command
 from comitia.machines.redis import Redis
-from comitia.service.leases import Deadlines
+from comitia.service.leases import GAP_MS, Deadlines, Leases
 from redis_peer import Peer
 
 
@@ -64,6 +67,63 @@ def test_leases_at_rest_are_not_looked_at() -> None:
     for now_ms in range(500, 11_000, 500):
         deadlines.renew((), now_ms)
         assert deadlines.over() == []
+
+
+def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() -> None:
+    deadlines = Deadlines(0)
+    deadlines.renew([(b"renewed", 1, 80), (b"gone", 1, 80), (b"a", 1, 160)], 0)
+    deadlines.renew([(b"renewed", 2, 800)], 50)
+    deadlines.forget(b"gone")
+    assert (deadlines.rest_ms(100), deadlines.rest_ms(250)) == (100, 131)
+    deadlines.renew((), 181)
+    assert deadlines.over() == [(b"a", 1)]
+
+
+class Loop:
+    """A clock and timers that a test moves, in milliseconds."""
+
+    def __init__(self) -> None:
+        self.now_ms, self.woken = 5000, 0
+        self._timers: dict[Callable[[], None], int] = {}
+
+    def time(self) -> float:
+        return self.now_ms / 1000
+
+    def call_later(self, wait_s: float, call: Callable[[], None]) -> SimpleNamespace:
+        self._timers[call] = self.now_ms + round(1000 * wait_s)
+        return SimpleNamespace(cancel=lambda: self._timers.pop(call, None))
+
+    def run(self, duration_ms: int) -> None:
+        for self.now_ms in range(self.now_ms + 1, self.now_ms + duration_ms + 1):  # noqa: B020
+            for call in [call for call, at_ms in self._timers.items() if at_ms <= self.now_ms]:
+                del self._timers[call]
+                self.woken += 1
+                call()
+
+
+@pytest.mark.parametrize("after_ms", [1, 100, 333, 60_000])
+def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
+    after_ms: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop, machine, ended_ms = Loop(), Redis(1), []
+
+    def write(commands: list[Command], *_: object) -> None:
+        ended_ms.append(loop.now_ms)
+        machine.apply(commands)
+
+    monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
+    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: loop.now_ms)
+    leases = Leases(cast(Any, SimpleNamespace(leads=True, write=write)), machine)
+    leases.start()
+    loop.run(after_ms)
+    assert loop.woken == 0
+    machine.apply([[b"COORDINATION.DO", b"OPEN", b"a", b"4000", b"-"]])
+    leases.changed()
+    due_ms = loop.now_ms + 4500
+    loop.run(20_000)
+    (end_ms,) = ended_ms
+    assert due_ms < end_ms <= due_ms + 2 * GAP_MS
+    assert loop.woken <= 26  # four times a second, until the lease is forgotten
 
 
 def test_a_lease_that_has_ended_is_forgotten() -> None:

@@ -55,7 +55,7 @@ class Front:
         self.leases: Leases | None = None
         """Ends the leases that the machine keeps, if it keeps any."""
         if isinstance(application, Service) and isinstance(application.machine, Leasing):
-            self.leases = application.leases = Leases(application, application.machine)
+            self.leases = Leases(application, application.machine)
         self._passwords: list[bytes] = []
         self._guesses = Guesses()
         self._waited = False

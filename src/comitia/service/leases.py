@@ -5,24 +5,27 @@ When this exceeds the lease's time to live, the leader writes the end into the l
 entry with a new renewal takes precedence.  So no clock is compared with another: a wrong clock, a
 change of leader or a restart of all members can only make a lease live longer.
 
-Members only look at renewed leases and those about to end: leases at rest cost nothing.
+Members only look at renewed leases and those about to end: leases at rest cost nothing.  They look
+when the machine has changed and when a lease ends, so a member without leases never wakes for them.
 """
 
 from __future__ import annotations
 
+import asyncio
+import math
 from collections.abc import Iterable
-from heapq import heappop, heappush
+from heapq import heappop, heappush, heapreplace
 
 from comitia.machines.machine import Leasing
 from comitia.net.clocks import elapsed_ms
-from comitia.net.pauses import Regularly
+from comitia.net.pauses import pause
 from comitia.service.backend import nobody
 from comitia.service.replicated import Service
 
 LOOK_S = 0.25
-"""How often the machine is asked for renewed leases."""
-REST_S = 0.5
-"""The pause between two checks while there is no lease."""
+"""How often a member with leases notes that it is running: see `PAUSE_MS`."""
+GAP_MS = 25
+"""The least time between two checks; a lease may begin and end this much late."""
 SPARE = 8
 """A lease gets 1/8 more than its time to live: its owner, which counts from before it sent the
 renewal, knows of the end before any other client can take over.
@@ -75,6 +78,19 @@ class Deadlines:
             heappush(self._order, (end_ms, name))
         return found
 
+    def rest_ms(self, most_ms: int) -> int:
+        """Return the time until `over` has something to return, but at most `most_ms`."""
+        order, until_ms = self._order, self._running_ms + most_ms
+        while order and order[0][0] < until_ms:
+            noted_ms, name = order[0]
+            if name not in self._leases:
+                heappop(order)
+            elif (end_ms := self._leases[name][2]) > noted_ms:
+                heapreplace(order, (end_ms, name))
+            else:
+                return noted_ms + 1 - self._running_ms
+        return most_ms
+
     def left_ms(self, name: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed; None if there is none."""
         lease = self._leases.get(name)
@@ -91,12 +107,24 @@ class Leases:
     def __init__(self, service: Service, machine: Leasing) -> None:
         self._service, self._machine = service, machine
         self._deadlines = Deadlines(elapsed_ms())
-        self._looking = Regularly(lambda: LOOK_S if self._deadlines else REST_S, self._look)
+        self._timer: asyncio.TimerHandle | None = None
+        self._looked_ms = 0
+        self._heeds = False  # whether a change is a reason for a check: none is planned soon
+        service.leases = self
 
     def start(self) -> None:
         """Begin the checks, in the loop of the service."""
-        self._deadlines.renew((), elapsed_ms())
-        self._looking.start()
+        self._look()
+
+    def changed(self) -> None:
+        """The machine may have new renewals."""
+        if not self._heeds:
+            return
+        if (wait_ms := self._looked_ms + GAP_MS - elapsed_ms()) > 0:
+            self.stop()
+            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
+        else:
+            self._look()
 
     def left_ms(self, name: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed; None if there is none."""
@@ -104,13 +132,20 @@ class Leases:
 
     def stop(self) -> None:
         """Stop checking."""
-        self._looking.stop()
+        self._heeds = False
+        if self._timer is not None:
+            self._timer.cancel()
 
     def _look(self) -> None:
-        self._deadlines.renew(self._machine.renewed(), elapsed_ms())
-        for name, renewal in self._deadlines.over():
+        self.stop()
+        deadlines, self._looked_ms, self._heeds = self._deadlines, elapsed_ms(), True
+        deadlines.renew(self._machine.renewed(), self._looked_ms)
+        for name, renewal in deadlines.over():
             command = self._machine.expire(name, renewal)
             if command is None:
-                self._deadlines.forget(name)
+                deadlines.forget(name)
             elif self._service.leads:
                 self._service.write([command], sum(map(len, command)), nobody)
+        if deadlines:
+            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * pause(LOOK_S))), GAP_MS)
+            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)

@@ -45,6 +45,9 @@ UNKNOWN = Unknown(
 class Remaining(Protocol):
     """Times the leases: see `comitia.service.leases`."""
 
+    def changed(self) -> None:
+        """The machine may have new renewals."""
+
     def left_ms(self, name: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed; None if there is none."""
 
@@ -347,6 +350,8 @@ class Service(Served):
         if self._changed:
             self._changed = False
             self._expiry.watch()
+            if self.leases is not None:
+                self.leases.changed()
         if not self.member:
             return
         outbox = self._outbox
