@@ -356,3 +356,12 @@ def test_a_member_that_stops_ends_its_streams_and_keeps_its_keys(stage, client):
         stream.receive()
     stage.start(1)
     assert stage.client().get(b"a") == [b"1"]
+
+
+def test_a_member_that_stops_lets_a_write_that_has_half_arrived_be_repeated(stage, client):
+    unfinished = client.open("Put").raw((100).to_bytes(5) + bytes(50))
+    client.call("Status")
+    stage.stop(1)
+    client.http.state_machine.process_input = lambda input: []
+    with pytest.raises(Failed, match="there is no connection available"):
+        unfinished.receive()

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from comitia.machines.etcd.errors import Code, Status
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.varints import varint
-from comitia.serve.etcd.call import LONGEST_MESSAGE, Call
+from comitia.serve.etcd.call import LONGEST_MESSAGE, NOT_SENT, Call
 from comitia.wire import hpack
 from comitia.wire.etcd import METHODS
 from comitia.wire.http2 import ENHANCE_YOUR_CALM, Session, Stream, Violation
@@ -91,6 +91,9 @@ class Grpc:
 
     def leave(self) -> None:
         self.session.leave()
+        for stream in list(self.session.streams.values()):
+            if isinstance(stream, GrpcCall) and not stream.asked:  # the rest will not be read
+                stream.end(NOT_SENT)
 
     def close(self) -> None:
         self.session.close()
@@ -112,7 +115,8 @@ class GrpcCall(Stream, Call):
 
     grpc: Grpc
     _begun = False  # the headers of the response have left
-    _asked = False  # a request has arrived
+    asked = False
+    """Whether a whole request has arrived."""
     _partial: bytearray | None = None
 
     def received(self, data: bytes, last: bool) -> None:
@@ -147,7 +151,7 @@ class GrpcCall(Stream, Call):
                 break
         if self.over:
             return
-        if last and (at < len(data) or not (self._asked or self.method.many_requests)):
+        if last and (at < len(data) or not (self.asked or self.method.many_requests)):
             self.end(Status(Code.INTERNAL, "grpc: the request is cut off"))
         elif last and self.method.many_requests:
             self.client.services.completed(self)
@@ -156,9 +160,9 @@ class GrpcCall(Stream, Call):
             self.grpc.unfinished += len(self._partial)
 
     def _request(self, message: bytes) -> None:
-        if self._asked and not self.method.many_requests:
+        if self.asked and not self.method.many_requests:
             return
-        self._asked = True
+        self.asked = True
         try:
             request = self.method.request.decode(message)
         except Malformed as error:
