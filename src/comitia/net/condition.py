@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from comitia.kernel import (
@@ -28,6 +29,8 @@ SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
 SETTLED_S, LOOK_S = 5.0, 0.002
 """How long tentatively executed values may take to be decided, and how often to check."""
+AT_WORK_S = 0.05
+"""How often a node whose application holds up the loop gives its peers a sign of life."""
 
 
 class Condition:
@@ -52,6 +55,7 @@ class Condition:
     """The certificates that prove this node's identity, if its connections are encrypted."""
     passwords: Callable[[], tuple[bytes, ...]]
     """Returns marks of the passwords needed here: see `net.operators.passwords.marks`."""
+    _at_work_s = 0.0  # until when peers need not be told again: see `at_work`
     _begun: bool
     _caught_up: bool
     _onlookers: int  # the number of callers in `settled`
@@ -116,12 +120,21 @@ class Condition:
             self.application.knows,
             self.served.get("redis"),
             0.0 if self.certificates is None else self.certificates.end_s,
-            self.storage.works,
+            self.storage.works or time.monotonic() < self._at_work_s,
             tuple((name, at) for name, at in self.served.items() if at and name != "redis"),
             self.passwords(),
             self._came_to,
             self._ahead_of,
         )
+
+    def at_work(self) -> None:
+        """The application holds up the loop, but makes progress: peers should wait for this node.
+
+        Call it every few milliseconds meanwhile.
+        """
+        if (now_s := time.monotonic()) >= self._at_work_s:
+            self._at_work_s = now_s + AT_WORK_S
+            self.links.tell()
 
     @property
     def sync_ms(self) -> float:

@@ -6,6 +6,8 @@ the timers with which a node gives up on others, which its protocol calls `patie
 message of these peers is arriving, or their disk is busy; and for a present or possible leader,
 also while others are still receiving its messages.
 
+An application that holds up the loop says so in the same way: see `Condition.at_work`.
+
 A question is repeated after a while even if a message is arriving: while clients write this never
 ends, and the question or its answer may have been lost.
 

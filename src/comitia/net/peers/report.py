@@ -35,7 +35,7 @@ class Report(Record):
     certified_s: float = 0.0
     """The expiry of its certificate, in s since 1970; 0 if it has none."""
     writes: bool = False
-    """Whether its disk is busy with a long write, and making progress."""
+    """Whether its disk or its application is busy for long, and making progress."""
     doors: tuple[tuple[str, Address], ...] = ()
     """The addresses of its other front doors, by name."""
     passwords: tuple[bytes, ...] | None = None
