@@ -209,6 +209,33 @@ def test_watches_go_on_when_the_member_installs_a_snapshot(stage, client):
     assert revisions(stream.events(3)) == [2, 4, 5]
 
 
+def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
+    stage, client, monkeypatch
+):
+    monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
+    last = fill(stage, 100)
+    stream, gone = client.watch(**ALL), client.watch(**ALL)
+    machine, (asking, leaving) = stage.door().machine, watches(stage).current.all
+
+    def apply():
+        machine.apply([[b"DELETE", b"", encode(ALL)]])
+        machine.apply([[b"PUT", b"", encode({"key": b"later"})]])
+        asking.stream.call.on_request({"progress_request": {}})
+        leaving.stream.call.on_request({"cancel_request": {}})
+        return asking.next
+
+    assert stage.inside(apply) == last + 1
+    told = [stream.receive() for _ in range(3)]
+    assert [revisions(each.get("events", ())) for each in told] == [
+        [last + 1] * 100,
+        [last + 2],
+        [],
+    ]
+    assert [each["header"]["revision"] for each in told] == [last + 1, last + 2, last + 2]
+    assert gone.receive()["canceled"]
+    assert gone.send(progress_request={}).receive()["watch_id"] == -1
+
+
 # -- leases and locks --
 
 
@@ -363,6 +390,23 @@ def test_a_new_leader_knows_how_much_of_a_lease_is_left(trio):
     until(lambda: all(left(id) < 598 for id in clients))
     trio.stop(old)
     assert left(trio.leader()) < 598
+
+
+@pytest.mark.slow
+def test_a_member_that_deletes_many_keys_asks_its_peers_to_wait(trio, monkeypatch):
+    """Its loop stands still meanwhile, and so do its heartbeats."""
+    monkeypatch.setattr("comitia.machines.etcd.store.PAGE", 10)
+    monkeypatch.setattr("comitia.net.condition.AT_WORK_S", 3600)
+    trio.client().put(b"first")
+    fill(trio, 100)
+    for member in trio.members.values():
+        machine = member.front.doors["etcd"].machine
+        trio.inside(lambda machine=machine: machine.restore(list(machine.snapshot())))
+    assert trio.client().call("DeleteRange", **ALL)["deleted"] == 101
+    for id, member in trio.members.items():
+        reports = member.host.links.reports
+        for peer in trio.members.keys() - {id}:
+            until(lambda reports=reports, peer=peer: peer in reports and reports[peer].writes)
 
 
 @pytest.mark.slow

@@ -317,7 +317,8 @@ class Etcd:
         loading = self._loading
         loading.add(part)
         if part.revision:
-            self.store, self._loading, self._loaded = loading.finish(part), None, part.ID
+            self._go_on_with(loading.finish(part))
+            self._loading, self._loaded = None, part.ID
             for id, ttl_s in sorted(loading.leases.items()):
                 if id not in self.leases.held:
                     self.leases.grant(id, ttl_s)
@@ -327,6 +328,9 @@ class Etcd:
         return number(2, len(loading.records))
 
     # -- the whole --
+
+    def _go_on_with(self, store: Store) -> None:
+        self.store, store.at_work = store, self.store.at_work
 
     def due(self, now_ms: Millis) -> bool:
         """Return False: only leases end, and the members time them."""
@@ -401,7 +405,8 @@ class Etcd:
         if (head.format, head.revision) != (FORMAT, store.revision):
             raise DecodeError(f"no complete snapshot of {FORMAT}")
         store.compacted, store.written = head.compacted, head.written
-        self.store, self.leases = store, Leases(dict(head.leases), head.renewals, head.resumed)
+        self._go_on_with(store)
+        self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}
         if self._tell is not None:

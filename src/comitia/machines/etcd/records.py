@@ -45,9 +45,10 @@ def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
     )
 
 
-def deletion(key: bytes, mod: int) -> Record:
-    """Return the record of a key that was deleted at revision `mod`."""
-    return b"\n%b%b\x18%b" % (varint(len(key)), key, varint(mod))
+def deletions(keys: Sequence[bytes], mod: int) -> list[Record]:
+    """Return the records of keys that were deleted at revision `mod`."""
+    last = b"\x18" + varint(mod)
+    return [b"".join((b"\n", varint(len(key)), key, last)) for key in keys]
 
 
 def _behind_key(of: Record) -> int:

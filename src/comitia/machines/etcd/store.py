@@ -8,18 +8,18 @@ a time.  A snapshot needs no copy: it reads an old revision, and the store frees
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice, repeat
+from operator import itemgetter
 from weakref import WeakSet
-
-from sortedcontainers import SortedList
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.order import Order
 from comitia.machines.etcd.records import (
     Record,
-    deletion,
+    deletions,
     following,
     is_deletion,
     key_of,
@@ -37,6 +37,7 @@ OVERHEAD = 250
 
 Event = tuple[bytes, Record, Record | None]
 """A key, its new record, and its record before, if it existed."""
+_new = itemgetter(1)
 
 
 def within(key: bytes, begin: bytes, end: bytes) -> bool:
@@ -44,9 +45,8 @@ def within(key: bytes, begin: bytes, end: bytes) -> bool:
     return begin <= key and (key < end or end == EVERYTHING) if end else key == begin
 
 
-def _between(keys: SortedList, begin: bytes, end: bytes) -> Iterator[bytes]:
-    found: Iterator[bytes] = keys.irange(begin, None if end == EVERYTHING else end, (True, False))
-    return found
+def _between(keys: Order, begin: bytes, end: bytes) -> Iterator[bytes]:
+    return keys.between(begin, None if end == EVERYTHING else end)
 
 
 class Store:
@@ -67,8 +67,10 @@ class Store:
         """The memory that all records ever written have needed."""
         self.pending: list[Event] = []
         """The events of the coming revision."""
-        self._order = SortedList()  # the keys of `live`
-        self._gone = SortedList()  # deleted keys that still have a history
+        self.at_work: Callable[[], None] = lambda: None
+        """Called between the pages of a long deletion; it must not use the store."""
+        self._order = Order()  # the keys of `live`
+        self._gone = Order()  # deleted keys that still have a history
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
         self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
         self._freed = 0  # so many entries at the front of the log are empty
@@ -124,9 +126,7 @@ class Store:
 
     def count(self, begin: bytes, end: bytes, revision: int = 0) -> int:
         """Return the number of keys in a range that has an end."""
-        order = self._order
-        last = len(order) if end == EVERYTHING else order.bisect_left(end)
-        count: int = max(0, last - order.bisect_left(begin))
+        count = self._order.count(begin, None if end == EVERYTHING else end)
         if revision <= 0 or revision == self.shown:
             return count
         if self.pending or count < self.revision - revision:
@@ -161,17 +161,23 @@ class Store:
 
     def delete(self, keys: list[bytes]) -> list[Record]:
         """Delete `keys`, which exist and are sorted; return their records."""
-        marks = list(map(deletion, keys, repeat(self.revision + 1)))
-        records = self._remove(keys, marks)
-        self.pending += zip(keys, marks, records, strict=True)
-        self.written += sum(map(len, marks)) + OVERHEAD * len(marks)
-        return records
+        deleted: list[Record] = []
+        for first in range(0, len(keys), PAGE):
+            if first:
+                self.at_work()
+            page = keys[first : first + PAGE]
+            marks = deletions(page, self.revision + 1)
+            records = self._remove(page, marks)
+            self.pending += zip(page, marks, records, strict=True)
+            self.written += sum(map(len, marks)) + OVERHEAD * len(marks)
+            deleted += records
+        return deleted
 
     def commit(self) -> list[Event]:
         """Complete the coming revision, which has changed something; return its events."""
         events, self.pending = self.pending, []
         self.revision += 1
-        self._log.append(events[0][1] if len(events) == 1 else tuple(each[1] for each in events))
+        self._log.append(events[0][1] if len(events) == 1 else tuple(map(_new, events)))
         return events
 
     def _add(self, key: bytes, new: Record, lease: int) -> None:
@@ -195,18 +201,19 @@ class Store:
             self.attached.setdefault(lease, set()).add(key)
 
     def _remove(self, keys: list[bytes], marks: list[Record]) -> list[Record]:
-        records, order, older = list(map(self.live.pop, keys)), self._order, self._older
-        if 8 * len(keys) > len(order) > PAGE:  # it is faster to make the order anew
-            first, last = order.index(keys[0]), order.index(keys[-1]) + 1
-            others = filter(self.live.__contains__, order[first:last])
-            self._order = SortedList([*order[:first], *others, *order[last:]])
-        else:
-            for key in keys:
-                order.remove(key)
-        self._gone.update(keys)
+        records, older = list(map(self.live.pop, keys)), self._older
         self.size -= sum(map(len, records))
+        if len(keys) == 1:
+            self._order.remove(keys[0])
+            self._gone.add(keys[0])
+        else:
+            self._order.remove_all(keys)
+            self._gone.add_all(keys)
         for key, before, mark in zip(keys, records, marks, strict=True):
-            older.setdefault(key, []).extend((before, mark))
+            if (history := older.get(key)) is None:
+                older[key] = [before, mark]
+            else:
+                history += before, mark
             if self.attached:
                 self._detach(key, before)
         return records

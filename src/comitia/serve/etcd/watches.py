@@ -4,19 +4,22 @@ A watch is either *current*, and gets the events of each batch as the machine re
 *behind*, and reads them from the history, a page per turn.  It falls behind if it begins in the
 past, if its client does not read, or if this member installs a snapshot.  So a slow client costs no
 memory, and no client misses an event without being told "compacted".
+
+Current watches get their events in the turn that applies them.  Only a revision with more than a
+page of events takes several turns, and later ones wait for it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Change
 from comitia.machines.etcd.records import Record, is_deletion, key_of
-from comitia.machines.etcd.store import EVERYTHING, PAGE, within
+from comitia.machines.etcd.store import EVERYTHING, PAGE, Event, within
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number, varint
 from comitia.serve.etcd.call import LONGEST, Call
@@ -206,6 +209,7 @@ class Watches:
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
         self._told = services.machine.store.revision  # current watches have all events up to here
+        self._telling: deque[Iterator[None]] = deque()  # of batches that current watches still lack
         self._working = False
         self._noticed_s = 0.0
         self._changes = Changes(services.machine)
@@ -220,7 +224,7 @@ class Watches:
 
     def add(self, watch: Watch) -> None:
         """Serve a new watch."""
-        if watch.next > self._told:
+        if watch.next > self.services.machine.store.revision:
             self.current.add(watch)
         else:
             self._fall_behind([watch])
@@ -233,12 +237,15 @@ class Watches:
     def close(self) -> None:
         """Follow the machine no more."""
         self._changes.leave(self._changed)
+        self._telling.clear()
 
     # -- current watches --
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
-        told, self._told = self._told, self.services.machine.store.revision
+        revision = self.services.machine.store.revision
         if changes is None:
+            told, self._told = self._told, revision
+            self._telling.clear()
             for watch in self.current.all:
                 watch.next = max(watch.next, told + 1)
             self._fall_behind(list(self.current.all))
@@ -246,29 +253,58 @@ class Watches:
             return
         if self._waiting or self._waiting_for_any:
             self._wake_for([key for _, events in changes for key, _, _ in events])
-        if self.current.all:
-            self._deliver(changes)
         if not all(events for _, events in changes):
-            # A client that knows this revision can reconnect after the compaction.
-            self._notify(lambda watch: True)
-            self._work_soon()
+            self._work_soon()  # frees the compacted records
+        if self.current.all or self._telling:
+            self._telling.append(self._tell(changes, revision))
+            if len(self._telling) == 1:
+                self._go_on_telling()
+        else:
+            self._told = revision
         if self.asking:
             self.tell_progress()
         self.services.flush()
 
-    def _deliver(self, changes: Sequence[Change]) -> None:
+    def _go_on_telling(self) -> None:
+        while self._telling:
+            for _ in self._telling[0]:
+                self._work_soon()
+                return
+            self._telling.popleft()
+
+    def _tell(self, changes: Sequence[Change], until: int) -> Iterator[None]:
+        """Tell current watches of a batch, which ends at `until`; yield to let others work."""
         found: dict[Watch, list[tuple[int, bytes]]] = {}
+        large = False
         for revision, events in changes:
-            for key, record, before in events:
-                encoded = [b"", b""]  # without and with the previous record, for all watches
-                for watch in self.current.find(key):
-                    if revision >= watch.next and (not watch.filters or watch.wants(record)):
-                        full = watch.prev_kv
-                        encoded[full] = encoded[full] or _event(record, before if full else None)
-                        found.setdefault(watch, []).append((revision, encoded[full]))
+            if len(events) <= PAGE:
+                self._find(revision, events, found)
+                continue
+            large = True
+            for first in range(0, len(events), PAGE):
+                self._find(revision, events[first : first + PAGE], found)
+                yield
         for watch, told in found.items():
-            if not self._send(watch, told, self._told):
+            if watch in self.current.all and not self._send(watch, told, until):
                 self._fall_behind([watch])
+            if large:
+                yield
+        self._told = until
+        if not all(events for _, events in changes):
+            # A client that knows this revision can reconnect after the compaction.
+            self._notify(lambda watch: True)
+
+    def _find(
+        self, revision: int, events: Sequence[Event], found: dict[Watch, list[tuple[int, bytes]]]
+    ) -> None:
+        """Add `events` to those that were `found` for each current watch."""
+        for key, record, before in events:
+            encoded = [b"", b""]  # without and with the previous record, for all watches
+            for watch in self.current.find(key):
+                if revision >= watch.next and (not watch.filters or watch.wants(record)):
+                    full = watch.prev_kv
+                    encoded[full] = encoded[full] or _event(record, before if full else None)
+                    found.setdefault(watch, []).append((revision, encoded[full]))
 
     def _send(self, watch: Watch, events: list[tuple[int, bytes]], until: int) -> bool:
         """Send all `events` of `watch` up to the revision `until`; return False if its client is
@@ -314,6 +350,7 @@ class Watches:
             watch = next(iter(self._behind))
             del self._behind[watch]
             left -= 1 + self._catch_up(watch, left)
+        self._go_on_telling()
         if self.services.machine.store.free() or self._behind:
             self._work_soon()
         self.tell_progress()
@@ -355,6 +392,8 @@ class Watches:
 
     def tell_progress(self) -> None:
         """Answer the requests for progress whose streams have caught up."""
+        if self._telling:
+            return
         for stream in [s for s in self.asking if all(map(self._informed, s.watches.values()))]:
             del self.asking[stream]
             stream.send(NO_WATCH)
@@ -370,7 +409,7 @@ class Watches:
     def _notify(self, chosen: Callable[[Watch], bool]) -> None:
         for watch in [each for each in self.current.all if each.notify and chosen(each)]:
             if self._informed(watch) and not watch.stream.call.congested:
-                watch.stream.send(watch.id)
+                watch.stream.send(watch.id, revision=self._told)
 
     # -- for locks and elections --
 
