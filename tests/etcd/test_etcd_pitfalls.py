@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import socket
 from base64 import b64encode
@@ -10,6 +11,7 @@ import pytest
 from etcd_stage import Failed, Stage, post, until
 
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.net.operators import operations
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 NO_LEASE = (5, "etcdserver: requested lease not found")
@@ -407,6 +409,31 @@ def test_a_member_that_deletes_many_keys_asks_its_peers_to_wait(trio, monkeypatc
         reports = member.host.links.reports
         for peer in trio.members.keys() - {id}:
             until(lambda reports=reports, peer=peer: peer in reports and reports[peer].writes)
+
+
+@pytest.mark.slow
+def test_a_successor_is_asked_again_if_it_was_not_ready_or_has_not_heard(trio, monkeypatch):
+    monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPTS", 100)
+    monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPT_S", 0.05)
+    transfer, asked = operations.Operations.transfer, []
+
+    async def reluctant(self, to):
+        asked.append(to)
+        if len(asked) == 1:
+            raise operations.Refused("the target did not catch up in time")
+        if len(asked) > 2:
+            await transfer(self, to)
+
+    monkeypatch.setattr(operations.Operations, "transfer", reluctant)
+
+    def moved():
+        asked.clear()
+        leader = trio.leader()
+        with contextlib.suppress(Failed):  # a busy machine may have an election meanwhile
+            trio.client(leader).call("MoveLeader", targetID=leader % 3 + 1)
+            return len(asked) > 2
+
+    until(moved)
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import tempfile
 import zlib
@@ -29,7 +30,10 @@ if TYPE_CHECKING:
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
-TRANSFER_S = 10.0
+ATTEMPTS, ATTEMPT_S = 4, 2.0
+"""How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
+that time, so it is not asked without a pause.
+"""
 BLOB = 32 << 10
 """The bytes of a snapshot in each response, as in etcd."""
 JSON, TEXT = "application/json", "text/plain; charset=utf-8"
@@ -157,14 +161,12 @@ class Maintenance:
             raise Refused(errors.NOT_LEADER)
         if target not in host.view.voters:
             raise Refused(errors.BAD_TRANSFEREE)
-        try:
-            async with asyncio.timeout(TRANSFER_S):
-                await self._make_leader(target)
-        except operations.Refused as error:
-            raise Refused(Status(Code.FAILED_PRECONDITION, f"comitia: {error}")) from None
-        except TimeoutError:
-            raise Refused(errors.TIMED_OUT) from None
-        return self._response("MoveLeaderResponse", {})
+        for _ in range(ATTEMPTS):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(ATTEMPT_S):
+                    await self._make_leader(target)
+                return self._response("MoveLeaderResponse", {})
+        raise Refused(errors.TIMED_OUT)
 
     async def _make_leader(self, target: int) -> None:
         """Return once `target` leads; ask it again if this member has won the election instead."""
@@ -172,7 +174,8 @@ class Maintenance:
         while host.view.leader != target:
             if host.view.leader == host.id and host.view.epoch != asked_in:
                 asked_in = host.view.epoch
-                await host.operations.transfer(target)
+                with contextlib.suppress(operations.Refused):  # it lags, or another was asked
+                    await host.operations.transfer(target)
             await asyncio.sleep(operations.LOOK_S)
 
     # -- pages --
