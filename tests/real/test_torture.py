@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -144,3 +145,28 @@ def test_a_cluster_comes_through_a_few_faults(tmp_path: Path) -> None:
     assert report["answered"]
     assert report["faults"]
     assert not report["wrong"]
+
+
+GUEST = """
+import sys, redis
+
+addresses, balancer = sys.argv[1].split(","), sys.argv[2]
+assert len(addresses) == 3 and balancer not in addresses
+while True:
+    try:
+        sys.exit(int(redis.Redis.from_url(f"redis://{balancer}").incr("runs") > 1) * 7)
+    except redis.RedisError as error:
+        print(error)
+"""
+
+
+@pytest.mark.slow
+def test_a_program_runs_under_faults_until_it_fails(tmp_path: Path) -> None:
+    words = f"torture --faults kill --at-leader --minutes 60 --slack 3 -o json --data {tmp_path} --"
+    program = [sys.executable, "-c", GUEST, "{addresses}", "{balancer}"]
+    result = CliRunner().invoke(main, [*words.split(), *program])
+    assert result.exit_code == 1, result.output
+    (report,) = json.loads(result.stdout.splitlines()[-1])
+    assert report["faults"]["kill"]
+    assert report["exit_codes"] in ([0, 7], [7])  # an increment whose reply is lost counts, too
+    assert report["wrong"] == [f"{sys.executable} ended with code 7"]

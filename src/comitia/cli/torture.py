@@ -46,6 +46,7 @@ from comitia.cli._nodes import output_option
     show_default=True,
     help="Which faults may happen, with commas between them: kill,pause.",
 )
+@click.option("--at-leader", is_flag=True, help="Aim every fault at the leader, not only half.")
 @click.option(
     "--pause",
     "pause_ms",
@@ -63,6 +64,7 @@ from comitia.cli._nodes import output_option
 )
 @click.option("--data", type=click.Path(path_type=Path), help="Keep data and logs in this folder.")
 @output_option
+@click.argument("program", nargs=-1, metavar="[-- PROGRAM ...]")
 def command(
     protocol: str,
     door: str,
@@ -71,10 +73,12 @@ def command(
     options: str,
     seed: int | None,
     faults: str,
+    at_leader: bool,
     pause_ms: int,
     slack: float,
     data: Path | None,
     output: str,
+    program: tuple[str, ...],
 ) -> None:
     """Break a real cluster in every way, and check its answers.
 
@@ -83,6 +87,10 @@ def command(
     count and take locks.  With ZooKeeper's or etcd's front door they also elect leaders and watch,
     and the cluster is restored from backups.
 
+    A PROGRAM replaces these clients. It runs again and again until the time is over, and must end
+    with code 0 each time. In its arguments, {addresses} stands for the addresses of all members,
+    with commas between them, and {balancer} for one address that leads to any of them.
+
     Exit code 1 when an acknowledged write was lost, a lock had two holders, an answer was wrong, or
     the cluster did not recover.  Everything runs on this machine, on free ports of 127.0.0.1.
     """
@@ -90,11 +98,14 @@ def command(
 
     from comitia.cli._loop import run
     from comitia.cli._protocols import chosen
+    from comitia.cli._signals import stopping_like_ctrl_c
     from comitia.net.local import NodeFailed
     from comitia.torture.campaign import Plan, Report, torture
 
     names = () if faults == "all" else tuple(faults.split(","))
     check_faults(names, door)
+    if program and "restore" in names:
+        raise click.UsageError("restore would lose what the program writes after the backup")
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[Report] = []
     for name in with_door(chosen(protocol, options), door, protocol == "all"):
@@ -110,9 +121,12 @@ def command(
             data=where,
             pause_ms=pause_ms,
             slack=slack,
+            at_leader=at_leader,
+            program=program,
         )
         try:
-            report = run(torture(plan, lambda text: click.echo(f"  {text}", err=True)))
+            with stopping_like_ctrl_c():
+                report = run(torture(plan, lambda text: click.echo(f"  {text}", err=True)))
         except (NodeFailed, OSError) as error:
             raise click.ClickException(f"{name}: {error}") from error
         reports.append(report)
@@ -165,10 +179,13 @@ def show(report: object) -> None:
     name = report.protocol + ("" if report.door == "redis" else f" for {report.door}")
     held = f"; {report.holders} holders of locks and leaders" if report.holders else ""
     click.echo(f"{mark} {name}, {report.seconds:.0f} s, seed {report.seed}: {broken}")
-    click.echo(
-        f"  {report.answered} commands answered, {report.refused} refused, "
-        f"{report.unknown} with an unknown outcome{held}"
-    )
+    if codes := report.exit_codes:
+        click.echo(f"  the program succeeded in {codes.count(0)} of {len(codes)} runs")
+    else:
+        click.echo(
+            f"  {report.answered} commands answered, {report.refused} refused, "
+            f"{report.unknown} with an unknown outcome{held}"
+        )
     for line in report.wrong:
         click.echo(f"  ✘ {line}")
     if report.wrong:

@@ -27,6 +27,7 @@ from comitia.torture.curtain import Curtain
 from comitia.torture.etcd import clients as etcd
 from comitia.torture.etcd import ledger
 from comitia.torture.faults import FAULTS, WITHIN_S, Faults, Stuck
+from comitia.torture.guest import Guest
 from comitia.torture.relay import Relay
 from comitia.torture.zookeeper import clients as zookeeper
 
@@ -54,6 +55,10 @@ class Plan(msgspec.Struct, kw_only=True, frozen=True):
     """Options of the protocol."""
     slack: float = 1.0
     """How many times as long as on a quiet machine every step may take."""
+    at_leader: bool = False
+    """Every fault of one member hits the leader; otherwise half of them do so on purpose."""
+    program: tuple[str, ...] = ()
+    """A program that is the cluster's only client, if there is one."""
 
 
 class Report(msgspec.Struct, kw_only=True):
@@ -69,6 +74,8 @@ class Report(msgspec.Struct, kw_only=True):
     unknown: int
     holders: int
     """The number of times that a lock or an election of ZooKeeper or etcd was won."""
+    exit_codes: list[int]
+    """How each run of the plan's program has ended."""
     wrong: list[str]
     data: str
 
@@ -151,20 +158,31 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
                 raise Stuck("no client gets a lock, although there was no fault")
             await asyncio.sleep(0.1)
         until_s = time.monotonic() + plan.seconds
+        await break_until(lambda: time.monotonic() > until_s)
+
+    async def break_until(over: Callable[[], bool]) -> None:
         names = [name for name in faults.possible if name in (plan.faults or FAULTS)]
-        await faults.run(names, lambda: time.monotonic() > until_s)
+        await faults.run(names, over)
         tell(f"{plan.protocol}: all faults are over; looking at what is left")
 
-    audience = Audience(plan, targets)
-    findings, curtain = audience.findings, None if plan.door == "redis" else audience.curtain
-    faults = Faults(cluster, relay, Random(f"{plan.seed} faults"), plan.slack, curtain)
+    audience, guest = Audience(plan, targets), Guest(plan.program, targets)
+    findings = audience.findings
+    curtain = None if plan.door == "redis" or plan.program else audience.curtain
+    random = Random(f"{plan.seed} faults")
+    faults = Faults(cluster, relay, random, plan.slack, curtain, at_leader=plan.at_leader)
     try:
         cluster.start_all()
         if cluster.gateway is not None:
             await asyncio.to_thread(cluster.gateway.start)
         await faults.whole("its start")
-        tell(f"{plan.protocol}: {len(cluster.ids)} nodes serve {len(audience.clients)} clients")
-        await audience.attend(show())
+        served = plan.program[0] if plan.program else f"{len(audience.clients)} clients"
+        tell(f"{plan.protocol}: {len(cluster.ids)} nodes serve {served}")
+        if plan.program:
+            await asyncio.to_thread(list, cluster.wait_until_served())
+            await guest.attend(plan.seconds, break_until)
+            findings.wrong += [f"{served} ended with code {c}" for c in guest.exit_codes if c]
+        else:
+            await audience.attend(show())
         await _equal(cluster, findings, plan.slack * EQUAL_S)
     except Stuck as error:
         findings.wrong.append(str(error))
@@ -183,6 +201,7 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
         refused=findings.refused,
         unknown=findings.unknown,
         holders=len({(each.name, each.token) for each in findings.tenures}),
+        exit_codes=guest.exit_codes,
         wrong=[*faults.wrong, *findings.wrong],
         data=str(plan.data),
     )

@@ -63,12 +63,15 @@ class Faults:
         random: Random,
         slack: float = 1.0,
         curtain: Curtain | None = None,
+        *,
+        at_leader: bool = False,
     ) -> None:
         """Every step may take `slack` times as long as on a quiet machine.
 
-        Backups are restored only if the clients stand behind a `curtain`.
+        Backups are restored only if the clients stand behind a `curtain`.  With `at_leader`, every
+        fault of one member hits the leader.
         """
-        self.slack, self.curtain = slack, curtain
+        self.slack, self.curtain, self.at_leader = slack, curtain, at_leader
         self.cluster, self.relay, self.random = cluster, relay, random
         self.counts: dict[str, int] = {}
         self.wrong: list[str] = []
@@ -125,14 +128,14 @@ class Faults:
         )
 
     def victim(self) -> int:
-        """Return a node, half of the time a leader, where a fault does most harm."""
+        """Return a node, at least half of the time a leader, where a fault does most harm."""
         leading = [
             id
             for id in self.cluster.ids
             if (status := self.cluster.status(id)) is not None and status.leader == status.node
         ]
-        chosen = leading if leading and self.random.random() < 0.5 else self.cluster.ids
-        return self.random.choice(list(chosen))
+        aimed = leading and (self.at_leader or self.random.random() < 0.5)
+        return self.random.choice(leading if aimed else list(self.cluster.ids))
 
     async def start(self, id: int, **environment: str) -> None:
         """Start node `id`, with additional variables in its environment."""
