@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import signal
 import time
 from collections.abc import Iterator
@@ -177,6 +178,22 @@ def test_a_pause_of_the_members_ends_no_session(cluster: LocalCluster) -> None:
     back = moved(client, cluster, 2)
     time.sleep(1)  # for the members to look at their sessions
     assert moved(back, cluster, 3).session == client.session
+
+
+def test_the_lock_of_a_dead_program_is_freed_while_the_members_restart_in_turn(
+    cluster: LocalCluster,
+) -> None:
+    """On a quiet machine, no member runs for as long as the session lasts."""
+    client, turns = at(cluster, 1), itertools.cycle(cluster.ids)
+    client.do(create("/dead", flags=EPHEMERAL))
+    patiently(lambda: Raw(client.port, 8000, client.session, client.password)).drop()
+
+    def freed_after_a_restart() -> bool:
+        with killed(cluster, id := next(turns)):
+            pass
+        return at(cluster, id)(exists("/dead")).error == -101
+
+    until(freed_after_a_restart)
 
 
 def test_a_member_without_the_others_holds_new_clients_and_lets_its_own_go(

@@ -47,6 +47,7 @@ from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
 from comitia.service.leases import Leases
 from comitia.service.node import host_of
+from comitia.service.recall import Recall
 from comitia.service.replicated import Service
 
 if TYPE_CHECKING:
@@ -125,6 +126,7 @@ class Member:
         machine.guard = Guard(machine)
         self._service = ObjectService(machine)
         self._leases = Leases(self._service, machine)
+        self._recall = Recall(self._service, self._leases.present)
         self._config, self._operated = config, operated
         self._asked: deque[Ask] = deque()  # queries
         self._wanted: deque[Ask] = deque()  # commands
@@ -283,6 +285,7 @@ class Member:
                 if task is not None:
                     task.cancel()
             await asyncio.wait({starting})
+            self._recall.stop()
             self._leases.stop()
             if self._door is not None:
                 self._door.close()
@@ -296,6 +299,8 @@ class Member:
         await host.start(listen)
         self._service.attach(host)
         self._leases.start()
+        if self._config.members:
+            self._service.sync(lambda _: self._recall.start())
         self._service.intake.on_room(self._take)
         self._serving = True
         self._take()

@@ -20,6 +20,7 @@ from comitia.net.operators.guesses import Guesses
 from comitia.service.backend import Served
 from comitia.service.leases import Leases
 from comitia.service.outcome import GivenUp
+from comitia.service.recall import Recall
 from comitia.service.replicated import Service
 
 CATCH_UP_S = 5.0
@@ -58,6 +59,7 @@ class Front:
             self.leases = Leases(application, application.machine)
         self._passwords: list[bytes] = []
         self._guesses = Guesses()
+        self._recall: Recall | None = None
         self._waited = False
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
@@ -107,6 +109,9 @@ class Front:
             self.leases.start()
         if self._waited:
             await self._catch_up()
+        if self.leases is not None and isinstance(self.application, Service):
+            self._recall = Recall(self.application, self.leases.present)
+            self._recall.start()
         for door, at in self._each(listen):
             await door.open(host, at)
 
@@ -125,6 +130,8 @@ class Front:
 
     async def close(self) -> None:
         """Disconnect every client."""
+        if self._recall is not None:
+            self._recall.stop()
         if self.leases is not None:
             self.leases.stop()
         await asyncio.gather(*(door.close() for door in self.doors.values()))  # opened or not

@@ -1,4 +1,4 @@
-"""Questions between members about their clients, which are in no log: subscriptions, say."""
+"""Questions between members about facts that are in no log: their clients' subscriptions, say."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ from comitia.net.application import Hosting
 
 PATIENCE_S = 0.5
 """How long the others may take: a member that hangs is left out."""
-ASKED, TOLD = b"Q", b"A"
-"""The first byte of a question, and of an answer; members of the first version know neither."""
 _TOKEN = 8
 
 Answers = Callable[[list[bytes]], None]
@@ -20,7 +18,12 @@ Answers = Callable[[list[bytes]], None]
 class Inquiries:
     """Questions under way, by their tokens."""
 
-    def __init__(self) -> None:
+    def __init__(self, asked: bytes, told: bytes) -> None:
+        """Questions begin with the byte `asked`, and answers with `told`.
+
+        A member whose version does not know these bytes ignores the messages.
+        """
+        self._asked, self._told = asked, told
         self.answer: Callable[[bytes], bytes] = lambda question: b""
         """Answers the questions of other members, which may know newer features than this one."""
         self._host: Hosting | None = None
@@ -41,7 +44,7 @@ class Inquiries:
         token = self._token.to_bytes(_TOKEN)
         self._open[token] = (others, [], done)
         for member in others:
-            self._host.send_application(member, ASKED + token + question)
+            self._host.send_application(member, self._asked + token + question)
         loop = asyncio.get_running_loop()
         if others:
             loop.call_later(PATIENCE_S, self._close, token)
@@ -57,8 +60,8 @@ class Inquiries:
         """Handle another member's question or answer."""
         assert self._host is not None
         kind, token, text = payload[:1], payload[1 : 1 + _TOKEN], payload[1 + _TOKEN :]
-        if kind == ASKED:
-            self._host.send_application(src, TOLD + token + self.answer(text))
+        if kind == self._asked:
+            self._host.send_application(src, self._told + token + self.answer(text))
         elif token in self._open and src in self._open[token][0]:
             others, answers, _ = self._open[token]
             others.remove(src)
@@ -66,7 +69,6 @@ class Inquiries:
             if not others:
                 self._close(token)
 
-
-def is_inquiry(payload: bytes) -> bool:
-    """Return whether this is a question or answer about clients."""
-    return payload[:1] in (ASKED, TOLD)
+    def takes(self, payload: bytes) -> bool:
+        """Return whether this is one of these questions or answers."""
+        return payload[:1] in (self._asked, self._told)

@@ -35,6 +35,11 @@ AGAIN_MS = 1000
 PAUSE_MS = 1000
 """A member that made no check for this long was paused itself: renewals may be on their way."""
 
+Left = tuple[bytes, int, int]
+"""The name and renewal of a lease, and the milliseconds until the leader may end it."""
+Known = dict[bytes, tuple[int, int, int]]
+"""The leases of one moment: see `Deadlines.known`."""
+
 
 class Deadlines:
     """The ends of leases, by a clock that stands still while this member did."""
@@ -100,6 +105,24 @@ class Deadlines:
         """A lease has ended."""
         self._leases.pop(name, None)
 
+    def known(self) -> Known:
+        """Return the present leases; a renewal replaces a lease's entry by another object."""
+        return dict(self._leases)
+
+    def left(self, most: int) -> list[Left]:
+        """Return the time that leases have left, for another member."""
+        names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
+        found = ((name, self._leases[name]) for name in names)
+        return [(name, renewal, end_ms - self._running_ms) for name, (renewal, _, end_ms) in found]
+
+    def shorten(self, told: Iterable[Left], known: Known) -> None:
+        """Adopt the earlier ends that others have `told`, for leases that are still as `known`."""
+        for name, renewal, left_ms in told:
+            lease, end_ms = self._leases.get(name), self._running_ms + left_ms
+            if lease and lease is known.get(name) and lease[0] == renewal and end_ms < lease[2]:
+                self._leases[name] = known[name] = renewal, lease[1], end_ms
+                heappush(self._order, (end_ms, name))
+
 
 class Leases:
     """Ends the leases of the machine that `service` replicates."""
@@ -129,6 +152,11 @@ class Leases:
     def left_ms(self, name: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed; None if there is none."""
         return self._deadlines.left_ms(name)
+
+    def present(self) -> Deadlines:
+        """Return the deadlines after a check, so that they have the time and all renewals."""
+        self._look()
+        return self._deadlines
 
     def stop(self) -> None:
         """Stop checking."""

@@ -25,7 +25,7 @@ from comitia.net.config import TIMEOUT_MS
 from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
 from comitia.service.expiry import Expiry
 from comitia.service.gathering import RESEND_MS, Gathered
-from comitia.service.inquiries import Inquiries, is_inquiry
+from comitia.service.inquiries import Inquiries
 from comitia.service.measures import Timed
 from comitia.service.outbox import Outbox
 from comitia.service.outcome import Done, NotExecuted, Reason, Unknown
@@ -80,8 +80,10 @@ class Service(Served):
         self._outside = False  # not a member: see `_is_outside`
         self._upgrading = False  # another member may lack features of this one
         self._stopped = False  # for lack of room, some writes are not in batches yet
-        self.inquiries = Inquiries()
+        self.inquiries = Inquiries(b"Q", b"A")
         """Questions between members about their clients."""
+        self.recalls = Inquiries(b"L", b"T")
+        """Questions about the time that leases have left: see `comitia.service.recall`."""
         self.leases: Remaining | None = None
         """Times the leases of the machine, if it keeps any."""
         self._expiry = Expiry(machine, self._move_time)
@@ -94,6 +96,7 @@ class Service(Served):
         self._node, self.member = host.node, host.node.id
         self._outbox.attach(host)
         self.inquiries.attach(host)
+        self.recalls.attach(host)
 
     def detach(self) -> None:
         self._expiry.stop()
@@ -286,8 +289,10 @@ class Service(Served):
         """Handle another member's batch, its message about one of ours, or an inquiry."""
         if not self.member:
             return  # lost, as messages may be
-        if is_inquiry(payload):
+        if self.inquiries.takes(payload):
             self.inquiries.on_message(src, payload)
+        elif self.recalls.takes(payload):
+            self.recalls.on_message(src, payload)
         else:
             self._outbox.on_message(payload)
 
