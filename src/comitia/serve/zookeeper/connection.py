@@ -362,6 +362,9 @@ class Client(Connection):
         if self._awaited:
             self._reply(frame)
             while self._requests[0][1] not in _LOGGED:
+                if self._size > 2 * UNREAD:  # these replies cannot wait until the client reads
+                    self.abort()
+                    return
                 self._reply(self._answer())
         else:
             self._go_on(frame)
