@@ -50,7 +50,7 @@ class Guest:
 
 
 async def _run(words: Sequence[str]) -> int:
-    """Run a program, and leave none of its processes behind; standard output is the report's."""
+    """Run a program, and end its process group with it; standard output is the report's."""
     process = await asyncio.create_subprocess_exec(
         *words, stdin=asyncio.subprocess.DEVNULL, stdout=sys.__stderr__, start_new_session=True
     )
