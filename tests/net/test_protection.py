@@ -23,6 +23,7 @@ OPEN = {"redis": "0.0.0.0:7001", "peer": "10.0.0.1:7101"}
         (OPEN | {"tls": "certs/n1"}, None, False, ["a password:"]),
         (OPEN, "secret", False, ["encryption:"]),
         (OPEN | {"tls": "certs/n1"}, "secret", False, None),
+        ({"zookeeper": "10.0.0.1:2181"}, None, False, ["encryption:", "a password:"]),
         ({"peer": "10.0.0.1:7101"}, None, False, ["encryption:"]),
         ({"peer": "10.0.0.1:7101"}, None, True, None),
         ({"http": "[::]:7201"}, None, True, ["encryption:", "a password:"]),

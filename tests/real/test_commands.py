@@ -74,6 +74,11 @@ def test_up_starts_three_nodes_ctrl_c_stops_them_and_the_data_are_found_again(
     assert all(f"n{id} ✔" in shown for id in (1, 2, 3))  # as they come
     assert re.search(r"raft · leader n\d · term \d", shown)
     assert f"redis 127.0.0.1:{port} {port + 1} {port + 2}" in shown
+    assert f"zookeeper 127.0.0.1:{port + 300} {port + 301} {port + 302}" in shown
+    for at in range(port + 300, port + 303):
+        with socket.create_connection(("127.0.0.1", at), 60) as asking:
+            asking.sendall(b"ruok")
+            assert asking.recv(4, socket.MSG_WAITALL) == b"imok"
     client = redis.Redis(port=port + 1)
     assert client.set("x", "1")
     taken = comitia("up", "--data", str(tmp_path / "other"), "--port", str(port), code=1)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import itertools
 import signal
+import socket
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from replicated_logs import every_log
 from zookeeper_raw import (
     CLOSE,
     DATA,
@@ -19,6 +22,7 @@ from zookeeper_raw import (
     SEQUENTIAL,
     Raw,
     children,
+    connect_frame,
     create,
     exists,
     get,
@@ -33,14 +37,15 @@ from zookeeper_raw import (
 from comitia.cli import main
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.ports import free_block
+from comitia.serve.zookeeper.connection import LEADERLESS_S
 
 pytestmark = pytest.mark.slow
 CONFIG = "/zookeeper/config"
 
 
 @contextlib.contextmanager
-def running(data: Path) -> Iterator[LocalCluster]:
-    made = LocalCluster(data, Ports.free(3), {"timeout_ms": "60000"})
+def running(data: Path, protocol: str = "raft") -> Iterator[LocalCluster]:
+    made = LocalCluster(data, Ports.free(3), {"timeout_ms": "60000", "protocol": protocol})
     made.doors = {"zookeeper": free_block(range(3))}
     try:
         made.start_all()
@@ -119,6 +124,37 @@ def test_the_node_config_lists_the_members_and_tells_when_one_leaves(tmp_path: P
         until(lambda: client(get(CONFIG)).text.splitlines()[:-1] == lines[:2])
 
 
+@every_log
+def test_every_log_carries_sessions_writes_and_watches_through_the_death_of_its_leader(
+    protocol: str, tmp_path: Path
+) -> None:
+    with running(tmp_path, protocol) as cluster:
+        leader, follower, other = roles(cluster)
+        client, watcher = at(cluster, leader), at(cluster, other)
+        request = create("/locks/", flags=EPHEMERAL | SEQUENTIAL)
+        client.do(create("/locks"))
+        client.lose_reply(request)
+        watcher.do(get(lock := "/locks/0000000000", watch=True))
+        with killed(cluster, leader):
+            back = moved(client, cluster, follower)
+            assert back(request).text == lock
+            assert back.do(put("/locks", b"new"), get("/locks"))[1].text == "new"
+            assert watcher(get("/locks")).text == "new"  # on the connection that it had before
+        patiently(lambda: Raw(client.port, 1000, client.session, client.password)).drop()
+        assert watcher.hear().event == (DELETED, lock)
+        assert [at(cluster, id)(children("/locks")).names for id in cluster.ids] == [[]] * 3
+
+
+def test_the_leader_tells_exporters_how_many_follow_it(cluster: LocalCluster) -> None:
+    def leader_tells(count: int) -> bool:
+        told = said(cluster.door("zookeeper", roles(cluster)[0]), b"mntr").decode()
+        return f"zk_learners\t{count}\nzk_synced_followers\t{count}\n" in told
+
+    until(lambda: leader_tells(2))
+    with killed(cluster, roles(cluster)[1]):
+        until(lambda: leader_tells(1))
+
+
 def test_a_session_moves_to_another_member_and_the_first_lets_it_go(cluster: LocalCluster) -> None:
     client = at(cluster, 1)
     client.do(create("/moves", flags=EPHEMERAL))
@@ -153,6 +189,46 @@ def test_a_member_that_fell_behind_shows_nothing_old_and_sends_no_client_away(
     assert moved(writer, cluster, leader)(get("/news")).text == "new"
 
 
+def test_a_member_that_lags_behind_a_client_lets_it_wait(cluster: LocalCluster) -> None:
+    leader, follower, _ = roles(cluster)
+    client = at(cluster, leader)
+    with ThreadPoolExecutor(1) as thread:
+        with paused(cluster, follower):
+            client.do(create("/ahead"), *[put("/ahead", bytes(100_000))] * 100)
+            began_s = time.monotonic()
+            coming = thread.submit(client.again, cluster.door("zookeeper", follower))
+            wait([coming], timeout=0.2)  # the request is there when the member wakes
+        if coming.exception():  # on a busy machine, it may find no leader for seconds
+            assert time.monotonic() - began_s > LEADERLESS_S
+    back = moved(client, cluster, follower) if coming.exception() else coming.result()
+    assert back(exists("/ahead")).stat.version == 100
+
+
+def test_a_late_request_for_a_session_costs_its_client_one_connection(
+    cluster: LocalCluster,
+) -> None:
+    """ZOOKEEPER-710 and 2886: the client has given up on a member that was only slow."""
+    leader, slow, other = roles(cluster)
+    client = at(cluster, leader)
+    with socket.socket() as late:
+        with paused(cluster, slow):
+            late.connect(("127.0.0.1", cluster.door("zookeeper", slow)))
+            late.sendall(connect_frame(client.timeout_ms, client.session, client.password))
+            client = moved(client, cluster, other)
+        assert client.is_closed()
+        client = moved(client, cluster, other)
+        assert client(create("/late", flags=EPHEMERAL, operation=15)).stat.owner == client.session
+
+
+def test_a_lone_client_of_a_follower_gets_all_replies_to_syncs_and_reads(
+    cluster: LocalCluster,
+) -> None:
+    """ZOOKEEPER-4537."""
+    client = at(cluster, roles(cluster)[1])
+    for _ in range(100):
+        assert len(client.do(*[sync(), get("/")] * 100)) == 200
+
+
 def test_an_ephemeral_node_stays_gone_when_a_member_dies_as_its_session_closes(
     cluster: LocalCluster,
 ) -> None:
@@ -178,6 +254,41 @@ def test_a_pause_of_the_members_ends_no_session(cluster: LocalCluster) -> None:
     back = moved(client, cluster, 2)
     time.sleep(1)  # for the members to look at their sessions
     assert moved(back, cluster, 3).session == client.session
+
+
+def test_a_leader_that_wakes_from_a_long_pause_ends_no_session_that_went_elsewhere(
+    cluster: LocalCluster,
+) -> None:
+    leader, follower, _ = roles(cluster)
+    client = at(cluster, leader)
+    client.do(create("/elsewhere", flags=EPHEMERAL))
+    client = patiently(lambda: Raw(client.port, 10_000, client.session, client.password))
+
+    def live(seconds: float, id: int) -> None:
+        until_s = time.monotonic() + seconds
+        while time.monotonic() < until_s:
+            assert moved(client, cluster, id).session == client.session
+            time.sleep(0.2)
+
+    with paused(cluster, leader):
+        live(12, follower)
+    live(1, leader)
+    assert at(cluster, leader)(exists("/elsewhere")).stat.owner == client.session
+
+
+def test_a_new_leader_gives_a_silent_session_no_new_time(cluster: LocalCluster) -> None:
+    """On a quiet machine, no member leads for as long as the session lasts."""
+    client, watcher = at(cluster, 1), at(cluster, 2)
+    client.do(create("/silent", flags=EPHEMERAL))
+    patiently(lambda: Raw(client.port, 3000, client.session, client.password)).drop()
+
+    def ended_after_an_election() -> bool:
+        leader, follower, _ = roles(cluster)
+        words = ["leader", "transfer", f"n{follower}", f"--node={cluster.http(leader)}"]
+        CliRunner().invoke(main, words)  # it may meet another election
+        return watcher(exists("/silent")).error == -101
+
+    until(ended_after_an_election)
 
 
 def test_the_lock_of_a_dead_program_is_freed_while_the_members_restart_in_turn(

@@ -5,10 +5,13 @@ Those that need several members are in `test_zookeeper_members.py`.
 
 from __future__ import annotations
 
+import queue
 import threading
 from pathlib import Path
 
 import pytest
+from kazoo.client import KazooClient
+from kazoo.protocol.states import WatchedEvent
 from zookeeper_member import Alone
 from zookeeper_raw import (
     CHILDREN,
@@ -17,6 +20,7 @@ from zookeeper_raw import (
     DATA,
     DELETED,
     EPHEMERAL,
+    PATIENCE_S,
     PING,
     SEQUENTIAL,
     Raw,
@@ -40,6 +44,7 @@ from zookeeper_raw import (
 )
 
 from comitia.machines.zookeeper.records import STAT
+from comitia.service.backend import nobody
 
 
 def test_a_client_whose_session_has_ended_gets_no_new_one_silently(client: Raw) -> None:
@@ -145,13 +150,19 @@ def test_the_newest_connection_has_the_session(client: Raw, top: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_session_with_megabytes_of_paths_ends(client: Raw, other: Raw, top: str) -> None:
+def test_a_session_with_megabytes_of_paths_ends_and_the_member_starts_again(tmp_path: Path) -> None:
     """ZOOKEEPER-4306 and 2101."""
-    step = create(f"{top}/{'n' * 100}", flags=EPHEMERAL | SEQUENTIAL)
-    client.do(*[multi(*[step] * 5000)] * 10)
-    assert other(exists(top)).stat.children == 50_000
-    client.do(CLOSE)
-    assert other(exists(top)).stat.children == 0
+    step = create(f"/top/{'n' * 100}", flags=EPHEMERAL | SEQUENTIAL)
+    with Alone(tmp_path) as alone:
+        client, other = Raw(alone.port), Raw(alone.port)
+        client.do(create("/top"), *[multi(*[step] * 5000)] * 10)
+        assert other(exists("/top")).stat.children == 50_000
+        client.do(CLOSE)
+        emptied = other(exists("/top")).stat
+        assert (emptied.children, emptied.cversion) == (0, 100_000)
+        alone.stop()
+        alone.start()
+        assert patiently(other.again)(exists("/top")).stat == emptied
 
 
 def test_watches_may_take_four_mebibytes_and_other_requests_one(client: Raw, top: str) -> None:
@@ -218,6 +229,16 @@ def test_a_lone_client_gets_all_replies_to_syncs_and_reads_sent_ahead(
     sending.join()
 
 
+@pytest.mark.slow
+def test_no_sync_and_no_read_of_a_lone_client_waits_for_a_timer(tmp_path: Path) -> None:
+    """ZOOKEEPER-4537: there only a later request, or the time, made the server go on."""
+    with Alone(tmp_path) as alone:
+        client = Raw(alone.port)
+        with alone.without_timers():
+            for _ in range(10_000):
+                assert client.do(sync(), get("/"))[0].text == "/"
+
+
 @pytest.mark.parametrize("xid", [-1, -2, -4, -8, -(1 << 31)])
 def test_the_operation_decides_and_not_the_xid(client: Raw, top: str, xid: int) -> None:
     """VoltDB PR 5223."""
@@ -232,6 +253,33 @@ def test_events_name_the_whole_path_also_of_reserved_nodes(client: Raw) -> None:
     client.do(get("/zookeeper/config", watch=True), get("/zookeeper/quota", watch=True))
     client.do(put("/zookeeper/quota"))
     assert client.told() == [(DATA, "/zookeeper/quota")]
+
+
+def test_a_client_with_a_chroot_can_tell_its_own_config_from_that_of_the_cluster(
+    tmp_path: Path,
+) -> None:
+    """ZOOKEEPER-4742 and 4601.  Clients add their chroot to every path but that of the members."""
+    theirs, mine = "/zookeeper/config", "/app/zookeeper/config"
+    with Alone(tmp_path) as alone:
+        client, heard = Raw(alone.port), queue.Queue[WatchedEvent]()
+        client.do(create("/app"), create("/app/zookeeper"), create(mine))
+        before = client.do(get(theirs, watch=True), get(mine, watch=True))[0].zxid
+        rooted = KazooClient(f"127.0.0.1:{alone.port}/app", timeout=600)
+        rooted.start(PATIENCE_S)
+        try:
+            rooted.get(theirs, watch=heard.put)
+            members = [b"CONFIG", fields(-1), b"server.9=elsewhere:1:0:participant\n"]
+            alone.inside(lambda: alone.door.backend.write([members], 64, nobody))
+            assert client.hear().event == (DATA, theirs)
+            client.do(delete(mine))
+            assert client.told() == [(DELETED, mine)]
+            assert heard.get(timeout=PATIENCE_S) == ("DELETED", "CONNECTED", theirs)
+        finally:
+            rooted.stop()
+            rooted.close()
+        back = client.again()
+        back.do(set_watches(before, data=[theirs, mine]))
+        assert sorted(back.events) == [(DELETED, mine), (DATA, theirs)]
 
 
 def test_only_exists_watches_a_missing_node(client: Raw, top: str) -> None:

@@ -70,6 +70,13 @@ def test_a_reply_precedes_the_events_of_later_writes_in_its_batch(
     assert [client.hear().xid, client.hear().event] == [client.xid, (DATA, top)]
 
 
+def test_a_multi_with_a_step_that_belongs_in_none_has_no_effect(client: Raw, top: str) -> None:
+    """RaftKeeper 399."""
+    steps = get(top), sync(), (99, b""), multi(put(top))
+    assert [client(multi(put(top), step)).error for step in steps] == [-5] * 4
+    assert client(exists(top)).stat.version == 0
+
+
 def test_requests_may_come_byte_by_byte_and_with_the_first_frame(alone: Alone, top: str) -> None:
     frames = fields(fields(1, 5) + put(top, b"x")[1], fields(2, -11))
     for size in (1, 1000):
@@ -164,6 +171,42 @@ def test_a_client_that_does_not_read_makes_the_member_hold_little(
     other.do(sync())
     assert alone.inside(connection._transport.get_write_buffer_size) < 2 * (PIECE + 1_000_000)
     assert all(len(client.reply().body) > 1_000_000 for _ in range(200))
+
+
+def test_a_client_that_does_not_read_its_events_is_disconnected(
+    alone: Alone, client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.service.connection.UNREAD", 1 << 20)
+    path = f"{top}/{'n' * 100_000}"
+    client.do(create(path), add_watch(path))
+    connection = served(alone, client)
+    until(lambda: other.do(*[put(path)] * 10) and connection._transport is None)
+    assert client.again().session == client.session
+
+
+def test_large_replies_between_writes_end_the_connection_before_they_fill_the_memory(
+    client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch, alone: Alone
+) -> None:
+    monkeypatch.setattr("comitia.serve.zookeeper.connection.UNREAD", 1 << 20)
+    client.do(put(top, bytes(1_000_000)))
+    connection = served(alone, client)
+    answered = connection.received
+    data = client.frames([create(f"{top}/a"), *[get(top)] * 30, create(f"{top}/b")])
+    alone.inside(lambda: connection.data_received(data))
+    assert client.is_closed()
+    assert connection.received - answered == 4
+
+
+def test_a_member_closes_connections_beyond_its_limit(tmp_path: Path) -> None:
+    with Alone(tmp_path) as alone:
+        alone.door.max_clients = 2
+        first, second = Raw(alone.port), Raw(alone.port)
+        with pytest.raises(ConnectionError):
+            Raw(alone.port)
+        first.do(sync())
+        second.do(CLOSE)
+        until(lambda: len(alone.door.connections) == 1)
+        assert b"zk_connection_rejected\t1\n" in said(alone.port, b"mntr")
 
 
 def test_a_member_says_nothing_until_the_session_is_renewed(
@@ -277,6 +320,7 @@ def test_the_words_of_four_letters(alone: Alone, client: Raw, top: str) -> None:
         b"dump": f"{client.session:#x}:\n\t{top}/e\n",
         b"wchs": "Total watches:",
         b"wchc": f"{client.session:#x}\n\t{top}\n",
+        b"wchp": f"{top}\n\t{client.session:#x}\n",
     }.items():
         assert part in said(alone.port, word).decode()
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,16 @@ class Alone:
             return act()
 
         return self._wait(call())
+
+    @contextmanager
+    def without_timers(self) -> Iterator[None]:
+        """Stop the clock of the member's loop: whatever waits for a time waits for ever."""
+        now_s = self._loop.time()
+        self._loop.time = lambda: now_s  # type: ignore[method-assign]
+        try:
+            yield
+        finally:
+            del self._loop.time
 
     def start(self) -> None:
         fronts = front_of(PROTOCOL, timeout_ms=self.config.timeout_ms)

@@ -10,11 +10,13 @@ import platform
 import resource
 from collections.abc import Callable, Iterable, Iterator
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
+from comitia.net.operators.health import trouble
 from comitia.serve.zookeeper.renewals import LEAST_TIMEOUT_MS, MOST_TIMEOUT_MS
 
 if TYPE_CHECKING:
+    from comitia.net.host import Host
     from comitia.serve.zookeeper.connection import Client
     from comitia.serve.zookeeper.door import Door
 
@@ -84,7 +86,21 @@ def _figures(door: Door) -> dict[str, object]:
         "open_file_descriptor_count": len(os.listdir("/dev/fd")),
         "max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
     }
+    if found["server_state"] == "leader":
+        found |= _followers(cast("Host", door.host))
     return found
+
+
+def _followers(host: Host) -> dict[str, int]:
+    """Return the figures of a leader, by which alerts and Solr judge the whole ensemble."""
+    voters, learners = {*host.view.voters} - {host.id}, {*host.view.learners}
+    synced = {id for id in voters | learners if trouble(host, id) is None}
+    return {
+        "learners": len((voters | learners).intersection(host.links.connected)),
+        "synced_followers": len(synced & voters),
+        "synced_observers": len(synced & learners),
+        "pending_syncs": 0,
+    }
 
 
 def _mntr(door: Door) -> Iterator[str]:
@@ -163,6 +179,16 @@ def _wchc(door: Door) -> Iterator[str]:
         yield from (f"\t{_text(path)}" for path in sorted({path for _, path in held}))
 
 
+def _wchp(door: Door) -> Iterator[str]:
+    watchers: dict[bytes, set[bytes]] = {}
+    for client, held in door.watches.held.items():
+        for _, path in held:
+            watchers.setdefault(path, set()).add(client.session)
+    for path, sessions in sorted(watchers.items()):
+        yield _text(path)
+        yield from (f"\t0x{session.hex()}" for session in sorted(sessions))
+
+
 _PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
     b"mntr": _mntr,
     b"srvr": _srvr,
@@ -176,6 +202,7 @@ _PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
     b"envi": _envi,
     b"dump": _dump,
     b"wchc": _wchc,
+    b"wchp": _wchp,
 }
 """These words show clients, paths or the machine, and cannot carry a password."""
 
