@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -89,6 +90,11 @@ def test_up_starts_three_nodes_ctrl_c_stops_them_and_the_data_are_found_again(
     assert "--nodes 3" in other
     process, _ = up(tmp_path / "data", port)
     assert redis.Redis(port=port + 2).get("x") == b"1"
+    for at in range(port + 400, port + 403):
+        etcd = http.client.HTTPConnection("127.0.0.1", at, timeout=60)
+        etcd.request("POST", "/v3/maintenance/status", "{}")
+        assert json.load(etcd.getresponse())["header"]["member_id"] == str(at - port - 399)
+        etcd.close()
     assert "stopped" in down(process)
 
 
