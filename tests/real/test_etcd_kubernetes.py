@@ -1,5 +1,6 @@
 """The control plane of Kubernetes on three members, whose leader is killed again and again.
 
+The members have TLS and a password, and the API server has a certificate, as in docs/etcd.md.
 It needs the programs of conda-forge's package kubernetes-server on the PATH.
 """
 
@@ -22,13 +23,17 @@ from threading import Event
 from typing import Any
 
 import pytest
+from processes import comitia
 
 from comitia.net.local import LocalCluster, Ports
+from comitia.net.operators.remote import entry
+from comitia.net.peers.certificates import trusting
 from comitia.net.ports import free_block, free_ports
 
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 PATIENCE_S = 300
 BETWEEN_KILLS_S = 3
+CLIENT = "certs/kube-apiserver"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 
 pytestmark = [
@@ -51,12 +56,13 @@ class Kubernetes(ExitStack):
     def __init__(self, folder: Path) -> None:
         super().__init__()
         self.folder, self.port = folder, free_ports(1)[0]
-        trusting = ssl.create_default_context()  # the server makes its own certificate
-        trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trusting)
+        tls = ssl.create_default_context()  # the server makes its own certificate
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)
         self._open = urllib.request.build_opener(*handlers).open
 
     def start(self, endpoints: list[str]) -> None:
+        """Start the API server."""
         subprocess.run(["openssl", "genrsa", "-out", "key", "2048"], cwd=self.folder, check=True)
         (self.folder / "tokens").write_text("sesame,tester,1,system:masters\n")
         server = {"server": f"https://127.0.0.1:{self.port}", "insecure-skip-tls-verify": True}
@@ -69,12 +75,17 @@ class Kubernetes(ExitStack):
         (self.folder / "config").write_text(json.dumps(config))
         self._run(
             f"""kube-apiserver --etcd-servers={",".join(endpoints)} --etcd-compaction-interval=5s
+            --etcd-cafile={CLIENT}/ca.crt --etcd-certfile={CLIENT}/tls.crt
+            --etcd-keyfile={CLIENT}/tls.key
             --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={self.port}
             --endpoint-reconciler-type=none --cert-dir=. --token-auth-file=tokens
             --service-account-issuer=https://127.0.0.1 --service-account-key-file=key
             --service-account-signing-key-file=key --service-cluster-ip-range=10.0.0.0/24"""
         )
         until(lambda: self.call("GET", "/api/v1/namespaces/kube-node-lease")[0] == 200, "the API")
+
+    def control(self) -> None:
+        """Start the controller manager and the scheduler."""
         for program in PROGRAMS[1:]:
             self._run(f"{program} --kubeconfig=config --secure-port=0")
 
@@ -111,8 +122,10 @@ class Kubernetes(ExitStack):
 
 
 @contextmanager
-def killing_leaders(cluster: LocalCluster) -> Iterator[list[int]]:
-    """Yield the list of the members that were killed so far."""
+def killing_leaders(
+    cluster: LocalCluster, spared: int | None = None, gently: bool = False
+) -> Iterator[list[int]]:
+    """Yield the list of the members that were killed so far; `spared` hands over instead."""
     killed: list[int] = []
     enough = Event()
 
@@ -120,6 +133,14 @@ def killing_leaders(cluster: LocalCluster) -> Iterator[list[int]]:
         while not enough.wait(BETWEEN_KILLS_S):
             leader = cluster.leader()
             assert leader is not None
+            if leader == spared:
+                access = "--tls", f"{cluster.data}/certs", "--password-file", f"{cluster.data}/word"
+                successor = f"n{leader % 3 + 1}"
+                comitia("leader", "transfer", successor, "--node", cluster.http(leader), *access)
+                continue
+            if gently:
+                cluster.processes[leader].terminate()
+                cluster.processes[leader].wait()
             cluster.kill(leader)
             killed.append(leader)
             cluster.start(leader)
@@ -135,8 +156,15 @@ def killing_leaders(cluster: LocalCluster) -> Iterator[list[int]]:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    made = LocalCluster(tmp_path, Ports.free(3))
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalCluster]:
+    certificates, password = tmp_path / "certs", tmp_path / "word"
+    comitia("tls", "init", str(certificates), *(f"n{id}=127.0.0.1" for id in (1, 2, 3)))
+    comitia("tls", "client", str(certificates), "kube-apiserver")
+    password.write_text("sesame\n")
+    monkeypatch.setattr(entry, "tls", trusting(certificates))
+    monkeypatch.setattr(entry, "password", "sesame")
+    settings = {"tls": str(certificates), "password_file": str(password), "timeout_ms": "7000"}
+    made = LocalCluster(tmp_path, Ports.free(3), settings)
     made.doors = {"etcd": free_block(range(3))}
     try:
         made.start_all()
@@ -146,10 +174,17 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
         made.stop()
 
 
-def stored_keys(endpoint: str) -> list[bytes]:
+def endpoints_of(cluster: LocalCluster) -> list[str]:
+    return [f"https://127.0.0.1:{cluster.door('etcd', id)}" for id in cluster.ids]
+
+
+def stored_keys(endpoint: str, certificate: Path) -> list[bytes]:
+    tls = ssl.create_default_context(cafile=certificate / "ca.crt")
+    tls.load_cert_chain(certificate / "tls.crt", certificate / "tls.key")
     every = b64encode(b"\0").decode()
     body = json.dumps({"key": every, "range_end": every, "keys_only": True}).encode()
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)
+    opener = urllib.request.build_opener(*handlers)
     with opener.open(f"{endpoint}/v3/kv/range", body, PATIENCE_S) as answer:
         return [b64decode(each["key"]) for each in json.load(answer)["kvs"]]
 
@@ -157,7 +192,7 @@ def stored_keys(endpoint: str) -> list[bytes]:
 def test_a_deployment_gets_its_pods_and_its_namespace_disappears(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
-    endpoints = [f"http://127.0.0.1:{cluster.door('etcd', id)}" for id in cluster.ids]
+    endpoints = endpoints_of(cluster)
     room = {"pods": "100", "cpu": "8", "memory": "8Gi"}
     node = {"metadata": {"name": "worker"}, "status": {"allocatable": room, "capacity": room}}
     pod = {
@@ -171,6 +206,7 @@ def test_a_deployment_gets_its_pods_and_its_namespace_disappears(
 
     with Kubernetes(tmp_path) as kubernetes:
         kubernetes.start(endpoints)
+        kubernetes.control()
         do, node_leases = kubernetes.do, LEASES.format("kube-node-lease")
         renewals: dict[str, set[str]] = {program: set() for program in PROGRAMS[1:]}
 
@@ -198,6 +234,23 @@ def test_a_deployment_gets_its_pods_and_its_namespace_disappears(
             do("DELETE", "/api/v1/namespaces/shop")
             until(lambda: kubernetes.call("GET", "/api/v1/namespaces/shop")[0] == 404, "its end")
         for endpoint in endpoints:
-            keys = stored_keys(endpoint)
+            keys = stored_keys(endpoint, tmp_path / CLIENT)
             assert b"/registry/minions/worker" in keys
             assert not [key for key in keys if b"shop" in key.split(b"/")]
+
+
+@pytest.mark.parametrize("gently", [False, True], ids=["another is killed", "any is stopped"])
+def test_no_request_fails_unless_its_own_member_is_killed(
+    cluster: LocalCluster, tmp_path: Path, gently: bool
+) -> None:
+    maps, names = "/api/v1/namespaces/kube-node-lease/configmaps", []
+    with Kubernetes(tmp_path) as kubernetes:
+        kubernetes.start(endpoints_of(cluster)[: 3 if gently else 1])
+        with killing_leaders(cluster, None if gently else 1, gently) as killed:
+            deadline_s = time.monotonic() + PATIENCE_S
+            while len(killed) < 4:
+                assert time.monotonic() < deadline_s, "waited in vain for the kills"
+                names.append(f"m{len(names):06d}")
+                status, answer = kubernetes.call("POST", maps, {"metadata": {"name": names[-1]}})
+                assert status == 201, answer
+        assert [each["metadata"]["name"] for each in kubernetes.do("GET", maps)["items"]] == names
