@@ -53,8 +53,13 @@ def _as_it_is(commands: object) -> msgspec.Raw:
     return msgspec.Raw(commands.encoded())
 
 
-encode_batch = msgspec.msgpack.Encoder(enc_hook=_as_it_is).encode
+_encode = msgspec.msgpack.Encoder(enc_hook=_as_it_is).encode
 _decode = msgspec.msgpack.Decoder(Batch).decode
+
+
+def encode_batch(batch: Batch | Sealed) -> bytes:
+    """Return `batch` as a value of the log: a copy, because msgspec reserves up to half more."""
+    return bytes(memoryview(_encode(batch)))
 
 
 def decode_batch(value: bytes) -> Batch | None:
