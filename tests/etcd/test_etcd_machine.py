@@ -323,3 +323,24 @@ def test_an_import_appears_at_once_and_survives_a_snapshot_between_its_parts():
     begun.restore(machine.snapshot())
     assert listed(begun, revision=20)["kvs"] == [second, first]
     assert listed(begun)["kvs"] == [second]
+
+
+def test_a_snapshot_passes_over_newer_keys_a_page_at_a_time(monkeypatch):
+    monkeypatch.setattr(store, "PAGE", 4)
+    machine, twin = Etcd(), Etcd()
+    for key in (b"a", b"gone", b"z"):
+        do(machine, b"PUT", key=key)
+    do(machine, b"DELETE", key=b"gone")
+    machine.store.compact(5)
+    for number in range(40):
+        do(machine, b"PUT", key=b"new %d" % number)
+    asked, at = [], machine.store.at
+    monkeypatch.setattr(machine.store, "at", lambda *what: asked.append(what) or at(*what))
+    chunks = []
+    for chunk in machine.snapshot():
+        assert len(asked) <= 2 * store.PAGE
+        asked.clear()
+        chunks.append(chunk)
+    twin.restore(chunks)
+    assert twin.digest() == machine.digest()
+    assert all(twin.store.at(key, 4) for key in (b"a", b"gone", b"z"))

@@ -71,7 +71,10 @@ class Machine(Protocol):
         """Return 32 bytes that are equal for equal states and for no others."""
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state as it is now, in chunks, while `apply` goes on; one at a time."""
+        """Return the state as it is now, in chunks, while `apply` goes on; one at a time.
+
+        An empty chunk is no part of the state: it means that the next one is not ready yet.
+        """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""

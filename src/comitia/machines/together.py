@@ -201,7 +201,7 @@ def resumed(
         if isinstance(machine, Resuming):
             machine.restore(own)
             machine.resume(time_ms)
-            own = machine.snapshot()
+            own = filter(None, machine.snapshot())
         yield MARK + name
         yield from map(_escaped, own)
 

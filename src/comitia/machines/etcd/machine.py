@@ -421,6 +421,9 @@ def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:
     chunk: list[Record] = []
     size = 0
     for each in records:
+        if not each:
+            yield b""  # the next chunk is not ready yet
+            continue
         chunk.append(each)
         size += len(each)
         if size >= CHUNK or len(chunk) >= PAGE:

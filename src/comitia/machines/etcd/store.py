@@ -101,7 +101,8 @@ class Store:
         found = self.live.get(key)
         if found is not None and mod_of(found) <= revision:
             return found
-        older = self._older.get(key, ())
+        if (older := self._older.get(key)) is None:
+            return None
         place = bisect_right(older, revision, key=mod_of)
         return older[place - 1] if place and not is_deletion(older[place - 1]) else None
 
@@ -272,6 +273,11 @@ class Store:
         self._copies.add(made)
         return made
 
+    def page(self, begin: bytes) -> list[bytes]:
+        """Return the next keys from `begin` on that exist, or have a history."""
+        live, gone = (_between(keys, begin, EVERYTHING) for keys in (self._order, self._gone))
+        return sorted([*islice(live, PAGE), *islice(gone, PAGE)])[:PAGE]
+
     def load(self, records: Iterable[Record]) -> None:
         """Add keys that existed at `floor`."""
         for each in records:
@@ -299,11 +305,14 @@ class Copy:
         self._store, self.floor, self.revision = store, store.floor, store.revision
 
     def keys(self, revision: int) -> Iterator[Record]:
-        """Yield the records of all keys at `revision`, by key."""
-        begin = b""
-        while page := list(islice(self._store.records(begin, EVERYTHING, revision), PAGE)):
-            yield from page
-            begin = key_of(page[-1]) + b"\0"
+        """Yield the records of all keys at `revision`, by key.
+
+        An empty record stands for a page of keys that did not exist then: the reader may pause.
+        """
+        store, begin = self._store, b""
+        while keys := store.page(begin):
+            yield from list(filter(None, map(store.at, keys, repeat(revision)))) or (b"",)
+            begin = keys[-1] + b"\0"
 
     def history(self) -> Iterator[Record]:
         """Yield the records of all events after `floor`, in order."""

@@ -255,7 +255,7 @@ async def keep(nodes: Collection[Node], protocol: Protocol, cluster: str, direct
 
 def _write(writer: SnapshotWriter, chunks: Iterator[bytes]) -> None:
     try:
-        for chunk in chunks:
+        for chunk in filter(None, chunks):
             writer.add(chunk)
         writer.finish()
     except BaseException:

@@ -122,7 +122,7 @@ class Maintenance:
         newest, compacted = store.revision, store.compacted or -1
         for count, record in enumerate(store.copy().keys(revision if revision > 0 else newest)):
             crc = zlib.crc32(record, crc)
-            if not count % PAGE:
+            if not record or not count % PAGE:
                 await asyncio.sleep(0)
         return newest, number(2, crc) + number(3, compacted if call.method.name == "HashKV" else 0)
 
