@@ -1,12 +1,17 @@
-"""How the chunks of a snapshot are spread over time."""
+"""When snapshots are taken, and how their chunks are spread over time."""
 
 from __future__ import annotations
 
 import asyncio
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from comitia.net.disk import compaction
+from comitia.protocols import load
 
 
 def taken(monkeypatch: pytest.MonkeyPatch, chunks: list[bytes], each_s: float) -> list[object]:
@@ -40,3 +45,65 @@ def test_small_chunks_come_together_and_large_ones_alone(monkeypatch: pytest.Mon
 
 def test_what_is_not_there_yet_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     assert taken(monkeypatch, [b"a", b"", b"b"], 0) == [[b"a"], compaction.WAIT_S, [b"b"]]
+
+
+@pytest.mark.parametrize(
+    ("longest_s", "sizes"),
+    [(compaction.SLICE_S, [1] * 13), (0.0045, [1, 5, 5, 2]), (1, [1, 11, 1])],
+)
+def test_a_slice_grows_with_the_turns_between_if_it_may(
+    monkeypatch: pytest.MonkeyPatch, longest_s: float, sizes: list[int]
+) -> None:
+    now_s = 0.0
+
+    def made() -> Iterator[bytes]:
+        nonlocal now_s
+        for _ in range(13):
+            now_s += 0.001
+            yield b"a"
+
+    async def long_turn(seconds: float) -> None:
+        nonlocal now_s
+        now_s += seconds + 0.0315
+
+    async def take() -> list[int]:
+        return [len(some) async for some in compaction.paced(made(), 3, lambda: now_s, longest_s)]
+
+    monkeypatch.setattr(compaction.asyncio, "sleep", long_turn)
+    monkeypatch.setattr(compaction, "time", SimpleNamespace(monotonic=lambda: now_s))
+    assert asyncio.run(take()) == sizes
+
+
+def test_work_without_a_chunk_yet_is_followed_by_the_usual_pause(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert taken(monkeypatch, [b"", b"a"], 0.001) == [0.003, [b"a"], 0.003]
+
+
+@pytest.mark.parametrize(
+    ("size_mib", "grown_mib", "cost_s", "begun"),
+    [
+        (200, 40, 0, None),
+        (200, 70, 0, "brisk"),
+        (200, 70, 1000, None),
+        (200, 310, 1000, "gentle"),
+        (10, 60, 0, None),
+        (10, 100, 0, "gentle"),
+    ],
+)
+def test_the_snapshot_of_a_large_state_comes_early_if_it_is_cheap(
+    tmp_path: Path, size_mib: int, grown_mib: int, cost_s: float, begun: str | None
+) -> None:
+    host = SimpleNamespace(
+        node=load("raft").make(1, (1,)),
+        storage=SimpleNamespace(written_bytes=grown_mib << 20),
+        applied=2,
+        snapshot_slot=1,
+    )
+    seen = []
+    cutting = compaction.Compaction(host, tmp_path)
+    cutting.begin = lambda brisk: seen.append("brisk" if brisk else "gentle")
+    cutting.taken, cutting._size = 1, size_mib << 20
+    cutting._plan(0, time.monotonic(), cost_s)
+    cutting.consider()
+    assert seen == ([begun] if begun else [])

@@ -233,7 +233,7 @@ class Member:
         self._loop.set_exception_handler(self._on_error)
         config = self._config
         host = self._host = self._assembled()
-        host.compaction.log_bytes = LOG_BYTES
+        host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
         host.storage.paces_threads = False
         async with contextlib.AsyncExitStack() as opened:
             opened.push_async_callback(self._part)

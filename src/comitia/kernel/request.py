@@ -57,7 +57,10 @@ class Compact(Request):
     Not if the state did not result from these entries: every such member then needs the snapshot.
     """
     digest: bytes = b""
-    """The digest of the snapshot, equal on all members that have applied the same values."""
+    """The digest of the snapshot, equal on all members that have applied the same values.
+
+    It may be empty unless the protocol `keeps`, or its members may lie.
+    """
 
 
 class Reconfigure(Request):

@@ -2,17 +2,22 @@
 
 The application gives its state one chunk at a time, with pauses that are at least as long as the
 work, and a thread syncs the file, so that no turn waits for it.
+
+Memory holds the log as well as the state.  So the snapshot of a large state comes early if it costs
+little time, and is then *brisk*: it gets its share of the time however long the clients' turns are.
+Under a load that leaves no time for this, clients come first, and the log grows longer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.laggards import Laggards
@@ -25,16 +30,24 @@ from comitia.net.memory import give_back
 if TYPE_CHECKING:
     from comitia.net.condition import Condition
 
+T = TypeVar("T")
+
 LOG_BYTES = 64 << 20
 """The log is cut when it has grown by this much, or by the size of the last snapshot."""
+EARLY_BYTES, EARLY_PART = 32 << 20, 1 / 4
+"""After a snapshot of at least this size, it is cut early: when it has grown by as much, and by
+this part of that snapshot, ...
+"""
+CHEAP = 1 / 8
+"""... if snapshots then take no more than this part of the time."""
 KEPT = 4
 """While a member catches up, the log may grow to this many times as much before it is cut."""
 QUIET_S, QUIET_BYTES = 10.0, 1 << 20
 """If clients have written less than this for so long, they pause: a good moment to cut the log."""
 REST_BYTES = 8 << 20
 """This happens after so many applied bytes, or an eighth of the last snapshot."""
-SLICE_S = 0.0005
-"""How long chunks are made without a pause."""
+SLICE_S, BRISK_S = 0.0005, 0.01
+"""How long chunks are made without a pause: usually, and at most in a brisk snapshot."""
 PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.1
 WAIT_S = 0.01
 """The pause when the application has no further chunk yet."""
@@ -56,16 +69,20 @@ async def paced(
     chunks: Iterator[bytes],
     share: float = IDLE_SHARE,
     clock: Callable[[], float] = time.monotonic,
+    longest_s: float = SLICE_S,
 ) -> AsyncIterator[list[bytes]]:
     """Yield `chunks`, some at a time, with pauses that leave the loop's time to clients: `share`
     times the duration by `clock`, which may or may not include the time of the reader.
+
+    If long turns prolong a pause, the next slice grows in proportion, up to `longest_s`.
     """
+    slice_s = SLICE_S
     while True:
         before_s = clock()
         some: list[bytes] = []
         while chunk := next(chunks, None):
             some.append(chunk)
-            if clock() - before_s > SLICE_S:
+            if clock() - before_s > slice_s:
                 break
         if some:
             yield some
@@ -73,7 +90,30 @@ async def paced(
             return
         took_s = clock() - before_s
         pause_s = min(max(PAUSE_S, share * took_s), LONGEST_PAUSE_S)
-        await asyncio.sleep(pause_s if chunk else WAIT_S)
+        if not chunk and took_s < SLICE_S / 4:  # the work is done elsewhere
+            pause_s = WAIT_S
+        due_s = time.monotonic() + pause_s
+        await asyncio.sleep(pause_s)
+        slice_s = min(max(SLICE_S, (time.monotonic() - due_s) / share), longest_s)
+
+
+class Effort:
+    """The time that a snapshot has cost, without the time in which it waited for its turn."""
+
+    def __init__(self) -> None:
+        self.spent_s = 0.0
+
+    def of(self, work: Callable[..., T], *arguments: object) -> T:
+        """Do `work`, in any thread, and count its processor time."""
+        before_s = time.thread_time()
+        result = work(*arguments)
+        self.spent_s += time.thread_time() - before_s
+        return result
+
+    def making(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Yield `chunks`, and count the time in which they are made."""
+        while (chunk := self.of(next, chunks, None)) is not None:
+            yield chunk
 
 
 class Copying:
@@ -95,8 +135,11 @@ class Compaction:
     def __init__(self, host: Condition, directory: Path) -> None:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
-        """The least growth of the log before it is cut."""
+        """The least growth of the log before it is cut, however much a snapshot costs."""
+        self.early = True
+        """Whether cheap snapshots come early; their cost is unknown if another process has it."""
         self._due_bytes = self._begun_bytes = 0
+        self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
         self._taken: Compact | None = None  # the log before this snapshot is still needed
         self.laggards = Laggards()
         """Members for which the log is kept."""
@@ -130,16 +173,20 @@ class Compaction:
                 host.request(self._taken)
                 self._taken = None
             return
-        if host.storage.written_bytes < max(self.log_bytes, self._due_bytes) or self._busy:
+        written = host.storage.written_bytes
+        early = written < max(self.log_bytes, self._due_bytes)
+        if early and (written < self._early_bytes or time.monotonic() < self._early_s):
+            return
+        if self._busy:
             return
         if not isinstance(host.node, Replica):
             # There is no application state to save: the node's own state is simply written again.
-            self._due_bytes = host.storage.written_bytes + 2 * self.log_bytes
+            self._due_bytes = written + 2 * self.log_bytes
             self._again()
         elif host.node.keeps or self._is_needed():
             return  # the node decides when, or does not want it yet
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
-            self.begin()
+            self.begin(brisk=early or (self.early and not self.taken))
 
     def _is_needed(self) -> bool:
         """Return whether the log is kept for a member that catches up.  This has a limit, and does
@@ -184,11 +231,11 @@ class Compaction:
         if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
             self.begin((slot, self._host.application.snapshot()))
 
-    def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None) -> None:
+    def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
         """Begin a snapshot of the present state, or of the one that was `kept`."""
         assert self._task is None
         self._copying = None
-        self._task = asyncio.create_task(self._take(kept))
+        self._task = asyncio.create_task(self._take(kept, brisk))
         self._task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
@@ -196,12 +243,14 @@ class Compaction:
         if not task.cancelled() and (error := task.exception()) is not None:
             self._host.fail(error)
 
-    async def _take(self, kept: tuple[Slot, Iterator[bytes]] | None) -> None:
+    async def _take(self, kept: tuple[Slot, Iterator[bytes]] | None, brisk: bool) -> None:
         host, began_s = self._host, time.monotonic()
         mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
         slot = host.applied if kept is None else kept[0]
+        effort = Effort()
         try:
-            writer = await self._write(slot, kept[1] if kept else host.application.snapshot())
+            chunks = kept[1] if kept else effort.of(host.application.snapshot)
+            writer = await self._write(slot, chunks, effort, brisk)
         except OSError as error:
             log.error("snapshot not taken", slot=slot, error=str(error))
             self._not_before_s = time.monotonic() + RETRY_S
@@ -210,9 +259,7 @@ class Compaction:
             self.last_s = time.monotonic() - began_s
             self._size = writer.size
             self.applied_bytes -= applied_bytes
-            # Not all members should do it at the same moment.
-            self._begun_bytes = mark
-            self._due_bytes = mark + int(max(self.log_bytes, writer.size) * random.uniform(1, 1.5))
+            self._plan(mark, began_s, effort.spent_s + writer.synced_s)
             log.info("snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_s, 3))
             # A node may continue with an older one for long: it needs that, and perhaps the last
             # two.
@@ -221,6 +268,15 @@ class Compaction:
             host.on_settled()
             self._taken = Compact(slot, digest=writer.digest)
             host.wake()
+
+    def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
+        """Decide when the next snapshot is due; the last began when the log had `mark` bytes."""
+        later = random.random()  # not all members should do it at the same moment
+        self._begun_bytes = mark
+        self._due_bytes = mark + int(max(self.log_bytes, self._size) * (1 + later / 2))
+        self._early_bytes = mark + max(EARLY_BYTES, self._size * EARLY_PART) * (1 + later / 4)
+        matters = self.early and self._size >= EARLY_BYTES
+        self._early_s = began_s + cost_s / CHEAP if matters else math.inf
 
     @property
     def _busy(self) -> bool:
@@ -253,12 +309,23 @@ class Compaction:
             if self._copying is copying:
                 self._copying = None
 
-    async def _write(self, slot: Slot, chunks: Iterator[bytes]) -> SnapshotWriter:
-        finished = self.beside.finished
-        writer = await finished(lambda: SnapshotWriter(self._directory, slot))
+    async def _write(
+        self, slot: Slot, chunks: Iterator[bytes], effort: Effort, brisk: bool
+    ) -> SnapshotWriter:
+        finished, node = self.beside.finished, self._host.node
+        # Members can only compare snapshots whose moments the protocol has chosen.
+        compared = self._host.protocol.lies is not None or (
+            isinstance(node, Replica) and node.keeps
+        )
+        writer = await finished(lambda: SnapshotWriter(self._directory, slot, compared))
+        chunks = effort.making(chunks)
+        if brisk:
+            slices = paced(chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S)
+        else:
+            slices = paced(chunks)
         try:
-            async for some in paced(chunks):
-                await finished(partial(writer.add_all, some))
+            async for some in slices:
+                await finished(partial(effort.of, writer.add_all, some))
             await finished(writer.finish)
         except BaseException:
             self.beside.begin(writer.abandon)
@@ -269,6 +336,7 @@ class Compaction:
         """The node's log on disk starts from the snapshot of `slot`: remove older data."""
         self.durable = slot
         self._forget(slot)
+        self.beside.begin(give_back)  # at once: a growing state cannot use the memory of entries
         self._again()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 import struct
+import time
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
@@ -46,14 +47,19 @@ class Identification(Record):
 class SnapshotWriter:
     """Writes one snapshot; it counts once `finish` has returned."""
 
-    def __init__(self, directory: Path, slot: Slot) -> None:
-        """Raises OSError."""
+    def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
+        """Unless the snapshot is `compared`, it gets no digest, which takes half of the time.
+
+        Raises OSError.
+        """
         self._directory, self.slot = directory, slot
         self._path = directory / f"{slot:016x}.writing"
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
         self._crc = google_crc32c.value(MAGIC)
         self.size = 0
-        self._tree = Tree()
+        self.synced_s = 0.0
+        """How long it has waited for the disk, without using the processor."""
+        self._tree = Tree() if compared else None
         self.digest = b""
         """The digest of the finished snapshot: snapshots of the same chunks share it."""
         try:
@@ -67,9 +73,15 @@ class SnapshotWriter:
         while rest:
             rest = rest[os.write(self._fd, rest) :]
         if to_sync(self.size, len(data)):
-            sync(self._fd)
+            self._sync()
         self.size += len(data)
-        self._tree.add(data)
+        if self._tree is not None:
+            self._tree.add(data)
+
+    def _sync(self) -> None:
+        before_s = time.monotonic() - time.thread_time()
+        sync(self._fd)
+        self.synced_s += time.monotonic() - time.thread_time() - before_s
 
     def add(self, chunk: bytes) -> None:
         """Append `chunk`.  Raises OSError."""
@@ -85,8 +97,8 @@ class SnapshotWriter:
     def finish(self) -> None:
         """Make the snapshot durable under its name.  Raises OSError."""
         self._write(framed(b"", self._crc)[0])
-        self.digest = self._tree.finish()
-        sync(self._fd)
+        self.digest = b"" if self._tree is None else self._tree.finish()
+        self._sync()
         self._close()
         self._path.rename(snapshot_path(self._directory, self.slot))
         sync_directory(self._directory)
