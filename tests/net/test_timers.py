@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from operator import itemgetter
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -101,3 +103,54 @@ def test_a_timer_costs_as_much_beside_a_thousand_others(monkeypatch: pytest.Monk
 
     asyncio.run(main())
     assert calls == 1000
+
+
+class Loop:
+    """A loop whose time only passes when it is told to."""
+
+    def __init__(self) -> None:
+        self.now, self.wakes = 0.0, 0
+        self.handles: list[tuple[float, Callable[[str], None], str]] = []
+
+    def time(self) -> float:
+        return self.now
+
+    def call_at(self, when: float, call: Callable[[str], None], name: str) -> Any:
+        self.handles.append(handle := (when, call, name))
+        return SimpleNamespace(cancel=lambda: self.handles.remove(handle))
+
+    def jump(self, to: float) -> None:
+        self.now = to
+        while self.handles and (first := min(self.handles, key=itemgetter(0)))[0] <= to:
+            self.handles.remove(first)
+            self.wakes += 1
+            first[1](first[2])
+
+
+def timers_in(loop: Loop) -> Timers:
+    with patch("asyncio.get_running_loop", return_value=loop):
+        return Timers(lambda name: None)
+
+
+def test_a_timer_that_every_heartbeat_sets_again_never_wakes_the_process() -> None:
+    timers = timers_in(loop := Loop())
+    for beat in range(100):
+        loop.jump(beat / 10)
+        timers.set("election", (300, 600))
+        assert len(loop.handles) == 1
+    assert loop.wakes == 0
+
+
+@pytest.mark.parametrize(
+    ("awake", "stood"),
+    [((0.1, 0.301), False), ((0.2, 0.301), False), ((0.301,), True), ((0.1, 0.4), True)],
+)
+def test_a_late_timer_shows_that_the_process_stood_still(
+    awake: tuple[float, ...], stood: bool
+) -> None:
+    timers = timers_in(loop := Loop())
+    timers.set("heartbeat", (100, 100))
+    due = timers.set("quorum", (300, 300))
+    for moment in awake:
+        loop.jump(moment)
+    assert timers.stood_still(due) is stood

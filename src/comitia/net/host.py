@@ -342,12 +342,16 @@ class Host(Delivery):
             first_s = due_s
         if patience.waits(self, timer, due_s - first_s):
             again_ms = patience.AGAIN_MS
-        elif timer in self.protocol.patient and again_s != due_s:
+        elif timer in self.protocol.patient and again_s != due_s and self._may_have_missed(due_s):
             again_ms = patience.LAST_LOOK_MS
         else:
             self.node.on_timer(timer, turn)
             return
         self._postponed[timer] = self.timers.set(timer, again_ms), first_s
+
+    def _may_have_missed(self, due_s: float) -> bool:
+        """Return whether messages may be unread; a leader's heartbeats show if it stood still."""
+        return self._leader != self.id or self.timers.stood_still(due_s)
 
     def _expected(self, src: NodeId, message: bytes) -> bytes | None:
         try:

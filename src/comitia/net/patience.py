@@ -14,7 +14,8 @@ ends, and the question or its answer may have been lost.
 Where members may lie, a node never waits for others, only for its own disk.
 
 If a process stood still itself, because others had the processor, its timers are due before it has
-read the messages that arrived meanwhile.  So it checks once more.
+read the messages that arrived meanwhile.  So it checks once more.  A leader, whose timers are due
+all the time, knows whether it stood still, and otherwise saves itself that wake-up.
 
 This is safe: timers may fire late.  It also ends: messages are finite, and a peer that stops in the
 middle of one, or whose disk hangs, is given up as if it had been silent.

@@ -15,6 +15,8 @@ from typing import Final
 
 LATE_S: Final = 0.005
 """A timer may be this late, so that it wakes the process together with the next one."""
+STILL_S: Final = 0.02
+"""If a timer wakes the process this much too late, the process has stood still."""
 FEW: Final = 8
 """A node with more timers, one for each of many keys for instance, is awake anyway."""
 ROUNDING_S: Final = 0.0001
@@ -32,19 +34,21 @@ class Timers:
         # know the time: for a moment less than 1 ms away, uvloop gives a plain one without `when`.
         self._handles: dict[str, tuple[float, asyncio.Handle]] = {}
         self._uniform = random.Random().uniform
+        self._stood_s = -math.inf  # until when the process last stood still
 
     def set(self, name: str, after_ms: tuple[int, int]) -> float:
         """(Re)arm `name` to fire at a random moment within `after_ms`, which is returned."""
         low, high = after_ms
         wait_ms = low if low == high else math.ceil(self._uniform(low, high))
-        due = self._loop.time() + wait_ms / 1000
+        now = self._loop.time()
+        due = now + wait_ms / 1000
         self._due[name] = due
         known = self._handles.get(name)
-        # A handle that wakes too early finds the later time and sleeps again; one that would wake
-        # too late is replaced.
-        if known is None or known[0] > due:
+        # A handle that wakes too early finds the later time and sleeps again.  One that would wake
+        # too late is replaced, and so is one that would soon wake the process for nothing.
+        if known is None or not now + low / 2000 <= known[0] <= due:
             if known is not None:
-                known[1].cancel()
+                self._handles.pop(name)[1].cancel()
             if len(self._handles) <= FEW:
                 self._wake_together(due)
             self._wake_at(due, name)
@@ -65,11 +69,13 @@ class Timers:
         self._due.pop(name, None)
 
     def _wake(self, name: str) -> None:
-        del self._handles[name]
+        now = self._loop.time()
+        if now > self._handles.pop(name)[0] + STILL_S:
+            self._stood_s = now
         due = self._due.get(name)
         if due is None:
             return
-        if due > self._loop.time() + ROUNDING_S:
+        if due > now + ROUNDING_S:
             self._wake_at(due, name)
         else:
             self._on_due(name)
@@ -81,6 +87,10 @@ class Timers:
             return None
         del self._due[name]
         return due
+
+    def stood_still(self, at: float) -> bool:
+        """Return whether the process has stood still until the time `at`, or later."""
+        return max(self._stood_s, self._loop.time() - STILL_S) >= at - ROUNDING_S
 
     def close(self) -> None:
         """Disarm everything."""
