@@ -276,7 +276,8 @@ class Outbound(Sending):
             self.ready = self.welcomed = True
             self.reports = welcome.report is not None
             self._reader.limit = frames.LIMIT
-            self.ping()  # before all answers that it may owe while the message arrives
+            # Before all answers that it may owe while the message arrives.
+            self.ping(self._links.report())
             self._links.on_welcome(self._peer, welcome)
         elif kind == frames.REFUSED:
             reason = payload[:500].decode(errors="replace")
@@ -294,15 +295,16 @@ class Outbound(Sending):
         silent_s = self._loop.time() - self.heard_s
         return self.lost.done() and not self.answered and silent_s < SILENCE_S
 
-    def ping(self) -> None:
-        """Ask for a sign of life; give up on a peer that has given none for long."""
+    def ping(self, report: bytes) -> None:
+        """Ask for a sign of life, with `report`; give up on a peer that has given none for long."""
         assert self.transport is not None
         now_s = self._loop.time()
         if now_s - self.heard_s > SILENCE_S:
             self.transport.abort()
         elif self.ready:
-            self.transport.write(frames.frame(frames.PING, int(now_s * 1e6).to_bytes(8, "big")))
-            self.tell()
+            ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(8, "big"))
+            told = frames.frame(frames.REPORT, report) if self.reports else b""
+            self.transport.write(ping + told)  # together they wake the peer once
 
     def tell(self) -> None:
         """Send the peer this node's report, if it understands that."""

@@ -23,7 +23,7 @@ from comitia.net.disk.papers import Gate
 from comitia.net.disk.segment import Identity
 from comitia.net.entrance import Entrance
 from comitia.net.journal import Journal
-from comitia.net.pauses import pause
+from comitia.net.pauses import Regularly
 from comitia.net.peers import book as books
 from comitia.net.peers import frames, greeting
 from comitia.net.peers import report as reports
@@ -119,6 +119,7 @@ class Links:
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
         self._paused = False
+        self._pinging = Regularly(lambda: PING_S, self._ping)
         self.closed = False
         """Whether no connection is made or accepted any more."""
 
@@ -147,6 +148,7 @@ class Links:
         self.book.on_change = self._book_changed
         if self.gate is not None:
             self.gate.on_change = self.tell
+        self._pinging.start()
         self._dial_everyone()
 
     @property
@@ -202,6 +204,7 @@ class Links:
     async def close(self) -> None:
         """Close every connection and stop listening."""
         self.closed = True
+        self._pinging.stop()
         tasks = list(self._dialling.values())
         for task in tasks:
             task.cancel()
@@ -267,9 +270,7 @@ class Links:
         self._unreached.pop(peer, None)
         self._outbound[peer] = outbound
         try:
-            while not outbound.lost.done():
-                outbound.ping()
-                await asyncio.wait([outbound.lost], timeout=pause(PING_S))
+            await asyncio.wait([outbound.lost])
         finally:
             outbound.close()  # this task may have been cancelled
             del self._outbound[peer]
@@ -279,6 +280,11 @@ class Links:
             if self.identity.node < 0 and outbound.hung_up:
                 self.on_refused(peer, unknown(self.identity.node, peer))
         return outbound.welcomed
+
+    def _ping(self) -> None:
+        report = self.report() if self._outbound else b""
+        for outbound in self._outbound.values():
+            outbound.ping(report)
 
     def _has_new_key(self, peer: NodeId, keys: object) -> bool:
         """Return whether a key of `peer` is known that was not among `keys` when it was dialled."""
