@@ -6,6 +6,8 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -140,6 +142,29 @@ def test_a_node_serves_while_its_digest_is_computed(tmp_path: Path) -> None:
         flag.touch()
         assert await other == await digest  # of one copy
         assert await digest == (200, {"applied": 2, "digest": expected.hex()})
+        await server.close()
+        await cluster.stop_all()
+
+    asyncio.run(life())
+
+
+def test_an_answer_has_the_date_of_its_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def date(port: int) -> str | None:
+        with closing(HTTPConnection("127.0.0.1", port)) as connection:
+            connection.request("GET", "/livez")
+            return connection.getresponse().getheader("date")
+
+    async def life() -> None:
+        cluster, listen = Cluster(tmp_path, size=1), bound()
+        server = HttpServer(Api(await cluster.start(1), {}), listen)
+        await eventually(lambda: server._server.started)
+        for day in ("Monday", "Tuesday"):
+            monkeypatch.setattr(
+                "comitia.net.operators.http.formatdate", lambda usegmt, day=day: day
+            )
+            assert await asyncio.to_thread(date, listen.getsockname()[1]) == day
         await server.close()
         await cluster.stop_all()
 

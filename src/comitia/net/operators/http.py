@@ -9,6 +9,7 @@ import socket
 import ssl
 from base64 import b64decode
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from email.utils import formatdate
 from typing import Annotated, Literal, cast
 
 import anyio
@@ -38,7 +39,6 @@ from comitia.net.operators.health import health
 from comitia.net.operators.metrics import CONTENT_TYPE, Metrics
 from comitia.net.operators.operations import Refused
 from comitia.net.operators.status import status, unready
-from comitia.net.pauses import pause
 from comitia.net.peers.book import Address
 
 OPERATION_S = 15.0
@@ -46,7 +46,6 @@ OPERATION_S = 15.0
 CLOSING_S = 1.0
 """How long requests may continue when the node stops, and then how long their answers."""
 BODY_BYTES = 1 << 16
-DATE_S = 1.0
 CONNECTIONS = 128
 """The most connections, and fewer if the process may open few files."""
 AT_ONCE = 32
@@ -332,6 +331,11 @@ class _Served(H11Protocol):
             one.transport.abort()
         super().connection_made(transport)
 
+    def data_received(self, data: bytes) -> None:
+        date = b"date", formatdate(usegmt=True).encode()
+        self.server_state.default_headers = [date, *self.config.encoded_headers]
+        super().data_received(data)
+
 
 class _Server(uvicorn.Server):
     def __init__(self, config: uvicorn.Config, tls: ssl.SSLContext | None, optional: bool) -> None:
@@ -356,11 +360,8 @@ class _Server(uvicorn.Server):
         return _Served(self.config, self.server_state, self.lifespan.state)
 
     async def main_loop(self) -> None:
-        """Update the date for the answers, until `stop`."""
-        while not await self.on_tick(0):
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause(DATE_S)):
-                    await self._stopping.wait()
+        """Wait for `stop`, without uvicorn's ticks: `_Served` keeps the date of the answers."""
+        await self._stopping.wait()
 
     def stop(self) -> None:
         """Accept no new connections, and end when all requests are answered."""
