@@ -31,6 +31,7 @@ from comitia.net.disk.threads import CLOSING_S, Beside, Piece
 from comitia.net.disk.wal import SEGMENT_BYTES, Wal
 from comitia.net.durations import Durations
 from comitia.net.journal import Journal
+from comitia.net.pauses import pause
 
 WINDOW = 16
 """The most turns in flight while a thread syncs."""
@@ -49,8 +50,10 @@ LATE_S = 0.1
 """If a write takes longer, others are notified, and again after each such time."""
 RETRY_S = 0.5
 """How often a full disk is tried again."""
-WATCH_S = 1.0
-"""How often the node checks that its files are still there."""
+WATCH_S, RESTS = 1.0, 3
+"""How often the node checks that its files are still there; if it has written nothing, it leaves
+out this many checks in a row.
+"""
 PART_PAUSE_S = 0.004
 """The time between two parts, so that the accompanying turns are not slowed."""
 NO_ROOM = frozenset(
@@ -344,7 +347,13 @@ class Storage:
         def needed() -> list[Path]:
             return [*map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)), *others()]
 
-        def look() -> None:
+        def later(mark: int, rests: int) -> None:
+            self._watching = self._loop.call_later(pause(WATCH_S), look, mark, rests)
+
+        def look(mark: int, rests: int) -> None:
+            if rests and mark == self.mark:
+                later(mark, rests - 1)
+                return
             # In the thread that removes old segments, so that none is caught half removed.
             paths = needed()
             looking = self._disk.begin(lambda: [path for path in paths if not path.exists()])
@@ -353,13 +362,14 @@ class Storage:
         def looked(looking: Piece[list[Path]]) -> None:
             if self._closed or looking is self._looked:
                 return
-            self._looked, self._watching = looking, self._loop.call_later(WATCH_S, look)
+            self._looked = looking
             if looking.error is None:  # the next write tells whether the disk has failed
                 gone = [path for path in looking.result() if path in needed()]
                 self._gone = f"{gone[0]} {GONE}" if gone else None
                 self._note_low()
+            later(self.mark, 0 if self._gone else RESTS)
 
-        self._watching = self._loop.call_later(WATCH_S, look)
+        later(self.mark, 0)
 
     def close(self, *others: Beside) -> None:
         """Stop cleanly; writes that are not durable yet were not acknowledged either.
