@@ -8,13 +8,13 @@ The keys have 30 bytes, and their values 100.  They are written in transactions 
 from __future__ import annotations
 
 import argparse
-import re
 import tempfile
 import time
 from pathlib import Path
 
 from door_load import VALUE, Etcd
 from etcd_load import DATA, END_HEADERS, END_STREAM, HEADERS, frame, literal
+from zookeeper_scale import show_memory
 
 from comitia.net.local import LocalCluster, Ports
 from comitia.net.ports import free_block
@@ -45,30 +45,21 @@ def key(number: int) -> bytes:
     return b"/registry/objects/%012d" % number
 
 
-def show_memory(cluster: LocalCluster, moment: str) -> None:
-    def megabytes(name: str) -> str:
-        texts = [Path(f"/proc/{p.pid}/status").read_text() for p in cluster.processes.values()]
-        return ", ".join(
-            str(int(re.findall(rf"{name}:\s+(\d+)", t)[0]) * 1024 // 10**6) for t in texts
-        )
-
-    print(f"{moment}: {megabytes('VmRSS')} MB (at most {megabytes('VmHWM')})", flush=True)
-
-
 def measure(cluster: LocalCluster, count: int) -> None:
+    pids = [each.pid for each in cluster.processes.values()]
     client = Client(cluster.door("etcd", cluster.leader() or 1), 0, "write")
     for first in range(0, count, AT_ONCE):
         numbers = range(first, min(first + AT_ONCE, count))
         puts = [{"request_put": {"key": key(each), "value": VALUE}} for each in numbers]
         client.call("Txn", {"success": puts})
-    show_memory(cluster, f"{count:,} keys, just written")
+    show_memory(pids, f"{count:,} keys, just written")
     time.sleep(REST_S)
-    show_memory(cluster, f"{count:,} keys, at rest")
+    show_memory(pids, f"{count:,} keys, at rest")
     for begin, end in (0, count // 100), (count // 100, count // 9), (count // 9, count):
         began_s = time.monotonic()
         client.call("DeleteRange", {"key": key(begin), "range_end": key(end)})
         print(f"{end - begin:,} keys deleted at once: {time.monotonic() - began_s:.2f} s")
-    show_memory(cluster, "with the history of these deletions")
+    show_memory(pids, "with the history of these deletions")
 
 
 def main() -> None:

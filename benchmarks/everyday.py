@@ -19,6 +19,7 @@ import redis
 from cluster import CLIENTS, ENVIRONMENT
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from zookeeper_scale import processor_s
 
 from comitia.net.operators.remote import status_of
 
@@ -53,8 +54,7 @@ def status_s(http: str) -> float:
 def busy_s(parent: int) -> list[float]:
     """Return the processor time that each child of a process has used."""
     nodes = subprocess.check_output(["pgrep", "-P", str(parent)], text=True).split()
-    threads = [Path(f"/proc/{pid}/task").glob("*/schedstat") for pid in nodes]
-    return [sum(int(each.read_text().split()[0]) for each in node) / 1e9 for node in threads]
+    return [processor_s(int(pid)) for pid in nodes]
 
 
 def running(up: subprocess.Popen[bytes], port: int) -> None:

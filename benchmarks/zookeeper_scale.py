@@ -9,7 +9,7 @@ ping every 10 s.  The nodes have 100 bytes of data, and lie in directories of a 
 from __future__ import annotations
 
 import argparse
-import os
+import re
 import resource
 import socket
 import struct
@@ -46,12 +46,21 @@ def ask_for_session(port: int, timeout_s: int) -> socket.socket:
 
 
 def processor_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    """Return the exact processor time of a process, also that of threads that have ended."""
+    return time.clock_gettime(~pid << 3 | 2)  # the clock of `clock_getcpuclockid` on Linux
 
 
-def resident_mb(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize() // 10**6
+def megabytes(pids: list[int], field: str) -> str:
+    texts = [Path(f"/proc/{pid}/status").read_text() for pid in pids]
+    return ", ".join(
+        str(int(re.findall(rf"{field}:\s+(\d+)", t)[0]) * 1024 // 10**6) for t in texts
+    )
+
+
+def show_memory(pids: list[int], moment: str) -> None:
+    print(
+        f"{moment}: {megabytes(pids, 'VmRSS')} MB (at most {megabytes(pids, 'VmHWM')})", flush=True
+    )
 
 
 def idle(ports: list[int], pids: list[int], count: int) -> None:
@@ -61,7 +70,9 @@ def idle(ports: list[int], pids: list[int], count: int) -> None:
         clients += [ask_for_session(ports[at % len(ports)], TIMEOUT_S) for at in numbers]
         for sock in clients[first:]:
             answer(sock)
-    for again in (False, True):  # the first round spreads the pings evenly
+    # Only the last round counts.  The first spreads the pings evenly, so that some come much sooner
+    # than a client would send them; in the second, these sessions need renewals of their own.
+    for again in (False, True, True):
         began_s, before = time.monotonic(), [*map(processor_s, pids)]
         for at, sock in enumerate(clients):
             time.sleep(max(0, began_s + TIMEOUT_S / 3 * at / count - time.monotonic()))
@@ -87,7 +98,7 @@ def large(port: int, pids: list[int], count: int) -> None:
             raise RuntimeError(f"{directory!r} was not created")
     for moment, wait_s in ("just written", 0), ("at rest", REST_S):
         time.sleep(wait_s)
-        print(f"{count:,} nodes, {moment}: {', '.join(str(resident_mb(p)) for p in pids)} MB")
+        show_memory(pids, f"{count:,} nodes, {moment}")
 
 
 def main() -> None:
