@@ -238,6 +238,20 @@ def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
     assert gone.send(progress_request={}).receive()["watch_id"] == -1
 
 
+def test_a_large_revision_takes_turns_for_its_pages_and_not_for_each_watch(
+    stage, client, monkeypatch
+):
+    monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
+    last, stream = fill(stage, 50), client.open("Watch")
+    for number in range(50):
+        assert stream.send(create_request={"key": b"k%06d" % number}).receive()["created"]
+    turns, work = [], watches(stage)._work
+    monkeypatch.setattr(watches(stage), "_work", lambda: turns.append(1) or work())
+    client.call("DeleteRange", **ALL)
+    assert revisions(stream.events(50)) == [last + 1] * 50
+    assert len(turns) <= 10  # five to find the events, and five to send them
+
+
 # -- leases and locks --
 
 

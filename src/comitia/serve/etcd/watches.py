@@ -284,10 +284,12 @@ class Watches:
             for first in range(0, len(events), PAGE):
                 self._find(revision, events[first : first + PAGE], found)
                 yield
+        sent = 0
         for watch, told in found.items():
             if watch in self.current.all and not self._send(watch, told, until):
                 self._fall_behind([watch])
-            if large:
+            if large and (sent := sent + len(told)) >= PAGE:
+                sent = 0
                 yield
         self._told = until
         if not all(events for _, events in changes):
