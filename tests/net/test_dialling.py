@@ -118,7 +118,7 @@ def test_what_a_slow_name_server_says_is_used_by_who_asks_again_and_others_do_no
 
     async def scene() -> None:
         monkeypatch.setattr(socket, "getaddrinfo", look_up)
-        server = await asyncio.start_server(lambda *ends: None, "127.0.0.1", 0)
+        server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
         dialler = Dialler()
         with pytest.raises(TimeoutError, match="where slow"):
