@@ -14,8 +14,10 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.history import Register, check, operations
+from comitia.net.peers.book import Address
 from comitia.torture.asking import Asking, Refused, Unknown
 from comitia.torture.clients import Bulk, Client, Counter, Findings, Locker, Locks, Registers
+from comitia.torture.guest import Balancer
 
 
 class Scripted(Asking):
@@ -170,3 +172,23 @@ def test_a_program_runs_under_faults_until_it_fails(tmp_path: Path) -> None:
     assert report["faults"]["kill"]
     assert report["exit_codes"] in ([0, 7], [7])  # an increment whose reply is lost counts, too
     assert report["wrong"] == [f"{sys.executable} ended with code 7"]
+
+
+def test_the_balancer_passes_on_the_answer_to_a_client_that_sends_no_more() -> None:
+    async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(await reader.read())
+        writer.close()
+
+    async def scene() -> bytes:
+        async with await asyncio.start_server(echo, "127.0.0.1", 0) as member:
+            balancer = Balancer(lambda: [Address(*member.sockets[0].getsockname())])
+            at = await balancer.start()
+            reader, writer = await asyncio.open_connection(at.host, at.port)
+            writer.write(b"ruok")
+            writer.write_eof()
+            answer = await reader.read()
+            writer.close()
+            await balancer.close()
+            return answer
+
+    assert asyncio.run(scene()) == b"ruok"

@@ -95,13 +95,17 @@ class Balancer:
                     back, onward = await asyncio.open_connection(target.host, target.port)
                 except OSError:
                     continue  # this member is down
-                await asyncio.gather(_pump(reader, onward), _pump(back, writer))
+                with contextlib.closing(onward):
+                    await asyncio.gather(_pump(reader, onward), _pump(back, writer))
                 return
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass bytes on until one end is gone, which the other end learns by being disconnected."""
-    with contextlib.closing(writer), contextlib.suppress(OSError):
+    """Pass bytes on, and then their end: whoever sends no more may still await an answer."""
+    try:
         while data := await reader.read(1 << 16):
             writer.write(data)
             await writer.drain()
+        writer.write_eof()
+    except OSError:
+        writer.close()
