@@ -1,5 +1,5 @@
-"""A node's timers in an event loop: setting one again, which happens every turn, only costs a dict
-entry.
+"""A node's timers in an event loop: setting one again, which happens every turn, usually costs
+only a dict entry.
 
 Timers are due at whole milliseconds of the loop's time. uvloop only counts these: it would wake a
 timer up to half a millisecond early, and again and again until it is due.
