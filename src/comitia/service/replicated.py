@@ -55,6 +55,9 @@ class Remaining(Protocol):
 class Service(Served):
     """One member's part."""
 
+    member = 0
+    """This member's number; 0 until there is a host."""
+
     def __init__(
         self,
         machine: Machine,
@@ -66,8 +69,6 @@ class Service(Served):
         Otherwise it is linearizable; the protocol's option decides how, by lease or by index.
         """
         super().__init__(deadline_ms)
-        self.member = 0
-        """This member's number; 0 until there is a host."""
         self.sessions = Sessions(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[Gathered] = deque()  # not yet in a batch
