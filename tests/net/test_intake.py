@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -72,3 +73,23 @@ def test_what_waits_too_long_is_looked_for_while_anything_is_under_way(
         return looks
 
     assert asyncio.run(scene()) == 3
+
+
+@pytest.mark.parametrize(
+    ("answered", "back", "wrote", "naps"),
+    [(20, 20, True, intake.NAPS), (20, 9, True, 0), (20, 20, False, 0), (3, 3, True, 0)],
+)
+def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
+    clients: Intake, monkeypatch: pytest.MonkeyPatch, answered, back, wrote, naps
+) -> None:
+    slept = []
+    monkeypatch.setattr(intake, "time", SimpleNamespace(sleep=slept.append))
+    for coming in (back, 0, 0):
+        clients.waiting = clients.awaited = 0
+        clients.answered(answered, 0)
+        clients.wrote = wrote
+        clients.came(coming, 0)
+        heard = True
+        while clients.gathers(heard):
+            heard = False
+    assert len(slept) == naps

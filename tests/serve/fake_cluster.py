@@ -46,6 +46,7 @@ class FakeHost:
         self.woken = False
         self.service = Service(machine(), **options)
         self.service.attach(self)
+        self.service._outbox.pacing.begins_s = lambda: 0.0  # no test depends on the machine's speed
 
     @property
     def view(self) -> View:

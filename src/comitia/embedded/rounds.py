@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 
 from comitia.kernel import Propose
-from comitia.machines.sessions import Sessions
+from comitia.machines.sessions import Batch, Sessions
 from comitia.service.outbox import STUCK_S, Outbox
 
 SHARE = 4
@@ -90,7 +90,6 @@ class Rounds(Outbox):
         self._expected = 0  # the waiting batches
         self._last = 0  # the number of batches in the round before
         self._begins = False
-        self._timer: asyncio.TimerHandle | None = None
 
     @property
     def distant(self) -> bool:
@@ -111,29 +110,22 @@ class Rounds(Outbox):
         self._last, self._began_s = len(found), time.monotonic()
         return found
 
-    @property
-    def has_proposals(self) -> bool:
-        """Return whether a round can begin."""
-        if not self.held or self._begins or self.distant:
-            return super().has_proposals
-        now_s = time.monotonic()
-        if self._proposed and now_s < self._moved_s + STUCK_S:
+    def _waits(self, now_s: float) -> bool:
+        """Unlike a service's leader, this one waits for small batches and slow disks, too."""
+        if self._begins or self.distant:
             return False
+        if self._proposed and now_s < self._moved_s + STUCK_S:
+            return True
         left_s = self._decided_s + self._round_s / SHARE - now_s
         if len(self.held) < self._expected and left_s > SHORTEST_S:
-            if self._timer is None:
-                self._timer = asyncio.get_running_loop().call_later(left_s, self._over)
-            return False
-        return super().has_proposals
+            self._wake_in(left_s)
+            return True
+        return False
 
-    def _over(self) -> None:
-        self._timer = None
-        self._host.wake()
-
-    def decided(self, size: int) -> None:
+    def decided(self, size: int, batch: Batch | None = None) -> None:
         """A value of `size` bytes was decided, or refused."""
         under_way = self._proposed
-        super().decided(size)
+        super().decided(size, batch)
         if under_way and not self._proposed:
             self._decided_s = time.monotonic()
             self._round_s += (self._decided_s - self._began_s - self._round_s) / 8

@@ -280,7 +280,8 @@ class Host(Delivery):
     def send_application(self, to: NodeId, payload: bytes) -> None:
         """Send `payload` to the application on member `to`; it may be lost."""
         self.links.send(to, frames.APPLICATION, payload)
-        self.wake()
+        if not self._turning:  # every turn ends with a flush
+            self.wake()
 
     # Input.
 
@@ -420,7 +421,11 @@ class Host(Delivery):
         if heard:
             # Peers come first: decisions from their answers need not wait for the disk to write new
             # requests.
-            self._round(ends=not application.intake.commands)
+            # The end of the leader's turn tells the decisions; it can wait for its clients' next
+            # commands, which then share the message.
+            intake = application.intake
+            follows = self._leader != self.id and self._leader is not None
+            self._round(ends=follows or intake.for_others or not intake.commands)
             application.after_turn()
             self.links.flush()
         if application.intake.gathers(heard):
@@ -437,7 +442,7 @@ class Host(Delivery):
             self._round()
         if again or not heard:
             application.after_turn()
-            self.links.flush()
+        self.links.flush()
         self.compaction.consider()
         if self._pressing and not storage.busy:
             self.wake()

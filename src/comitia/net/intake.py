@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from comitia.net.config import TIMEOUT_MS
@@ -18,6 +19,13 @@ MAX_UNDER_WAY = 16 << 20
 """The most bytes of commands under way."""
 PASSES, SILENCE = 64, 8
 """How often clients are read again, in all and in vain, before commands are handed in."""
+MANY = 4
+"""This many commands make a batch that is worth a short wait."""
+NAPS, NAP_S = 8, 0.0001
+"""How often and how long a member pauses after a pass in vain: its clients may need its processor.
+
+It does so only after writes, and only if most clients of the batch before wrote again in time.
+"""
 TICK_S = 0.1
 
 
@@ -43,7 +51,11 @@ class Intake:
         """Whether a call of `give_up` is scheduled."""
         self.polls = True
         """Whether clients are read again until they have sent new commands, or come gathered."""
-        self._passes = self._silent = self._waited = 0
+        self.wrote = False
+        """Whether writes are among the commands just answered."""
+        self.for_others = False
+        """Whether other members wait for decisions, which then must not wait for clients."""
+        self._passes = self._silent = self._waited = self._naps = 0
 
     def came(self, commands: int, size: int) -> None:
         """Clients have sent this many commands."""
@@ -85,9 +97,14 @@ class Intake:
         self._silent = 0 if self.waiting > self._waited else silent + 1
         self._waited = self.waiting
         if self.waiting >= self.awaited or self._silent > SILENCE or self._passes == PASSES:
-            self._passes = 0
+            if self.wrote:
+                self._naps = NAPS if 2 * self.waiting >= self.awaited >= MANY else 0
+            self._passes, self.wrote = 0, False
             return False
         self._passes += 1
+        if self._silent and self.wrote and self._naps:
+            self._naps -= 1
+            time.sleep(NAP_S)
         return True
 
     # Giving up.

@@ -10,6 +10,8 @@ batches would not be decided sooner, and could cost the leader its office.
 
 from __future__ import annotations
 
+import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -21,6 +23,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch, stamped
 from comitia.net.application import Hosting
 from comitia.service.gathering import RESEND_MS, Gathered, Outgoing
+from comitia.service.pacing import Pacing
 
 SOON_S = 0.002
 """Batches that take no longer go one by one, each with all commands that came meanwhile."""
@@ -64,6 +67,10 @@ class Outbox:
         self.held: deque[bytes] = deque()
         """The batches of all members that wait here, at the leader, to be proposed."""
         self._moved_s = 0.0  # the time of the last proposal or decision
+        self.for_others = False
+        """Whether other members wait for the decision of batches that were handed in here."""
+        self.pacing = Pacing()
+        self._timer: asyncio.TimerHandle | None = None  # until the next round begins
 
     def attach(self, host: Hosting) -> None:
         """Set the host, before anything is sent."""
@@ -118,6 +125,7 @@ class Outbox:
         )
         if leader == self.member:
             self.held.append(value)
+            self.pacing.came(leader, outgoing.sent_s)
         else:
             self._host.send_application(leader, _FORWARD + value)
 
@@ -129,22 +137,45 @@ class Outbox:
             self._proposed += len(value)
             self._moved_s = time.monotonic()
             found.append(Propose(value))
+            self.pacing.proposed(self._moved_s)
+        if found and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         return found
 
     @property
     def has_proposals(self) -> bool:
         """Return whether there is a batch to propose, and room for it."""
-        if not self.held:
+        if not self.held or self._waits(now_s := time.monotonic()):
             return False
-        if self._proposed and time.monotonic() > self._moved_s + STUCK_S:
+        if self._proposed and now_s > self._moved_s + STUCK_S:
             self._proposed = 0
         return not self._proposed or self._proposed + len(self.held[0]) <= MAX_PROPOSED
 
-    def decided(self, size: int) -> None:
+    def _waits(self, now_s: float) -> bool:
+        """Return whether the batches that are held wait for those of other members."""
+        if (left_s := self.pacing.begins_s() - now_s) <= 0:
+            return False
+        self._wake_in(math.ceil(left_s * 1000) / 1000)  # uvloop counts whole milliseconds
+        return True
+
+    def _wake_in(self, wait_s: float) -> None:
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._waited)
+
+    def _waited(self) -> None:
+        self._timer = None
+        self._host.wake()
+
+    def decided(self, size: int, batch: Batch | None = None) -> None:
         """A value of `size` bytes was decided, or refused: there may be room for another."""
         if self._proposed:
             self._proposed = max(0, self._proposed - size)
             self._moved_s = time.monotonic()
+            if batch is not None:
+                self.pacing.decided(batch.origin, len(batch.commands))
+        if not (self._proposed or self.held):
+            self.for_others = False
 
     def send_late(self, now_ms: int) -> None:
         """Send the refused batches again, and the first of those without an answer for long."""
@@ -157,10 +188,12 @@ class Outbox:
         if self.batches and self.batches[0].resend_ms < now_ms:
             self._send(self.batches[0])
 
-    def on_message(self, payload: bytes) -> None:
+    def on_message(self, src: NodeId, payload: bytes) -> None:
         """Handle another member's batch to propose, or its message about one of ours."""
         if payload.startswith(_FORWARD):
             self.held.append(stamped(payload[1:], self._host.now_ms()))
+            self.pacing.came(src, time.monotonic())
+            self.for_others = True
         elif payload.startswith(_REFUSED):
             try:
                 refused = _decode_refused(memoryview(payload)[1:])

@@ -295,7 +295,7 @@ class Service(Served):
         elif self.recalls.takes(payload):
             self.recalls.on_message(src, payload)
         else:
-            self._outbox.on_message(payload)
+            self._outbox.on_message(src, payload)
 
     def refused(self, request: Request, reason: str) -> None:
         """The protocol accepted nothing: try the batch or question again at the next tick."""
@@ -315,9 +315,9 @@ class Service(Served):
         """Execute a decided batch and, if it came from this member, answer its clients."""
         if not value:
             return  # a value of the protocol itself
-        self._outbox.decided(len(value))
         self._changed = True
         batch, fate, replies = self.sessions.judge(value)
+        self._outbox.decided(len(value), batch)
         if batch is None:
             return
         if fate is Fate.NEXT:
@@ -339,6 +339,7 @@ class Service(Served):
             return None
         if not gathered.commands:
             self._expiry.moved(gathered.since_ms)
+        self.intake.wrote = True
         return self.measures.timed(gathered, self._answering(gathered))
 
     def after_turn(self) -> None:
@@ -361,6 +362,7 @@ class Service(Served):
         if not self.member:
             return
         outbox = self._outbox
+        self.intake.for_others = outbox.for_others
         room = self._stopped and outbox.has_room
         astray = outbox.batches and self._taker != outbox.leader and not self._outside
         if outbox.again or room or astray or (outbox.held and outbox.has_proposals):

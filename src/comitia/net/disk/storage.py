@@ -1,7 +1,7 @@
 """Stores the durable state of a host's node; only this module knows when the disk syncs.
 
 `commit` takes the stable attributes after a turn and calls back once they are on disk.  A thread
-writes and syncs.  If 9 of 10 syncs take less than about a millisecond, the loop waits for each,
+writes and syncs.  If 9 of 10 syncs take less than about 1.5 ms, the loop waits for each,
 which is fastest; on slower disks, and when a sync takes long, the loop goes on, with a window of
 turns in flight that share the next sync.  Callbacks come in order.
 
@@ -35,7 +35,7 @@ from comitia.net.pauses import pause
 
 WINDOW = 16
 """The most turns in flight while a thread syncs."""
-SLOW_SYNC_S, FAST_SYNC_S = 0.001, 0.0008
+SLOW_SYNC_S, FAST_SYNC_S = 0.0015, 0.0012
 """The time of the 9th of 10 syncs: above the first limit the loop goes on, below the second it
 waits.
 

@@ -1,0 +1,85 @@
+"""Lets the batches of busy members share their messages and syncs.
+
+A round of the protocol costs every member almost the same, whether it decides one batch or three.
+A busy member sends its next batch soon after the last one was decided.  So the leader holds the
+batch of one busy member for a moment, until the others have sent theirs.  They then hear of the
+decision together, and their next batches arrive together again.
+
+The leader never waits for a member with few commands, and never holds a batch of one.  It holds a
+batch at most for as long as its own member usually takes from one batch to the next.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass
+
+from comitia.kernel import NodeId
+from comitia.net.intake import MANY
+
+LONGEST_S = 0.01
+"""A member is not busy if it takes longer from one batch to the next."""
+WEIGHT = 1 / 4
+"""The weight of the newest value in an average."""
+
+
+@dataclass(slots=True)
+class _Member:
+    commands: float = 0.0
+    """The average size of its batches."""
+    cycle_s: float = LONGEST_S
+    """The average time from the proposal of its batch to the arrival of its next one."""
+    proposed_s: float = -math.inf
+    came_s: float | None = None
+    """The arrival of its oldest batch that the leader still holds."""
+
+    @property
+    def busy(self) -> bool:
+        return self.commands >= MANY and self.cycle_s < LONGEST_S
+
+
+class Pacing:
+    """The leader's view of the members that send batches; the caller tells the time."""
+
+    def __init__(self) -> None:
+        self._members: defaultdict[NodeId, _Member] = defaultdict(_Member)
+
+    def came(self, origin: NodeId, now_s: float) -> None:
+        """A batch of member `origin` has arrived."""
+        member = self._members[origin]
+        if member.came_s is None:
+            member.came_s = now_s
+            cycle_s = min(now_s - member.proposed_s, 2 * LONGEST_S)
+            member.cycle_s += (cycle_s - member.cycle_s) * WEIGHT
+
+    def proposed(self, now_s: float) -> None:
+        """The batches that have arrived are on their way."""
+        for member in self._members.values():
+            if member.came_s is not None:
+                member.came_s, member.proposed_s = None, now_s
+
+    def decided(self, origin: NodeId, commands: int) -> None:
+        """A batch of member `origin` with this many commands was decided."""
+        if (member := self._members.get(origin)) is not None:
+            counted = min(commands, 4 * MANY)  # a single large batch is soon forgotten
+            member.commands += (counted - member.commands) * WEIGHT
+
+    def begins_s(self) -> float:
+        """Return when the batches that have arrived are proposed, unless more arrive before."""
+        latest_s, missing = math.inf, []
+        for member in self._members.values():
+            if member.came_s is None:
+                if member.busy:
+                    missing.append(member)
+            elif member.busy:
+                latest_s = min(latest_s, member.came_s + member.cycle_s)
+            else:
+                return -math.inf
+        if latest_s == math.inf:
+            return -math.inf  # the leader has just proposed the first batches of a round
+        begins_s = -math.inf
+        for member in missing:
+            if member.proposed_s + member.cycle_s <= latest_s:  # it is due in time
+                begins_s = max(begins_s, member.proposed_s + 2 * member.cycle_s)
+        return min(begins_s, latest_s)
