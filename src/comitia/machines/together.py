@@ -40,6 +40,11 @@ class Together:
         self.used: set[bytes] = set()
         """The names of the machines that have executed a command."""
         self._names = frozenset(others)
+        self._leasing = [
+            (name, machine)
+            for name, machine in ((b"", first), *self.others.items())
+            if isinstance(machine, Leasing)
+        ]
 
     @property
     def knows(self) -> int:
@@ -138,8 +143,7 @@ class Together:
         """Return each lease that began or was renewed since the last call."""
         return [
             (b"%b\0%b" % (name, lease), renewal, ttl_ms)
-            for name, machine in ((b"", self.first), *self.others.items())
-            if isinstance(machine, Leasing)
+            for name, machine in self._leasing
             for lease, renewal, ttl_ms in machine.renewed()
         ]
 

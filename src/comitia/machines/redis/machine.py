@@ -100,7 +100,7 @@ class Redis:
         databases.calls = self.calls if told is not None else None
         databases.advance(time_ms)
         if databases.notices is None and databases.changes is None:
-            replies = self._run(commands, told)
+            replies = self._run(commands, told) if commands else []
         else:
             replies = self._run_singly(commands)
             if databases.changes is not None:
