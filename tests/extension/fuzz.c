@@ -1,8 +1,8 @@
-/* Feeds damaged commands to the readers of formats.h:  fuzz INPUTS [SEED]
+/* Feeds damaged commands to the readers of formats.h and requests.h:  fuzz INPUTS [SEED]
  *
  * Input and output end exactly where their memory ends, so AddressSanitizer sees a single byte too
- * many.  It prints the number of inputs, and how many of them began with a valid command in RESP
- * and in MessagePack.
+ * many.  It prints the number of inputs, how many of them began with a valid command in RESP and in
+ * MessagePack, and how many each reader of requests.h has accepted of as many further inputs.
  */
 
 #include <assert.h>
@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "formats.h"
+#include "requests.h"
 
 #define ROOM 2048
 
@@ -57,7 +58,7 @@ static size_t invent(uint8_t *start, bool resp)
 /* Overwrites, inserts, removes and cuts off bytes; returns the new size. */
 static size_t damage(uint8_t *data, size_t size)
 {
-    static const char telling[] = "0199*$-\r\n\x90\x9f\xc4\xc5\xc6\xcc\xcf\xdc\xdd\xff";
+    static const char telling[] = "0199*$-/\r\n\x90\x9f\xc4\xc5\xc6\xcc\xcf\xdc\xdd\xff";
     for (size_t changes = below(4); changes && size; changes--) {
         size_t at = below(size), run = below(4) ? 1 : 1 + below(24);
         int byte = below(4) ? telling[below(sizeof telling)] : (int)below(256);
@@ -108,9 +109,69 @@ static bool unpacks(Reader in)
     return any;
 }
 
+enum { SENDER, SET_DATA, GET_DATA, RECORD, KEY_MAP, STREAM, KEY_MESSAGE, READERS };
+
+#define MESSAGE "\0\0\0\0\x09\x0a\x03key\x12\x02vv"
+
+static size_t invent_request(uint8_t *start, size_t reader)
+{
+    const Word valid[READERS] = {
+        [SENDER] = WORD("session.attached..serial\0\1"),
+        [SET_DATA] = WORD("\0\0\0\4/x/y\0\0\0\2vv\xff\xff\xff\xff"),
+        [GET_DATA] = WORD("\0\0\0\4/x/y\0"),
+        [RECORD] = WORD("\x0a\x03key\x10\x81\x01\x18\x82\x01\x20\x02\x30\x07\x2a\x01v"),
+        [KEY_MAP] = WORD("\x82\xa3key\xc4\x01k\xa5value\xc5\0\2vv"),
+        [STREAM] = WORD("\0\0\2\1\4\0\0\0\3hh\0\0\x0e\0\1\0\0\0\3" MESSAGE),
+        [KEY_MESSAGE] = WORD(MESSAGE),
+    };
+    return (size_t)(put_word(start, valid[reader]) - start);
+}
+
+static bool inside(Word part, Word whole)
+{
+    assert(part.at >= whole.at && part.size <= whole.size);
+    assert(part.at + part.size <= whole.at + whole.size);
+    return true;
+}
+
+static bool path_inside(Path path, Word whole)
+{
+    assert(path.above.size + 1 + path.name.size == path.whole.size);
+    return inside(path.whole, whole) && inside(path.above, whole) && inside(path.name, whole);
+}
+
+/* Every word that a reader returns must lie within its input. */
+static bool reads(size_t reader, Word in)
+{
+    Sender sender;
+    SetData set;
+    Record record;
+    WholeStream stream;
+    Word key, more;
+    switch (reader) {
+    case SENDER:
+        return read_sender(in, &sender) && inside(sender.session, in);
+    case SET_DATA:
+        return read_set_data(in, &set) && path_inside(set.path, in) && inside(set.data, in);
+    case GET_DATA:
+        return read_get_data(in, &set.path) && path_inside(set.path, in);
+    case RECORD:
+        return read_record(in, &record) && inside(record.key, in);
+    case KEY_MAP:
+        return read_key_map(in, &key, &more) && inside(key, in) && inside(more, in);
+    case STREAM:
+        return read_whole_stream(in, &stream) && inside(stream.block, in)
+               && inside(stream.body, in);
+    default:
+        return read_key_message(in, &key, &more) && inside(key, in)
+               && (!more.at || inside(more, in));
+    }
+}
+
 int main(int count, char **arguments)
 {
     long inputs = count > 1 ? atol(arguments[1]) : 0, translated = 0, unpacked = 0;
+    long accepted[READERS] = {0};
     state = count > 2 ? (uint64_t)atol(arguments[2]) : 1;
     uint8_t made[ROOM], *input = malloc(ROOM), *output = malloc(ROOM);
     for (long number = 0; number < inputs; number++) {
@@ -118,8 +179,14 @@ int main(int count, char **arguments)
         Reader in = {memcpy(input + ROOM - size, made, size), input + ROOM};
         translated += translates(in, output + ROOM - size);
         unpacked += unpacks(in);
+        size_t reader = (size_t)number % READERS;
+        size = damage(made, invent_request(made, reader));
+        accepted[reader] += reads(reader, (Word){memcpy(input + ROOM - size, made, size), size});
     }
-    printf("%ld %ld %ld\n", inputs, translated, unpacked);
+    printf("%ld %ld %ld", inputs, translated, unpacked);
+    for (size_t reader = 0; reader < READERS; reader++)
+        printf(" %ld", accepted[reader]);
+    printf("\n");
     free(input);
     free(output);
 }

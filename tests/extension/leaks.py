@@ -1,6 +1,6 @@
 """Calls every function of the extension 20 times a round:  python leaks.py ROUNDS
 
-It prints the growth in the number of memory blocks, and of references to four shared objects.
+It prints the growth in the number of memory blocks, and of references to six shared objects.
 """
 
 from __future__ import annotations
@@ -11,14 +11,19 @@ from contextlib import suppress
 from itertools import count
 from random import Random
 
+from door_commands import of_etcd, of_zookeeper
 from plain_commands import KNOWN, command
 
 from comitia.extension import native
+from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, Sessions, decode_batch, encode_batch
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.records import string
 from comitia.serve.redis.access import plain
+from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from comitia.wire.resp import bulk_command, join
 
 PLAIN = plain(LEVEL)
@@ -26,6 +31,21 @@ PLAIN = plain(LEVEL)
 
 def packed(commands):
     return native.parse(b"".join(map(bulk_command, commands)), PLAIN)
+
+
+def doors() -> None:
+    """Use the functions for ZooKeeper and etcd, on machines that are dropped afterwards."""
+    random, zookeeper, etcd = Random(1), ZooKeeper(), Etcd()
+    body = b"\0\0\0\0\x08\n\x02kk\x12\x02vv"
+    call = frame(HEADERS, END_HEADERS, 1001, b"block") + frame(DATA, END_STREAM, 1001, body)
+    for _ in range(40):
+        zookeeper.apply(of_zookeeper(random, zookeeper), 1 << 40, 1, len)
+        zookeeper.tree.simply(string(b"/a") + b"\0")
+        etcd.apply(of_etcd(random, 1, writing=True))
+        etcd.read(of_etcd(random, 1, writing=False))
+        assert native.whole_stream(call) and not native.whole_stream(call[:-1])
+        assert native.key_request(body, True) and not native.key_request(body, False)
+        assert native.response_frames(1001, b"headers", native.response(b"who", 1000, body), b"")
 
 
 def main(rounds: int) -> None:
@@ -53,6 +73,7 @@ def main(rounds: int) -> None:
                 )
             commands += portion
         sessions.machine.apply([[b"FLUSHALL"]])
+        doors()
 
     def counts() -> list[int]:
         work()
@@ -60,7 +81,8 @@ def main(rounds: int) -> None:
             sessions.machine.apply(())  # frees what FLUSHALL has left
         gc.collect()
         name = packed([[b"GET", b"k"]]).last
-        return [sys.getallocatedblocks(), *map(sys.getrefcount, (OK, None, name, PLAIN[b"SET"]))]
+        shared = OK, None, True, b"", name, PLAIN[b"SET"]
+        return [sys.getallocatedblocks(), *map(sys.getrefcount, shared)]
 
     counts()
     before = counts()

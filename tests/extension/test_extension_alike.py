@@ -178,5 +178,5 @@ def test_no_memory_and_no_reference_leaks() -> None:
     """In a process of its own, where no thread of another test allocates anything."""
     script = Path(__file__).with_name("leaks.py")
     growth = subprocess.check_output([sys.executable, script, "25"], text=True).split()
-    assert len(growth) == 5
+    assert len(growth) == 7
     assert max(abs(int(each)) for each in growth) < 250  # a leak in any call would amount to 500

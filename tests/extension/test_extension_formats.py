@@ -95,5 +95,6 @@ def test_ten_million_inputs_trouble_no_sanitizer(tmp_path: Path) -> None:
     options = {"ASAN_OPTIONS": "detect_leaks=0"}
     done = subprocess.run([program, "10000000"], capture_output=True, text=True, env=options)
     assert done.returncode == 0, done.stderr[-3000:]
-    inputs, translated, unpacked = map(int, done.stdout.split())
+    inputs, translated, unpacked, *accepted = map(int, done.stdout.split())
     assert inputs == 10_000_000 and min(translated, unpacked) > 500_000
+    assert len(accepted) == 7 and min(accepted) > 300_000

@@ -1,9 +1,10 @@
-"""The optional extension in C, which handles common Redis commands without an object for each.
+"""The optional extension in C, which handles the commonest commands of all three front doors.
 
-The extension parses a client's commands into the form that they have in the log (`Packed`),
-executes them from that form, and encodes their replies.  `Packed` is also an ordinary sequence of
-commands, so all other code handles it like a list, only more slowly.  The extension decides
-nothing: whatever is unusual goes to the code in Python, which alone defines the behaviour.
+It parses a Redis client's commands into the form that they have in the log (`Packed`), executes
+them from that form, and encodes their replies.  `Packed` is also an ordinary sequence of commands,
+so all other code handles it like a list, only more slowly.  For ZooKeeper and etcd, it executes
+simple reads and writes of one entry.  The extension decides nothing: whatever is unusual goes to
+the code in Python, which alone defines the behaviour.
 
 `hatch_build.py` compiles it during the installation, if there is a compiler.
 `COMITIA_EXTENSION=off` leaves it unused.  See docs/extension.md.
@@ -26,9 +27,11 @@ OFF = ("off", "0", "no", "false")
 def checksum() -> str:
     """Return the checksum of the sources in C; `hatch_build.py` compiles it into the extension."""
     total = 0
-    for name in ("formats.h", "keys.h", "native.c"):
-        with open(os.path.join(os.path.dirname(__file__), name), "rb") as source:
-            total = crc32(source.read(), total)
+    folder = os.path.dirname(__file__)
+    for name in sorted(os.listdir(folder)):
+        if name.endswith((".c", ".h")) and not name.startswith("."):
+            with open(os.path.join(folder, name), "rb") as source:
+                total = crc32(source.read(), total)
     return f"{total:08x}"
 
 

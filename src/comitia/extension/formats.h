@@ -1,6 +1,6 @@
 /* Reads commands in RESP and in MessagePack, and writes them in MessagePack.
  *
- * Every byte from a client or a peer passes through this file, which needs no Python, so that
+ * Bytes from clients and peers pass through this file, which needs no Python, so that
  * tests/extension/fuzz.c can run it alone.  The readers accept only the usual form of a command.
  * For anything else they return false, and the parsers in Python decide what the bytes mean.
  */
@@ -35,6 +35,36 @@ static inline bool take_word(Reader *in, uint64_t size, Word *word)
     return true;
 }
 
+static inline uint8_t *put_word(uint8_t *out, Word word)
+{
+    memcpy(out, word.at, word.size);
+    return out + word.size;
+}
+
+static inline uint64_t big_endian(const uint8_t *at, size_t size)
+{
+    uint64_t number = 0;
+    while (size--)
+        number = number << 8 | *at++;
+    return number;
+}
+
+static inline bool take_big_endian(Reader *in, size_t size, uint64_t *number)
+{
+    Word word;
+    if (!take_word(in, size, &word))
+        return false;
+    *number = big_endian(word.at, size);
+    return true;
+}
+
+static inline uint8_t *put_big_endian(uint8_t *out, int size, uint64_t number)
+{
+    while (size--)
+        *out++ = (uint8_t)(number >> 8 * size);
+    return out;
+}
+
 /* Reads a number as Redis writes it: no sign, no leading zero.  18 digits cannot overflow. */
 static inline bool take_digits(Reader *in, uint64_t *number)
 {
@@ -49,15 +79,6 @@ static inline bool take_digits(Reader *in, uint64_t *number)
 
 enum { BIN8 = 0xc4, BIN16, BIN32, UINT8 = 0xcc, UINT64 = 0xcf, ARRAY16 = 0xdc, ARRAY32 };
 enum { FIXARRAY = 0x90, LONGEST_HEADER = 5 };
-
-static inline bool take_big_endian(Reader *in, size_t size, uint64_t *number)
-{
-    if (size > left(in))
-        return false;
-    for (*number = 0; size; size--)
-        *number = *number << 8 | *in->at++;
-    return true;
-}
 
 static inline bool unpack_unsigned(Reader *in, uint64_t *number)
 {
@@ -107,12 +128,18 @@ static inline bool unpack_command(Reader *in, Head *head)
 
 /* The writers choose the shortest form, as msgspec does, so the log has the same bytes. */
 
-static inline uint8_t *put_header(uint8_t *out, int tag, int size, size_t number)
+static inline uint8_t *put_header(uint8_t *out, int tag, int size, uint64_t number)
 {
-    *out++ = (uint8_t)tag;
-    while (size--)
-        *out++ = (uint8_t)(number >> 8 * size);
-    return out;
+    *out = (uint8_t)tag;
+    return put_big_endian(out + 1, size, number);
+}
+
+static inline uint8_t *pack_unsigned(uint8_t *out, uint64_t number)
+{
+    if (number < 0x80)
+        return put_header(out, (int)number, 0, 0);
+    int wide = number >> 32 ? 3 : number >> 16 ? 2 : number >> 8 ? 1 : 0;
+    return put_header(out, UINT8 + wide, 1 << wide, number);
 }
 
 static inline uint8_t *pack_array(uint8_t *out, size_t length)
@@ -125,9 +152,7 @@ static inline uint8_t *pack_array(uint8_t *out, size_t length)
 static inline uint8_t *pack_word(uint8_t *out, Word word)
 {
     int wide = word.size >> 16 ? 2 : word.size >> 8 ? 1 : 0;
-    out = put_header(out, BIN8 + wide, 1 << wide, word.size);
-    memcpy(out, word.at, word.size);
-    return out + word.size;
+    return put_word(put_header(out, BIN8 + wide, 1 << wide, word.size), word);
 }
 
 /* -- RESP: a command is an array of bulk strings -- */

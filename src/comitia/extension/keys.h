@@ -50,11 +50,6 @@ static Word next_word(Reader *in)
     return word;
 }
 
-static PyObject *bytes_of(Word word)
-{
-    return PyBytes_FromStringAndSize((const char *)word.at, (Py_ssize_t)word.size);
-}
-
 static bool make_key(Word word, Key *key)
 {
     uint32_t crc = ~0u; /* as zlib.crc32 */

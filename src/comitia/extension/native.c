@@ -4,7 +4,14 @@
 #include <Python.h>
 
 #include "formats.h"
+#include "requests.h"
+
+#include "objects.h"
+
+#include "etcd.h"
+#include "grpc.h"
 #include "keys.h"
+#include "zookeeper.h"
 
 #define LONGEST_PORTION (1 << 20) /* bytes: below every limit on the size of a command */
 #define BATCH_NUMBERS 5          /* the fields of `sessions.Batch` before its commands */
@@ -95,7 +102,7 @@ static void packed_free(PyObject *object)
 static PyObject *declined(Packed *self)
 {
     Py_XDECREF(self);
-    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    return or_none(NULL);
 }
 
 /* Sets `in` to the first word of a command, and returns the number of its words. */
@@ -478,6 +485,27 @@ static PyObject *misses(PyObject *Py_UNUSED(module), PyObject *replies)
     return PyLong_FromSsize_t(count);
 }
 
+/* -- ZooKeeper and etcd -- */
+
+/* Defines the function `name` of the module, whose result is `call`. */
+#define FUNCTION(name, arguments, call)                                                           \
+    static PyObject *name(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count)   \
+    {                                                                                             \
+        if (count != arguments)                                                                   \
+            return PyErr_Format(PyExc_TypeError, #name " takes " #arguments " arguments");        \
+        return or_none(call);                                                                     \
+    }
+#define FAST(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
+
+FUNCTION(zookeeper_writes, 5, set_all_data(args[0], args[1], args[2], args[3], args[4]))
+FUNCTION(zookeeper_data, 2, get_data(args[0], args[1]))
+FUNCTION(etcd_commands, 4, execute_keys(args[0], args[1], args[2], args[3]))
+FUNCTION(whole_stream, 1, split_stream(args[0]))
+FUNCTION(key_request, 2, translate_request(args[0], args[1]))
+FUNCTION(response, 3, make_response(args[0], args[1], args[2]))
+FUNCTION(response_frames, 4, make_frames(args[0], args + 1))
+FUNCTION(following, 4, record_after(args[0], args[1], args[2], args[3]))
+
 /* -- The module -- */
 
 static PyModuleDef definition = {
@@ -485,16 +513,25 @@ static PyModuleDef definition = {
     .m_name = "comitia.extension.native",
     .m_size = -1,
     .m_methods = (PyMethodDef[]){
-        {"parse", (PyCFunction)(void (*)(void))parse, METH_FASTCALL, NULL},
+        FAST(parse),
         {"unpack", unpack, METH_O, NULL},
-        {"join", (PyCFunction)(void (*)(void))join, METH_FASTCALL, NULL},
+        FAST(join),
         {"misses", misses, METH_O, NULL},
+        FAST(zookeeper_writes),
+        FAST(zookeeper_data),
+        FAST(etcd_commands),
+        FAST(whole_stream),
+        FAST(key_request),
+        FAST(response),
+        FAST(response_frames),
+        FAST(following),
         {0}},
 };
 
 PyMODINIT_FUNC PyInit_native(void)
 {
-    PyObject *module = prepare_keys() && prepare_names() ? PyModule_Create(&definition) : NULL;
+    bool prepared = prepare_objects() && prepare_keys() && prepare_names();
+    PyObject *module = prepared ? PyModule_Create(&definition) : NULL;
     if (module
         && (PyModule_AddType(module, &PackedType) < 0
             || PyModule_AddObjectRef(module, "PREFETCHES", PREFETCHES ? Py_True : Py_False) < 0

@@ -62,3 +62,41 @@ def join(replies: Sequence[Any], version: int, /) -> bytes | None:
 
 def misses(replies: Sequence[Any], /) -> int | None:
     """Return how many of `replies` are None, if all others are OK, strings or integers."""
+
+def zookeeper_writes(
+    commands: Sequence[Sequence[bytes]],
+    replies: list[Any],
+    sessions: dict[bytes, Any],
+    tree: Any,
+    prompts: bool,
+    /,
+) -> bool | None:
+    """Execute the first `commands` without a reply, as long as each is a simple setData.
+
+    It adds their `replies`.  With `prompts`, it also stops behind a prompt write, and returns True.
+    """
+
+def zookeeper_data(directories: dict[bytes, Any], request: bytes, /) -> bytes | None:
+    """Return the reply to a getData, if it sets no watch and its node has only data and Stat."""
+
+def etcd_commands(
+    commands: Sequence[Sequence[bytes]], replies: list[Any], machine: Any, writing: bool, /
+) -> None:
+    """Execute the first `commands` without a reply, as long as each simply puts a key or, unless
+    `writing`, gets one.  It adds their `replies`.
+    """
+
+def whole_stream(data: bytes, /) -> tuple[int, bytes, bytes] | None:
+    """Return the stream, header block and body, if `data` are the two frames of one request."""
+
+def key_request(body: bytes, may_have_value: bool, /) -> bytes | None:
+    """Return a request of gRPC as a command carries it, if it has only a key, or also a value."""
+
+def response(who: bytes, revision: int, rest: bytes, /) -> bytes | None:
+    """Return a short response of etcd as a message of gRPC; `who` is the rest of its header."""
+
+def response_frames(stream: int, headers: bytes, data: bytes, trailers: bytes, /) -> bytes | None:
+    """Return the frames of a whole response, if each part fits into one."""
+
+def following(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
+    """Return the next record of a key of etcd."""

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from struct import Struct
 
+from comitia.extension import USED, native
 from comitia.wire import hpack
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -68,6 +69,13 @@ class Stream:
 
     def received(self, data: bytes, last: bool) -> None:
         """The client has sent a part of the request's body."""
+
+    def received_alone(self, body: bytes) -> bool:
+        """The client has sent the whole body, and no other request; return False if that has
+        certainly caused no output.
+        """
+        self.received(body, True)
+        return True
 
     def reset(self) -> None:
         """The stream has ended before its response did."""
@@ -136,6 +144,31 @@ class Session:
         if at < end:
             self._rest = data[at:]
         return bool(self._out or self._waiting)
+
+    @property
+    def silent(self) -> bool:
+        """Return whether no frame waits for `output`; data in the queues may."""
+        return not self._out
+
+    def open_whole(self, id: int, block: bytes, size: int) -> Stream | None:
+        """Begin a stream whose headers have come together with its whole body of `size` bytes.
+
+        The caller hands the body to the stream.  If the result is None, nothing has happened, and
+        `feed` must handle the frames.  Raises Violation.
+        """
+        taken, streams = self._taken + size, self.streams
+        if id <= self._last or taken > WINDOW // 2 or len(streams) >= STREAMS:
+            return None
+        if self._rest or self._unfinished or self._leaving or not self._greeted:
+            return None
+        try:
+            headers = self._decode(block)
+        except hpack.Undecodable as error:
+            raise Violation(COMPRESSION_ERROR, str(error)) from None
+        self._last, self._taken = id, taken
+        stream = streams[id] = self._accept(headers)
+        stream.id, stream.window, stream.receiving = id, self._first_window, False
+        return stream
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
@@ -264,24 +297,32 @@ class Session:
 
     def respond(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
         """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
-        size, id = len(data), stream.id
-        fits = size <= FRAME and size <= stream.window and size <= self._window
-        if not fits or stream.receiving or self._resize or self.choked or self._ready > PORTION:
+        if self._ready <= PORTION and (frames := self.at_once(stream, headers, data, trailers)):
+            self._ready += len(data)
+            self._out.append(frames)
+        else:
             self.begin(stream, headers)
             self.send(stream, data)
             self.end(stream, trailers)
-            return
+
+    def at_once(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> bytes | None:
+        """End `stream`, and return the frames of its whole response, unless they have to wait.
+
+        The caller sends them behind all earlier `output`.
+        """
+        size, id = len(data), stream.id
+        fits = size <= FRAME and size <= stream.window and size <= self._window
+        if not fits or stream.receiving or self._resize or self.choked:
+            return None
         self._window -= size
-        self._ready += size
-        self._out += (
-            _head.pack(len(headers) << 8 | HEADERS, END_HEADERS, id),
-            headers,
-            _head.pack(size << 8, 0, id),
-            data,
-            _head.pack(len(trailers) << 8 | HEADERS, END_HEADERS | END_STREAM, id),
-            trailers,
-        )
         del self.streams[id]
+        if USED and (frames := native.response_frames(id, headers, data, trailers)):
+            return frames
+        return b"".join((
+            _head.pack(len(headers) << 8 | HEADERS, END_HEADERS, id), headers,
+            _head.pack(size << 8, 0, id), data,
+            _head.pack(len(trailers) << 8 | HEADERS, END_HEADERS | END_STREAM, id), trailers,
+        ))  # fmt: skip
 
     def end(self, stream: Stream, trailers: bytes) -> None:
         """End the response with a header block, once its body has left."""

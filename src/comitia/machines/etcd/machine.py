@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.etcd import errors, ranges, requests, transactions
 from comitia.machines.etcd.errors import Code, Refused, Status
@@ -94,7 +95,7 @@ class Etcd:
         told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
-        replies = self._execute(commands, _commands())
+        replies = self._execute(commands, writing=True)
         store = self.store
         if (cut := self._retention.note(time_ms, store.revision, store.written)) > store.compacted:
             self._compact_at(cut)
@@ -108,16 +109,21 @@ class Etcd:
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
-        replies = self._execute(commands, _commands(False))
+        replies = self._execute(commands, writing=False)
         if told is not None:
             told(replies)
         return replies
 
-    def _execute(self, commands: Sequence[Command], known: _Commands) -> list[Reply]:
+    def _execute(self, commands: Sequence[Command], writing: bool) -> list[Reply]:
         replies: list[Reply] = []
-        for command in commands:
+        known = _commands(writing)
+        while len(replies) < len(commands):
+            if USED:
+                native.etcd_commands(commands, replies, self, writing)
+                if len(replies) == len(commands):
+                    break
             try:
-                name, credentials, encoded = command
+                name, credentials, encoded = commands[len(replies)]
                 decode, execute = known[name]
                 request = decode(encoded)
             except (ValueError, KeyError, msgspec.MsgspecError, RecursionError):

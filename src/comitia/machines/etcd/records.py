@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from operator import add
 
+from comitia.extension import USED, native
 from comitia.machines.varints import read_varint, signed, varint
 
 Record = bytes
@@ -31,6 +32,8 @@ def record(key: bytes, create: int, mod: int, version: int, lease: int, value: b
 
 def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
     """Return the next record of a key that exists."""
+    if USED and (made := native.following(before, mod, lease, value)):
+        return made
     begin = at = _mod_at(before)
     while before[at] > 0x7F:
         at += 1

@@ -147,7 +147,10 @@ class Store:
     # -- writing --
 
     def put(self, key: bytes, value: bytes, lease: int) -> Record | None:
-        """Set `key`; return its record before."""
+        """Set `key`; return its record before.
+
+        `extension/etcd.h` repeats the simple case, and that of `commit`.
+        """
         revision = self.revision + 1
         before = self.live.get(key)
         if before is None:

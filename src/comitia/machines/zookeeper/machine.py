@@ -29,6 +29,7 @@ from typing import Any, Final
 
 import msgspec
 
+from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
@@ -97,23 +98,13 @@ class ZooKeeper:
             self._remove_overdue()
         replies: list[Reply] = []
         handed = 0
-        for command in commands:
-            prompt = True
-            try:
-                if command[0] in WRITES:
-                    word, sender, request, tree.client = command
-                    name, attachment, serial, may_repeat, prompt = SENDER.unpack(sender)
-                    session = self._session(name, attachment, serial)
-                    reply = self._write(name, session, word, request, may_repeat)
-                else:
-                    reply = _OTHERS[command[0]](self, *command[1:])
-            except FAULTS as fault:
-                reply = RESULT.pack(tree.zxid, code_of(fault))
-            except (LookupError, TypeError, ValueError):
-                if _is_command(command):
-                    raise
-                reply = RESULT.pack(tree.zxid, MALFORMED)
-            replies.append(reply)
+        while len(replies) < len(commands):
+            prompt = USED and native.zookeeper_writes(
+                commands, replies, self.sessions, tree, told is not None
+            )
+            if not prompt and len(replies) < len(commands):
+                reply, prompt = self._execute(commands[len(replies)])
+                replies.append(reply)
             if prompt and told is not None:
                 self._pass_on()
                 told(replies[handed:])
@@ -122,6 +113,23 @@ class ZooKeeper:
         if told is not None and handed < len(replies):
             told(replies[handed:])
         return replies
+
+    def _execute(self, command: Command) -> tuple[bytes, bool]:
+        """Return the reply to `command`, and whether it is prompt."""
+        tree, prompt = self.tree, True
+        try:
+            if command[0] not in WRITES:
+                return _OTHERS[command[0]](self, *command[1:]), prompt
+            word, sender, request, tree.client = command
+            name, attachment, serial, may_repeat, prompt = SENDER.unpack(sender)
+            session = self._session(name, attachment, serial)
+            return self._write(name, session, word, request, may_repeat), prompt
+        except FAULTS as fault:
+            return RESULT.pack(tree.zxid, code_of(fault)), prompt
+        except (LookupError, TypeError, ValueError):
+            if _is_command(command):
+                raise
+            return RESULT.pack(tree.zxid, MALFORMED), prompt
 
     def _pass_on(self) -> None:
         if changes := self.tree.changes:

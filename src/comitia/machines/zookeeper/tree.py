@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 from sortedcontainers import SortedList
 
+from comitia.extension import USED, native
 from comitia.machines.zookeeper import access
 from comitia.machines.zookeeper.access import OPEN, permissions
 from comitia.machines.zookeeper.records import (
@@ -215,6 +216,10 @@ class Tree:
             raise Refused(NO_AUTH)
         return node
 
+    def simply(self, request: bytes) -> bytes | None:
+        """Return the reply to a getData without a watch, if the extension finds it at once."""
+        return native.zookeeper_data(self._directories, request) if USED else None
+
     def children(self, path: bytes) -> Collection[bytes]:
         """Return the names of the children of a node."""
         if path == b"/":
@@ -295,7 +300,10 @@ class Tree:
         self._count_child(above, parent, -1)
 
     def set_data(self, path: bytes, data: bytes, version: int) -> bytes:
-        """Replace the data of a node; return its Stat."""
+        """Replace the data of a node; return its Stat.
+
+        `extension/zookeeper.h` repeats the simple case, and that of `Session.remember`.
+        """
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
         if isinstance(node, bytes) and slash and node[0] != _SHORT:

@@ -48,8 +48,8 @@ class Client(Connection):
     """A connection with its calls."""
 
     __slots__ = (
-        "_due", "_first", "_portions", "_sizes", "_speech", "answering", "blocked", "certified",
-        "lasting", "lists", "services",
+        "_first", "_portions", "_sizes", "_speech", "answering", "blocked", "certified",
+        "due", "lasting", "lists", "services",
     )  # fmt: skip
 
     def __init__(self, services: Services) -> None:
@@ -69,7 +69,8 @@ class Client(Connection):
         # The commands that go to the backend together, and their calls, by whether they write.
         self._portions: dict[bool, tuple[list[Command], list[Call]]] = {}
         self._sizes = [0, 0]  # the bytes of each portion
-        self._due = 0  # portions that await replies
+        self.due = 0
+        """The number of portions that await their replies."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -97,7 +98,8 @@ class Client(Connection):
                 return
             self._speech = Grpc(self) if data[:4] == PREFACE[:4] else Gateway(self)
         unwritten = self._speech.feed(data)
-        self.hand_in()
+        if self._portions:
+            self.hand_in()
         if unwritten or self.blocked:
             self.flush()
 
@@ -120,14 +122,15 @@ class Client(Connection):
         backend = self.services.backend
         while self._portions:
             writes, (commands, calls) = self._portions.popitem()
-            self._due += 1
-            done = partial(self._answer, calls, writes)
+            self.due += 1
+            done = partial(self.answer, calls, writes)
             if writes:
                 backend.write(commands, self._sizes[True], done)
             else:
                 backend.read(commands, self._sizes[False], done)
 
-    def _answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
+    def answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
+        """Respond to the `calls` of one portion."""
         services, self.answering = self.services, True
         for at, call in enumerate(calls):
             call.due -= 1
@@ -137,10 +140,10 @@ class Client(Connection):
                     call.end()
             else:
                 call.end(status_of(outcome, writes))
-        self._due -= 1
+        self.due -= 1
         self.answering = False
         self.flush()
-        if self.busy and not self._due:
+        if self.busy and not self.due:
             self.busy = False
             asyncio.get_running_loop().call_soon(self.proceed)
 
@@ -157,5 +160,5 @@ class Client(Connection):
             self._speech.leave()
         for call in list(self.lasting):
             call.end(errors.STOPPED)
-        self.busy = self._due > 0
+        self.busy = self.due > 0
         self.flush()

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from comitia.extension import USED, native
 from comitia.machines.etcd.errors import Code, Status
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.varints import varint
@@ -27,6 +29,7 @@ PORTIONS = 8
 """The most writes to one client in a turn."""
 
 _BY_PATH = {method.path: method for method in METHODS.values()}
+_PUT, _RANGE = METHODS["Put"], METHODS["Range"]
 _HEADERS = hpack.encode((b":status", b"200"), (b"content-type", b"application/grpc"))
 _OK = hpack.encode((b"grpc-status", b"0"))
 _PRINTABLE = bytes(range(0x20, 0x7F)).replace(b"%", b"")
@@ -63,6 +66,10 @@ class Grpc:
 
     def feed(self, data: bytes) -> bool:
         try:
+            if USED and (whole := native.whole_stream(data)):
+                id, block, body = whole
+                if (stream := self.session.open_whole(id, block, len(body))) is not None:
+                    return stream.received_alone(body)
             return self.session.feed(data)
         except Violation as violation:
             self.session.leave(violation.code, str(violation))
@@ -158,6 +165,35 @@ class GrpcCall(Stream, Call):
         elif at < len(data):
             self._partial = bytearray(data[at:])
             self.grpc.unfinished += len(self._partial)
+
+    def received_alone(self, body: bytes) -> bool:
+        """A plain Put or Range of one key goes straight to the backend."""
+        writes = self.method is _PUT
+        plain = (writes or self.method is _RANGE) and not self.credentials
+        if not (plain and (request := native.key_request(body, writes))):
+            return super().received_alone(body)
+        client = self.client
+        self.asked, self.due = True, 1
+        client.due += 1
+        backend = client.services.backend
+        if writes:
+            backend.write([[b"PUT", b"", request]], len(body), self._answer_alone)
+        else:
+            backend.read([[b"RANGE", b"", request]], len(body), self._answer_alone)
+        return False
+
+    def _answer_alone(self, outcomes: Sequence[Any]) -> None:
+        client, reply = self.client, outcomes[0]
+        if type(reply) is tuple and len(reply) == 2 and not (self.over or client.busy):
+            session = self.grpc.session
+            data = session.silent and native.response(client.services.who, reply[0], reply[1])
+            if data and (frames := session.at_once(self, _HEADERS, data, _OK)):
+                self.over = True
+                client.due -= 1
+                client.write(frames)
+                session.choked = client.choked
+                return
+        client.answer([self], self.method is _PUT, outcomes)
 
     def _request(self, message: bytes) -> None:
         if self.asked and not self.method.many_requests:

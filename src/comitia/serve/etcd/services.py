@@ -87,7 +87,8 @@ class Services:
         self._flushing = self._looks = False
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._led_s = time.monotonic()  # when this member last knew of a leader
-        self._who = b""  # all fields of a header but the revision
+        self.who = b""
+        """All fields of a header but the revision."""
         self._revision, self._header = 0, b""  # the latest header
 
     # -- requests --
@@ -222,7 +223,7 @@ class Services:
     def header(self, revision: int) -> bytes:
         """Return the first field of every response."""
         if revision != self._revision:
-            self._revision, who, last = revision, self._who, varint(revision)
+            self._revision, who, last = revision, self.who, varint(revision)
             self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
         return self._header
 
@@ -288,7 +289,7 @@ class Services:
         view, gate = host.view, host.links.gate
         cluster = host.cluster_name.encode() + (gate.admission.papers.cluster if gate else b"")
         cluster_id = int.from_bytes(blake2b(cluster, digest_size=8).digest())
-        self._who = number(1, cluster_id) + number(2, host.id) + number(4, view.epoch)
+        self.who = number(1, cluster_id) + number(2, host.id) + number(4, view.epoch)
         self._revision = 0
         if view.leader is not None:
             self._led_s = now_s

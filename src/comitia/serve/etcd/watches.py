@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.errors import Refused
@@ -38,6 +39,7 @@ WATCHES = 100_000
 NOPUT, NODELETE = 0, 1
 NO_WATCH = -1
 _CREATED, _CANCELED, _FRAGMENT = number(3, True), number(4, True), number(7, True)
+_events = itemgetter(1)
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -253,7 +255,7 @@ class Watches:
             return
         if self._waiting or self._waiting_for_any:
             self._wake_for([key for _, events in changes for key, _, _ in events])
-        if not all(events for _, events in changes):
+        if not all(map(_events, changes)):
             self._work_soon()  # frees the compacted records
         if self.current.all or self._telling:
             self._telling.append(self._tell(changes, revision))

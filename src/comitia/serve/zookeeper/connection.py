@@ -33,6 +33,7 @@ from comitia.machines.zookeeper.records import (
     CLOSE,
     EXISTS,
     FAULTS,
+    GET_DATA,
     INT,
     LONG,
     NO_NODE,
@@ -74,7 +75,7 @@ NO_SESSION: Final = bytes(8)
 _LOGGED: Final = frozenset((*WORDS, CLOSE))
 _WATCHING: Final = {
     EXISTS: watches.DATA,
-    records.GET_DATA: watches.DATA,
+    GET_DATA: watches.DATA,
     records.GET_CHILDREN: watches.CHILDREN,
     records.GET_CHILDREN2: watches.CHILDREN,
 }
@@ -241,14 +242,23 @@ class Client(Connection):
         if self.last_s > self._renewed_s + self.timeout_s * RENEW_AFTER and self.admitted:
             self.door.renewals.want(self, urgent=False)
         requests = self._frames.cut(data)
-        if len(requests) == 1 and requests[0][1] == PING and not self._requests:
-            self._go_on(
-                REPLY.pack(16, requests[0][0], self._seen or self.door.machine.tree.zxid, 0)
-            )
+        alone = len(requests) == 1 and not self._requests
+        if alone and requests[0][1] == PING:
+            zxid = self._seen or self.door.machine.tree.zxid
+            self._go_on(REPLY.pack(16, requests[0][0], zxid, 0))
             return
         self._requests += requests
         self._confirmed = False
-        self._advance()
+        if not (alone and self.admitted) or self._out:
+            self._advance()
+        elif (word := WORDS.get(requests[0][1])) is not None:  # as `_advance` would, but sooner
+            self.busy = True
+            self._write(word, requests[0][2], bool(self._seen), self in self.door.watches.held)
+        elif requests[0][1] in READS:
+            self.busy, self._awaited, self._asked_s = True, 1, self.last_s
+            self.door.backend.sync(self._synced)
+        else:
+            self._advance()
 
     def resume(self) -> bool:
         if not (self._requests or self._frames.fault):
@@ -325,24 +335,32 @@ class Client(Connection):
 
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""
-        write, reads, may_repeat = self.door.backend.write, 0, bool(self._seen)
+        reads, may_repeat = 0, bool(self._seen)
         prompt = len(self._requests) > 1 or self in self.door.watches.held
         for _, operation, request in self._requests:
-            if operation not in _LOGGED:
-                reads += 1
-                if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
-                    return
-                may_repeat = may_repeat and operation in _SILENT
-                continue
-            sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat, prompt)
-            self._serial += 1
-            self._awaited += 1
             if operation == CLOSE:
+                sender = SENDER.pack(
+                    self.session, self._attachment, self._serial, may_repeat, prompt
+                )
+                self._serial += 1
+                self._awaited += 1
                 self._leaving = True
-                write([[b"CLOSE", sender]], 64, self._written)
+                self.door.backend.write([[b"CLOSE", sender]], 64, self._written)
                 return
-            command = [WORDS[operation], sender, request, self.credentials]
-            write([command], 64 + len(request) + len(self.credentials), self._written)
+            if operation in WORDS:
+                self._write(WORDS[operation], request, may_repeat, prompt)
+                continue
+            reads += 1
+            if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
+                return
+            may_repeat = may_repeat and operation in _SILENT
+
+    def _write(self, word: bytes, request: bytes, may_repeat: bool, prompt: bool) -> None:
+        sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat, prompt)
+        self._serial += 1
+        self._awaited += 1
+        size = 64 + len(request) + len(self.credentials)
+        self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
     def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
         """The machine has executed a write and, if that was prompt, nothing after it."""
@@ -376,7 +394,9 @@ class Client(Connection):
         try:
             if refusal:
                 raise Refused(refusal)
-            if operation in READS:
+            if operation == GET_DATA and (found := tree.simply(request)):
+                body = found
+            elif operation in READS:
                 path, at = read_string(request, 0)
                 if operation not in _WATCHING or request[at : at + 1] == b"\0":
                     body = READS[operation](tree, path, self.credentials)

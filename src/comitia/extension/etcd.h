@@ -1,0 +1,176 @@
+/* Put, and Range of one key, on the objects of `comitia.machines.etcd`.
+ *
+ * Both decline a request with options, and a client with limited rights; Put also declines a key
+ * with a lease.  Put makes all checks before its first change: only a lack of memory can stop it
+ * then.
+ */
+
+enum { OVERHEAD = 250, LONG_RECORD = 64 << 10 }; /* as in store.py and machine.py */
+
+/* Returns the record of a key that exists, as `records.record` does. */
+static PyObject *record_of(const Record *fields, Word value)
+{
+    uint8_t numbers[5 * LONGEST_FIELD], before[LONGEST_FIELD], *out;
+    Word key = {before, (size_t)(put_field(before, KEY, fields->key.size) - before)};
+    out = put_field(put_field(numbers, CREATE_REVISION, fields->create), MOD_REVISION, fields->mod);
+    out = put_field(out, KEY_VERSION, fields->version);
+    out = fields->lease ? put_field(out, LEASE, fields->lease) : out;
+    out = value.size ? put_field(out, VALUE, value.size) : out;
+    Word middle = {numbers, (size_t)(out - numbers)};
+    PyObject *record = blank(key.size + fields->key.size + middle.size + value.size, &out);
+    if (record)
+        put_word(put_word(put_word(put_word(out, key), fields->key), middle), value);
+    return record;
+}
+
+/* The attributes of a machine and its `Store`, during a run of commands. */
+typedef struct {
+    PyObject *rights, *changes, *object, *live, *older, *log, *revision;
+    int64_t grown, written; /* since the run began */
+} Store;
+
+static void close_store(Store *store)
+{
+    PyObject *all[] = {store->rights, store->changes, store->object,  store->live,
+                       store->older,  store->log,     store->revision};
+    for (size_t place = 0; place < sizeof all / sizeof *all; place++)
+        Py_XDECREF(all[place]);
+}
+
+/* Fills an empty `store`; returns false while an alarm is raised. */
+static bool open_store(PyObject *machine, Store *store)
+{
+    OWNED alarms = typed(machine, ATTRIBUTE.alarms, &PySet_Type);
+    return alarms && !PySet_GET_SIZE(alarms)
+           && (store->rights = typed(machine, ATTRIBUTE._rights, &PyDict_Type))
+           && (store->changes = typed(machine, ATTRIBUTE._changes, &PyList_Type))
+           && (store->object = PyObject_GetAttr(machine, ATTRIBUTE.store))
+           && (store->live = typed(store->object, ATTRIBUTE.live, &PyDict_Type))
+           && (store->older = typed(store->object, ATTRIBUTE._older, &PyDict_Type))
+           && (store->log = typed(store->object, ATTRIBUTE._log, &PyList_Type))
+           && (store->revision = typed(store->object, ATTRIBUTE.revision, &PyLong_Type));
+}
+
+/* Reads a command of this name, if its client is known to have all rights. */
+static bool read_command(Store *store, PyObject *command, const char *name, Word *key, Word *value)
+{
+    Word words[3];
+    return words_of(command, name, words, 3) && read_key_map(words[2], key, value)
+           && PyDict_GetItemWithError(store->rights, PyList_GET_ITEM(command, 1)) == Py_None;
+}
+
+/* As `Store._replace`, for a key without a lease. */
+static bool replace_key(Store *store, PyObject *key, PyObject *before, PyObject *new)
+{
+    OWNED empty = PyList_New(0);
+    PyObject *history = empty ? PyDict_SetDefault(store->older, key, empty) : NULL;
+    store->grown += PyBytes_GET_SIZE(new) - PyBytes_GET_SIZE(before);
+    return history && !PyList_Append(history, before) && !PyDict_SetItem(store->live, key, new);
+}
+
+/* Calls `Store._add`, which also sorts the key in. */
+static bool add_key(Store *store, PyObject *key, PyObject *new)
+{
+    OWNED lease = PyLong_FromLong(0);
+    if (!lease)
+        return false;
+    OWNED done = PyObject_CallMethodObjArgs(store->object, ATTRIBUTE._add, key, new, lease, NULL);
+    return done != NULL;
+}
+
+/* Notes a revision with one event, for watches. */
+static bool note_change(Store *store, PyObject *key, PyObject *before, PyObject *new)
+{
+    OWNED event = PyTuple_Pack(3, key, new, before ? before : Py_None);
+    OWNED events = event ? PyList_New(1) : NULL;
+    if (!events)
+        return false;
+    PyList_SET_ITEM(events, 0, Py_NewRef(event));
+    OWNED change = PyTuple_Pack(2, store->revision, events);
+    return change && !PyList_Append(store->changes, change) && !PyList_Append(store->log, new);
+}
+
+static PyObject *put_key(Store *store, PyObject *command)
+{
+    Word value, old;
+    Record fields = {0};
+    int64_t revision;
+    if (!read_command(store, command, "PUT", &fields.key, &value)
+        || !number_of(store->revision, &revision))
+        return NULL;
+    OWNED key = bytes_of(fields.key);
+    OWNED before = key ? Py_XNewRef(PyDict_GetItemWithError(store->live, key)) : NULL;
+    if (before ? !word_of(before, &old) || !read_record(old, &fields) || fields.lease
+               : PyErr_Occurred() != NULL)
+        return NULL;
+
+    fields.mod = (uint64_t)++revision;
+    fields.create = before ? fields.create : fields.mod;
+    fields.version++;
+    OWNED new = record_of(&fields, value);
+    PyObject *number = new ? PyLong_FromLongLong(revision) : NULL;
+    if (!number)
+        return NULL;
+    Py_SETREF(store->revision, number);
+    store->written += PyBytes_GET_SIZE(new) + OVERHEAD;
+    bool done = (before ? replace_key(store, key, before, new) : add_key(store, key, new))
+                && note_change(store, key, before, new);
+    return done ? PyTuple_Pack(2, number, EMPTY) : NULL;
+}
+
+static PyObject *get_key(Store *store, PyObject *command)
+{
+    Word key, ignored, record;
+    if (!read_command(store, command, "RANGE", &key, &ignored))
+        return NULL;
+    OWNED wanted = bytes_of(key);
+    PyObject *found = wanted ? PyDict_GetItemWithError(store->live, wanted) : NULL;
+    if (!found)
+        return PyErr_Occurred() ? NULL : PyTuple_Pack(2, store->revision, EMPTY);
+    if (!word_of(found, &record) || record.size >= LONG_RECORD)
+        return NULL;
+    uint8_t first[LONGEST_FIELD], *out;
+    Word kvs = {first, (size_t)(put_field(first, SECOND, record.size) - first)};
+    Word count = WORD("\x20\x01");
+    OWNED response = blank(kvs.size + record.size + count.size, &out);
+    if (!response)
+        return NULL;
+    put_word(put_word(put_word(out, kvs), record), count);
+    return PyTuple_Pack(2, store->revision, response);
+}
+
+static PyObject *execute_keys(
+    PyObject *commands, PyObject *replies, PyObject *machine, PyObject *writing)
+{
+    Word words[3], key, value;
+    bool writes = writing == Py_True;
+    __attribute__((cleanup(close_store))) Store store = {0};
+    if (!words_of(unanswered(commands, replies), writes ? "PUT" : "RANGE", words, 3)
+        || !read_key_map(words[2], &key, &value) || !open_store(machine, &store))
+        return NULL;
+    for (;;) {
+        OWNED command = Py_XNewRef(unanswered(commands, replies));
+        OWNED reply = writes ? put_key(&store, command) : get_key(&store, command);
+        if (!reply || PyList_Append(replies, reply))
+            break;
+    }
+    if (store.written && !PyErr_Occurred() && grow(store.object, ATTRIBUTE.size, store.grown)
+        && grow(store.object, ATTRIBUTE.written, store.written))
+        PyObject_SetAttr(store.object, ATTRIBUTE.revision, store.revision);
+    return NULL;
+}
+
+/* As `records.following`, which serves all other puts, also those of transactions. */
+static PyObject *record_after(PyObject *before, PyObject *mod, PyObject *lease, PyObject *value)
+{
+    Word old, content;
+    Record fields;
+    int64_t revision;
+    if (!word_of(before, &old) || !read_record(old, &fields) || !number_of(mod, &revision)
+        || !word_of(value, &content) || !PyLong_CheckExact(lease))
+        return NULL;
+    fields.mod = (uint64_t)revision;
+    fields.lease = PyLong_AsUnsignedLongLongMask(lease);
+    fields.version++;
+    return record_of(&fields, content);
+}

@@ -1,0 +1,115 @@
+/* Reads and changes objects of Python.
+ *
+ * A function that returns false or NULL has either met an unusual value, or has set an exception.
+ * `or_none` tells the two apart.
+ */
+
+static inline void release(PyObject **object) { Py_XDECREF(*object); }
+
+/* A reference that is given up when its variable goes out of scope. */
+#define OWNED __attribute__((cleanup(release))) PyObject *
+
+/* The names of attributes, made once: ATTRIBUTE.size is the string "size". */
+#define ATTRIBUTES(each)                                                                          \
+    each(_add) each(_changes) each(_directories) each(_frozen) each(_log) each(_older)            \
+    each(_rights) each(alarms) each(attachment) each(changes) each(live) each(revision)           \
+    each(seen) each(serial) each(size) each(store) each(time_ms) each(writes) each(written)       \
+    each(zxid)
+#define DECLARE(name) PyObject *name;
+#define INTERN(name) && (ATTRIBUTE.name = PyUnicode_InternFromString(#name))
+
+static struct {
+    ATTRIBUTES(DECLARE)
+} ATTRIBUTE;
+static PyObject *EMPTY;
+
+static bool prepare_objects(void)
+{
+    return (EMPTY = PyBytes_FromString("")) ATTRIBUTES(INTERN);
+}
+
+/* Returns `result`; without one, None, which leaves the input to Python, or the exception. */
+static PyObject *or_none(PyObject *result)
+{
+    return result || PyErr_Occurred() ? result : Py_NewRef(Py_None);
+}
+
+static PyObject *bytes_of(Word word)
+{
+    return PyBytes_FromStringAndSize((const char *)word.at, (Py_ssize_t)word.size);
+}
+
+static bool word_of(PyObject *bytes, Word *word)
+{
+    if (!bytes || !PyBytes_CheckExact(bytes))
+        return false;
+    *word = (Word){(const uint8_t *)PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes)};
+    return true;
+}
+
+/* Reads a command, a list of `count` bytes, if it has this name. */
+static bool words_of(PyObject *command, const char *name, Word *words, Py_ssize_t count)
+{
+    if (!command || !PyList_CheckExact(command) || PyList_GET_SIZE(command) != count)
+        return false;
+    for (Py_ssize_t place = 0; place < count; place++)
+        if (!word_of(PyList_GET_ITEM(command, place), words + place))
+            return false;
+    return words->size == strlen(name) && !memcmp(words->at, name, words->size);
+}
+
+/* Returns the first of `commands` that has no reply yet, borrowed. */
+static PyObject *unanswered(PyObject *commands, PyObject *replies)
+{
+    bool any = PyList_CheckExact(commands) && PyList_CheckExact(replies)
+               && PyList_GET_SIZE(replies) < PyList_GET_SIZE(commands);
+    return any ? PyList_GET_ITEM(commands, PyList_GET_SIZE(replies)) : NULL;
+}
+
+/* Returns new bytes that the caller fills from `*out` on. */
+static PyObject *blank(size_t size, uint8_t **out)
+{
+    PyObject *bytes = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);
+    *out = bytes ? (uint8_t *)PyBytes_AS_STRING(bytes) : NULL;
+    return bytes;
+}
+
+/* Returns an attribute, if it has exactly this type. */
+static PyObject *typed(PyObject *object, PyObject *name, PyTypeObject *type)
+{
+    PyObject *value = PyObject_GetAttr(object, name);
+    if (value && !Py_IS_TYPE(value, type))
+        Py_CLEAR(value);
+    return value;
+}
+
+/* Reads an integer that is not negative, and so small that sums with sizes cannot overflow. */
+static bool number_of(PyObject *value, int64_t *number)
+{
+    int overflow;
+    if (!value || !PyLong_CheckExact(value))
+        return false;
+    *number = PyLong_AsLongLongAndOverflow(value, &overflow); /* -1 if it overflows */
+    return *number >= 0 && *number < (int64_t)1 << 62;
+}
+
+static bool get_number(PyObject *object, PyObject *name, int64_t *number)
+{
+    OWNED value = PyObject_GetAttr(object, name);
+    return number_of(value, number);
+}
+
+static bool set_number(PyObject *object, PyObject *name, int64_t number)
+{
+    OWNED value = PyLong_FromLongLong(number);
+    return value && !PyObject_SetAttr(object, name, value);
+}
+
+/* Adds `more` to an attribute. */
+static bool grow(PyObject *object, PyObject *name, int64_t more)
+{
+    OWNED before = PyObject_GetAttr(object, name);
+    OWNED change = before ? PyLong_FromLongLong(more) : NULL;
+    OWNED after = change ? PyNumber_Add(before, change) : NULL;
+    return after && !PyObject_SetAttr(object, name, after);
+}
