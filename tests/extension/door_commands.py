@@ -6,6 +6,7 @@ from random import Random
 
 from plain_commands import damaged
 
+from comitia.extension import native
 from comitia.machines.etcd.machine import encode
 from comitia.machines.zookeeper import access
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
@@ -73,6 +74,12 @@ def of_etcd(random: Random, revision: int, writing: bool) -> list[list[bytes]]:
         word, request = random.choice(choices)
         batch.append([word, b"", encode(request)])
     return _spoiled(random, batch)
+
+
+def inner(machine: bytes, batch: list[list[bytes]]):
+    """Return `batch` in the form in which `machine` gets it from the log, with the extension."""
+    packed = native.pack(machine, batch)
+    return batch if packed is None else packed.inner()
 
 
 def _spoiled(random: Random, batch: list[list[bytes]]) -> list[list[bytes]]:

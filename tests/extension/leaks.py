@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import count
 from random import Random
 
-from door_commands import of_etcd, of_zookeeper
+from door_commands import inner, of_etcd, of_zookeeper
 from plain_commands import KNOWN, command
 
 from comitia.extension import native
@@ -39,13 +39,14 @@ def doors() -> None:
     body = b"\0\0\0\0\x08\n\x02kk\x12\x02vv"
     call = frame(HEADERS, END_HEADERS, 1001, b"block") + frame(DATA, END_STREAM, 1001, body)
     for _ in range(40):
-        zookeeper.apply(of_zookeeper(random, zookeeper), 1 << 40, 1, len)
+        zookeeper.apply(inner(b"zookeeper", of_zookeeper(random, zookeeper)), 1 << 40, 1, len)
         zookeeper.tree.simply(string(b"/a") + b"\0")
-        etcd.apply(of_etcd(random, 1, writing=True))
+        etcd.apply(inner(b"etcd", of_etcd(random, 1, writing=True)))
+        assert inner(b"etcd", [[b"PUT"], [b"RANGE"], [b"PUT"]]).names() == {b"PUT": 2, b"RANGE": 1}
         etcd.read(of_etcd(random, 1, writing=False))
         assert native.whole_stream(call) and not native.whole_stream(call[:-1])
         assert native.key_request(body, True) and not native.key_request(body, False)
-        assert native.response_frames(1001, b"headers", native.response(b"who", 1000, body), b"")
+        assert native.response(1001, b"who", (1000, body), b"headers", b"trailers")
 
 
 def main(rounds: int) -> None:

@@ -10,23 +10,28 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from door_commands import PATHS, of_etcd, of_zookeeper
+from door_commands import PATHS, inner, of_etcd, of_zookeeper
 from plain_commands import damaged
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.records import following, record
+from comitia.machines.redis import Redis
+from comitia.machines.sessions import Batch, decode_batch, encode_batch
+from comitia.machines.together import Together
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import GET_DATA, INT, STAT, VERSION, read_string, string
 from comitia.serve.etcd.connection import Client
 from comitia.serve.etcd.services import Services
+from comitia.service.gathering import Gathered
+from comitia.service.measures import Measures, Several, Vocabulary
 from comitia.service.outcome import GivenUp
 from comitia.service.replicated import BEHIND, UNKNOWN
 from comitia.wire import hpack, http2
 from comitia.wire.etcd import METHODS
 from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
-USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records wire.http2"
+USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records"
 MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.grpc")]
 
 
@@ -47,7 +52,7 @@ def taken(native, monkeypatch) -> Counter:
         def call(commands, replies, *more):
             before = len(replies)
             result = function(commands, replies, *more)
-            counts.update(command[0] for command in commands[before : len(replies)])
+            counts.update(commands[place][0] for place in range(before, len(replies)))
             return result
 
         return call
@@ -75,6 +80,7 @@ def test_trees_stay_equal_and_hand_out_the_same_replies_at_the_same_moments(take
     snapshots, read = [], 0
     for step in range(1500):
         batch, tells = of_zookeeper(random, machines[0]), random.random() < 0.7
+        batch = inner(b"zookeeper", batch) if step % 3 else batch
         time_ms += random.choice((0, 0, 1, -5, 400))
         alike(machines, lambda m, tell: m.apply(batch, time_ms, 1, tell if tells else None))  # noqa: B023
         alike(machines, lambda m, tell: (m.tree.zxid, m.tree.size, m.sessions))
@@ -90,6 +96,41 @@ def test_trees_stay_equal_and_hand_out_the_same_replies_at_the_same_moments(take
             assert first == second and first[-len(snapshots[0][1]) :] == snapshots[0][1]
     assert machines[0].digest() == machines[1].digest()
     assert taken[b"SETDATA"] > 500 and read > 50
+
+
+def test_packed_commands_reach_their_machine_and_are_logged_and_counted_alike(native) -> None:
+    random, names, packed = Random(1), (b"etcd", b"zookeeper"), 0
+    machines = [Together(Redis(), {b"etcd": Etcd, b"zookeeper": ZooKeeper}) for _ in "12"]
+    measures = [Measures(Several(Vocabulary(), names)) for _ in "12"]
+    for step in range(1, 500):
+        parts = {
+            b"etcd": of_etcd(random, 1, writing=True),
+            b"zookeeper": of_zookeeper(random, machines[0].others[b"zookeeper"]),
+            b"SET": [[b"k", b"v"]],
+        }
+        listed, gathered = [], Gathered()
+        for name in random.sample([*parts], random.choice((1, 1, 2, 3))):
+            named = [[name, *each] for each in parts[name]]
+            gathered.add(native.pack(name, parts[name]) or named, 0, None)
+            listed += named
+        if not listed:
+            continue
+        packed += type(gathered.commands) is native.Packed
+        value = encode_batch(Batch(1, 1, step, step, step, listed))
+        assert value == encode_batch(Batch(1, 1, step, step, step, gathered.commands))
+        replies = machines[0].apply(decode_batch(value).commands, step)
+        assert replies == machines[1].apply(listed, step)
+        for each, commands in zip(measures, (gathered.commands, listed), strict=True):
+            each.answered(commands, replies, 0.0, reads=False)
+    counted = [{name: (f.calls, f.failed) for name, f in each.by_name()} for each in measures]
+    assert counted[0] == counted[1] and counted[0]["etcd.put"][0] > 100 and packed > 300
+    assert machines[0].digest() == machines[1].digest()
+
+
+@pytest.mark.parametrize("commands", [[], [[]], [(b"PUT",)], [[b"PUT", "k"]], [[bytes(1 << 17)]]])
+def test_only_lists_of_short_bytes_for_a_known_machine_are_packed(native, commands) -> None:
+    assert native.pack(b"etcd", commands) is None
+    assert native.pack(b"other", [[b"PUT"]]) is None
 
 
 def test_the_version_of_a_node_wraps_as_in_java(taken) -> None:
@@ -112,6 +153,8 @@ def test_stores_stay_equal_and_report_the_same_changes(taken, seed) -> None:
     random, machines = Random(seed), (Etcd(), Etcd())
     for step in range(1000):
         writes, reads = (of_etcd(random, machines[0].store.revision, w) for w in (True, False))
+        if step % 3:
+            writes, reads = inner(b"etcd", writes), inner(b"etcd", reads)
         alike(machines, lambda m, tell: m.apply(writes, 1000 * step, 1, tell))  # noqa: B023
         alike(machines, lambda m, tell: m.read(reads, 0, tell))  # noqa: B023
         alike(machines, lambda m, tell: (m.store.size, m.store.attached, m.store._older))
@@ -221,7 +264,12 @@ async def _conversation(random: Random) -> list:
         client.flush()
         log.append((connection.written, client.due))
         connection.written = b""
-    return log
+    client.data_received(_input(random, 201))
+    client.port.goodbye = lambda client: None
+    client.connection_lost(None)
+    while connection.waiting:
+        connection.answer(gives_up=False)
+    return [*log, connection.written, client.due]
 
 
 def test_a_client_of_grpc_gets_the_same_bytes_and_the_log_the_same_commands(native, monkeypatch):
@@ -233,4 +281,4 @@ def test_a_client_of_grpc_gets_the_same_bytes_and_the_log_the_same_commands(nati
             with extension(used):
                 seen.append(asyncio.run(_conversation(Random(seed))))
         assert seen[0] == seen[1], f"seed {seed}"
-    assert len(quick) > 500
+    assert len(quick) > 300

@@ -51,12 +51,25 @@ static bool open_store(PyObject *machine, Store *store)
            && (store->revision = typed(store->object, ATTRIBUTE.revision, &PyLong_Type));
 }
 
-/* Reads a command of this name, if its client is known to have all rights. */
-static bool read_command(Store *store, PyObject *command, const char *name, Word *key, Word *value)
+/* A command that names one key. */
+typedef struct {
+    Word credentials, key, value;
+} KeyCommand;
+
+static bool read_command(PyObject *commands, Py_ssize_t place, Word name, KeyCommand *command)
 {
     Word words[3];
-    return words_of(command, name, words, 3) && read_key_map(words[2], key, value)
-           && PyDict_GetItemWithError(store->rights, PyList_GET_ITEM(command, 1)) == Py_None;
+    if (!words_at(commands, place, name, words, 3))
+        return false;
+    command->credentials = words[1];
+    return read_key_map(words[2], &command->key, &command->value);
+}
+
+/* Returns whether the machine has found before that this client may do everything. */
+static bool is_unlimited(Store *store, const KeyCommand *command)
+{
+    OWNED credentials = bytes_of(command->credentials);
+    return credentials && PyDict_GetItemWithError(store->rights, credentials) == Py_None;
 }
 
 /* As `Store._replace`, for a key without a lease. */
@@ -90,16 +103,14 @@ static bool note_change(Store *store, PyObject *key, PyObject *before, PyObject 
     return change && !PyList_Append(store->changes, change) && !PyList_Append(store->log, new);
 }
 
-static PyObject *put_key(Store *store, PyObject *command)
+static PyObject *put_key(Store *store, const KeyCommand *command, PyObject *key)
 {
-    Word value, old;
-    Record fields = {0};
+    Word old;
+    Record fields = {.key = command->key};
     int64_t revision;
-    if (!read_command(store, command, "PUT", &fields.key, &value)
-        || !number_of(store->revision, &revision))
+    if (!number_of(store->revision, &revision))
         return NULL;
-    OWNED key = bytes_of(fields.key);
-    OWNED before = key ? Py_XNewRef(PyDict_GetItemWithError(store->live, key)) : NULL;
+    OWNED before = Py_XNewRef(PyDict_GetItemWithError(store->live, key));
     if (before ? !word_of(before, &old) || !read_record(old, &fields) || fields.lease
                : PyErr_Occurred() != NULL)
         return NULL;
@@ -107,7 +118,7 @@ static PyObject *put_key(Store *store, PyObject *command)
     fields.mod = (uint64_t)++revision;
     fields.create = before ? fields.create : fields.mod;
     fields.version++;
-    OWNED new = record_of(&fields, value);
+    OWNED new = record_of(&fields, command->value);
     PyObject *number = new ? PyLong_FromLongLong(revision) : NULL;
     if (!number)
         return NULL;
@@ -118,13 +129,10 @@ static PyObject *put_key(Store *store, PyObject *command)
     return done ? PyTuple_Pack(2, number, EMPTY) : NULL;
 }
 
-static PyObject *get_key(Store *store, PyObject *command)
+static PyObject *get_key(Store *store, PyObject *key)
 {
-    Word key, ignored, record;
-    if (!read_command(store, command, "RANGE", &key, &ignored))
-        return NULL;
-    OWNED wanted = bytes_of(key);
-    PyObject *found = wanted ? PyDict_GetItemWithError(store->live, wanted) : NULL;
+    Word record;
+    PyObject *found = PyDict_GetItemWithError(store->live, key);
     if (!found)
         return PyErr_Occurred() ? NULL : PyTuple_Pack(2, store->revision, EMPTY);
     if (!word_of(found, &record) || record.size >= LONG_RECORD)
@@ -139,21 +147,47 @@ static PyObject *get_key(Store *store, PyObject *command)
     return PyTuple_Pack(2, store->revision, response);
 }
 
+/* Executes the next commands, with their keys prefetched; returns whether more may follow. */
+static bool execute_some(
+    Store *store, PyObject *commands, PyObject *replies, Word name, bool writes, Py_ssize_t most)
+{
+    KeyCommand group[GROUP];
+    Key keys[GROUP];
+    PyObject *live[GROUP], *older[GROUP];
+    Py_ssize_t first = PyList_GET_SIZE(replies), count = 0, done = 0;
+    while (count < most && read_command(commands, first + count, name, &group[count])
+           && is_unlimited(store, &group[count])
+           && (keys[count].bytes = bytes_of(group[count].key))) {
+        keys[count].hash = PyObject_Hash(keys[count].bytes);
+        live[count] = store->live;
+        older[count++] = store->older;
+    }
+    prefetch(live, keys, (size_t)count);
+    prefetch(older, keys, writes ? (size_t)count : 0);
+    for (; done < count && !PyErr_Occurred(); done++) {
+        PyObject *key = keys[done].bytes;
+        if (!append(replies, writes ? put_key(store, &group[done], key) : get_key(store, key)))
+            break;
+    }
+    while (count)
+        Py_DECREF(keys[--count].bytes);
+    return done == most;
+}
+
 static PyObject *execute_keys(
     PyObject *commands, PyObject *replies, PyObject *machine, PyObject *writing)
 {
-    Word words[3], key, value;
     bool writes = writing == Py_True;
+    Word name = writes ? WORD("PUT") : WORD("RANGE");
+    KeyCommand first;
     __attribute__((cleanup(close_store))) Store store = {0};
-    if (!words_of(unanswered(commands, replies), writes ? "PUT" : "RANGE", words, 3)
-        || !read_key_map(words[2], &key, &value) || !open_store(machine, &store))
+    if (!PyList_CheckExact(replies)
+        || !read_command(commands, PyList_GET_SIZE(replies), name, &first)
+        || !open_store(machine, &store))
         return NULL;
-    for (;;) {
-        OWNED command = Py_XNewRef(unanswered(commands, replies));
-        OWNED reply = writes ? put_key(&store, command) : get_key(&store, command);
-        if (!reply || PyList_Append(replies, reply))
-            break;
-    }
+    Py_ssize_t most = 1; /* if the first is declined, no other was read in vain */
+    while (execute_some(&store, commands, replies, name, writes, most))
+        most = GROUP;
     if (store.written && !PyErr_Occurred() && grow(store.object, ATTRIBUTE.size, store.grown)
         && grow(store.object, ATTRIBUTE.written, store.written))
         PyObject_SetAttr(store.object, ATTRIBUTE.revision, store.revision);

@@ -35,6 +35,11 @@ static inline bool take_word(Reader *in, uint64_t size, Word *word)
     return true;
 }
 
+static inline bool same(Word one, Word other)
+{
+    return one.size == other.size && !memcmp(one.at, other.at, one.size);
+}
+
 static inline uint8_t *put_word(uint8_t *out, Word word)
 {
     memcpy(out, word.at, word.size);

@@ -1,5 +1,7 @@
 /* The bytes of the commonest calls of etcd's clients; these functions keep no state. */
 
+enum { HEADER = 0x0a, REVISION = 0x18 }; /* the tags of a response's header, and of its revision */
+
 static PyObject *split_stream(PyObject *data)
 {
     Word bytes;
@@ -26,41 +28,29 @@ static PyObject *translate_request(PyObject *data, PyObject *may_have_value)
     return bytes_of((Word){room, (size_t)(out - room)});
 }
 
-/* Returns one message of gRPC: etcd's header, from `who` and the revision, and the rest. */
-static PyObject *make_response(PyObject *fields, PyObject *number, PyObject *response)
+/* Returns the three frames of a response: `args` are those of `response` in native.pyi. */
+static PyObject *make_response(PyObject *const *args)
 {
-    Word who, rest;
-    int64_t revision;
-    uint8_t last[LONGEST_FIELD], *out;
-    if (!word_of(fields, &who) || who.size > 100 || !number_of(number, &revision)
-        || !word_of(response, &rest) || rest.size > LONGEST_FRAME)
+    Word who, rest, headers, trailers;
+    int64_t id, revision;
+    PyObject *reply = args[2];
+    if (!PyTuple_CheckExact(reply) || PyTuple_GET_SIZE(reply) != 2 || !number_of(args[0], &id)
+        || !word_of(args[1], &who) || !number_of(PyTuple_GET_ITEM(reply, 0), &revision)
+        || !word_of(PyTuple_GET_ITEM(reply, 1), &rest) || !word_of(args[3], &headers)
+        || !word_of(args[4], &trailers))
         return NULL;
-    Word behind = {last, (size_t)(put_field(last, MOD_REVISION, (uint64_t)revision) - last)};
-    size_t size = 2 + who.size + behind.size + rest.size;
-    PyObject *message = blank(PREFIX + size, &out);
-    if (message) {
-        out = put_field(put_big_endian(out, PREFIX, size), KEY, who.size + behind.size);
-        put_word(put_word(put_word(out, who), behind), rest);
-    }
-    return message;
-}
-
-/* Returns the three frames of a whole response: `parts` are its headers, data and trailers. */
-static PyObject *make_frames(PyObject *stream, PyObject *const *parts)
-{
-    static const int kinds[] = {HEADERS, DATA, HEADERS};
-    static const int flags[] = {END_HEADERS, 0, END_HEADERS | END_STREAM};
-    Word words[3];
-    int64_t id;
-    uint8_t *out;
-    size_t size = 3 * FRAME_HEAD;
-    for (int part = 0; part < 3; size += words[part++].size)
-        if (!word_of(parts[part], words + part) || words[part].size > LONGEST_FRAME)
-            return NULL;
-    PyObject *frames = number_of(stream, &id) ? blank(size, &out) : NULL;
-    for (int part = 0; frames && part < 3; part++) {
-        out = put_frame_head(out, words[part].size, kinds[part], flags[part], (uint64_t)id);
-        out = put_word(out, words[part]);
-    }
+    uint8_t room[LONGEST_FIELD], *out;
+    Word last = {room, (size_t)(put_field(room, REVISION, (uint64_t)revision) - room)};
+    size_t header = who.size + last.size, message = 2 + header + rest.size, data = PREFIX + message;
+    if (header > 0x7f || data > LONGEST_FRAME)
+        return NULL;
+    PyObject *frames = blank(3 * FRAME_HEAD + headers.size + data + trailers.size, &out);
+    if (!frames)
+        return NULL;
+    out = put_word(put_frame_head(out, headers.size, HEADERS, END_HEADERS, (uint64_t)id), headers);
+    out = put_big_endian(put_frame_head(out, data, DATA, 0, (uint64_t)id), PREFIX, message);
+    out = put_word(put_word(put_word(put_field(out, HEADER, header), who), last), rest);
+    out = put_frame_head(out, trailers.size, HEADERS, END_HEADERS | END_STREAM, (uint64_t)id);
+    put_word(out, trailers);
     return frames;
 }

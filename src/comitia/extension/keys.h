@@ -133,14 +133,15 @@ static const Entry *entry_of(const Probe *probe)
     return (const Entry *)(table->slots + ((size_t)1 << table->log2_slot_bytes)) + place;
 }
 
-static void prefetch(const Keyspace *db, const Key *keys, size_t count)
+/* Fetches the entry of each key from its own one of `dictionaries`. */
+static void prefetch(PyObject *const *dictionaries, const Key *keys, size_t count)
 {
     Probe probes[GROUP], *probe, *end = probes + count;
     for (size_t place = 0; place < count; place++)
-        fetch(shard_of(db, &keys[place]));
+        fetch(dictionaries[place]);
     for (size_t place = 0; place < count; place++) {
-        PyObject *shard = shard_of(db, &keys[place]);
-        const void *table = PyDict_CheckExact(shard) ? ((PyDictObject *)shard)->ma_keys : NULL;
+        PyObject *dict = dictionaries[place];
+        const void *table = PyDict_CheckExact(dict) ? ((PyDictObject *)dict)->ma_keys : NULL;
         probes[place] = (Probe){table, (size_t)keys[place].hash, (size_t)keys[place].hash, NULL};
         fetch(table);
     }
@@ -168,7 +169,7 @@ static void prefetch(const Keyspace *db, const Key *keys, size_t count)
 }
 #else
 #define PREFETCHES 0
-#define prefetch(db, keys, count)
+#define prefetch(dictionaries, keys, count) (void)(dictionaries)
 #endif
 
 /* -- Keys: these functions return borrowed references -- */
@@ -310,6 +311,7 @@ static PyObject *incrby(const Keyspace *db, Call *call)
 
 /* The commands that may be packed.  Python executes those without a function, after their keys
  * were prefetched.  None of them may replace an attribute of its `Keyspace`, as FLUSHALL does.
+ * The last two name further machines: see together.py.
  */
 static const struct {
     const char *name;
@@ -318,5 +320,5 @@ static const struct {
     {"SET", set},     {"GET", get},    {"INCR", incr},     {"INCRBY", incrby},
     {"DEL", del},     {"MGET", mget},  {"EXISTS", exists}, {"EXPIRE", NULL},
     {"SETEX", NULL},  {"HSET", NULL},  {"HGET", NULL},     {"LPUSH", NULL},
-    {"RPUSH", NULL},
+    {"RPUSH", NULL},  {"ETCD", NULL},  {"ZOOKEEPER", NULL},
 };

@@ -25,6 +25,9 @@ class Packed(Sequence[list[bytes]]):
     def encoded(self) -> bytes:
         """Return the array of the commands in MessagePack."""
 
+    def inner(self) -> Inner:
+        """Return the commands without their first words."""
+
     def execute(
         self,
         start: int,
@@ -50,6 +53,18 @@ class Packed(Sequence[list[bytes]]):
     def __getitem__(self, place: int, /) -> list[bytes]: ...
     @overload
     def __getitem__(self, place: slice, /) -> list[list[bytes]]: ...
+
+class Inner(Sequence[list[bytes]]):
+    """Packed commands as a further machine gets them.  It has no slices."""
+
+    def names(self) -> dict[bytes, int]:
+        """Return the number of commands, by name."""
+
+    def __len__(self) -> int: ...
+    def __getitem__(self, place: int, /) -> list[bytes]: ...  # type: ignore[override]
+
+def pack(machine: bytes, commands: Sequence[Sequence[bytes]], /) -> Packed | None:
+    """Return `commands`, each behind the name of a known `machine`, if all are short."""
 
 def parse(data: bytes, plain: Mapping[bytes, tuple[bool, int, int]], /) -> Packed | None:
     """Return the commands in `data`, if all are whole, known here, and allowed by `plain`."""
@@ -92,11 +107,13 @@ def whole_stream(data: bytes, /) -> tuple[int, bytes, bytes] | None:
 def key_request(body: bytes, may_have_value: bool, /) -> bytes | None:
     """Return a request of gRPC as a command carries it, if it has only a key, or also a value."""
 
-def response(who: bytes, revision: int, rest: bytes, /) -> bytes | None:
-    """Return a short response of etcd as a message of gRPC; `who` is the rest of its header."""
+def response(
+    stream: int, who: bytes, reply: object, headers: bytes, trailers: bytes, /
+) -> bytes | None:
+    """Return the frames of the response for a short reply of etcd's machine.
 
-def response_frames(stream: int, headers: bytes, data: bytes, trailers: bytes, /) -> bytes | None:
-    """Return the frames of a whole response, if each part fits into one."""
+    `who` has the fields of its header besides the revision.
+    """
 
 def following(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
     """Return the next record of a key of etcd."""

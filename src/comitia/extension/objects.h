@@ -47,25 +47,6 @@ static bool word_of(PyObject *bytes, Word *word)
     return true;
 }
 
-/* Reads a command, a list of `count` bytes, if it has this name. */
-static bool words_of(PyObject *command, const char *name, Word *words, Py_ssize_t count)
-{
-    if (!command || !PyList_CheckExact(command) || PyList_GET_SIZE(command) != count)
-        return false;
-    for (Py_ssize_t place = 0; place < count; place++)
-        if (!word_of(PyList_GET_ITEM(command, place), words + place))
-            return false;
-    return words->size == strlen(name) && !memcmp(words->at, name, words->size);
-}
-
-/* Returns the first of `commands` that has no reply yet, borrowed. */
-static PyObject *unanswered(PyObject *commands, PyObject *replies)
-{
-    bool any = PyList_CheckExact(commands) && PyList_CheckExact(replies)
-               && PyList_GET_SIZE(replies) < PyList_GET_SIZE(commands);
-    return any ? PyList_GET_ITEM(commands, PyList_GET_SIZE(replies)) : NULL;
-}
-
 /* Returns new bytes that the caller fills from `*out` on. */
 static PyObject *blank(size_t size, uint8_t **out)
 {

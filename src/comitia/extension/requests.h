@@ -163,7 +163,8 @@ static inline bool take_frame(Reader *in, int kind, int flags, uint64_t *id, Wor
 
 static inline uint8_t *put_frame_head(uint8_t *out, size_t size, int kind, int flags, uint64_t id)
 {
-    return put_big_endian(put_big_endian(out, 5, size << 16 | (size_t)(kind << 8 | flags)), 4, id);
+    out = put_big_endian(put_big_endian(out, 3, size), 2, (uint64_t)(kind << 8 | flags));
+    return put_big_endian(out, 4, id);
 }
 
 static inline bool read_whole_stream(Word word, WholeStream *stream)

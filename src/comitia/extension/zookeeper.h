@@ -106,22 +106,22 @@ static bool remember(PyObject *session, int64_t zxid, const Word *command, Word 
 }
 
 /* Calls `Session.remember`, which keeps the digest of a long request. */
-static bool remember_long(PyObject *session, PyObject *command, PyObject *reply, PyObject *change)
+static bool remember_long(PyObject *session, const Word *command, PyObject *reply, PyObject *change)
 {
     OWNED done = PyObject_CallMethod(
-        session, "remember", "OOOO[O]", PyTuple_GET_ITEM(change, 0), PyList_GET_ITEM(command, 0),
-        PyList_GET_ITEM(command, 2), reply, change);
+        session, "remember", "Oy#y#O[O]", PyTuple_GET_ITEM(change, 0), command[0].at,
+        (Py_ssize_t)command[0].size, command[2].at, (Py_ssize_t)command[2].size, reply, change);
     return done != NULL;
 }
 
 /* Executes one command, and returns its reply. */
-static PyObject *set_data(Tree *tree, PyObject *sessions, PyObject *command, Sender *sender)
+static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sender *sender)
 {
-    Word words[4], old;
+    Word old;
     SetData request;
     uint8_t stat[STAT], *out;
-    if (!words_of(command, "SETDATA", words, 4) || !read_sender(words[1], sender)
-        || !read_set_data(words[2], &request) || request.data.size > APART)
+    if (!read_sender(words[1], sender) || !read_set_data(words[2], &request)
+        || request.data.size > APART)
         return NULL;
     OWNED session = session_of(sessions, sender);
     OWNED directory
@@ -157,7 +157,7 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, PyObject *command, Sen
     bool done = !PyDict_SetItem(directory, name, node) && !PyList_Append(tree->changes, change)
                 && set_number(session, ATTRIBUTE.serial, (int64_t)sender->serial + 1)
                 && (words[2].size > SHORT_REQUEST
-                        ? remember_long(session, command, reply, change)
+                        ? remember_long(session, words, reply, change)
                         : remember(session, tree->zxid, words, replied, request.path.whole));
     return done ? Py_NewRef(reply) : NULL;
 }
@@ -169,8 +169,9 @@ static PyObject *set_all_data(
     Word words[4];
     Tree tree;
     Sender sender;
-    if (!words_of(unanswered(commands, replies), "SETDATA", words, 4)
-        || !PyDict_CheckExact(sessions))
+    Word name = WORD("SETDATA");
+    if (!PyList_CheckExact(replies) || !PyDict_CheckExact(sessions)
+        || !words_at(commands, PyList_GET_SIZE(replies), name, words, 4))
         return NULL;
     OWNED directories = tree.directories = typed(object, ATTRIBUTE._directories, &PyDict_Type);
     OWNED frozen = tree.frozen
@@ -182,9 +183,8 @@ static PyObject *set_all_data(
         || tree.time_ms >> (62 - TIME_BITS))
         return NULL;
     bool stops = false;
-    while (!stops) {
-        OWNED command = Py_XNewRef(unanswered(commands, replies));
-        OWNED reply = set_data(&tree, sessions, command, &sender);
+    while (!stops && words_at(commands, PyList_GET_SIZE(replies), name, words, 4)) {
+        OWNED reply = set_data(&tree, sessions, words, &sender);
         if (!reply || PyList_Append(replies, reply))
             break;
         stops = sender.prompt && prompts == Py_True;

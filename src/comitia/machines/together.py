@@ -70,10 +70,12 @@ class Together:
         names = commands.names() if type(commands) is Packed else map(_name, commands)
         return self._names.isdisjoint(names)
 
-    def _runs(self, commands: Sequence[Command]) -> list[tuple[bytes, list[Command]]]:
+    def _runs(self, commands: Sequence[Command]) -> Sequence[tuple[bytes, Sequence[Command]]]:
         """Return runs of consecutive commands for one machine, with its name; b"" is the
-        first machine.
+        first machine.  Not all of `commands` may be for that one.
         """
+        if type(commands) is Packed and len(commands.names()) == 1:
+            return [(commands.last, commands.inner())]
         runs: list[tuple[bytes, list[Command]]] = []
         for name, group in groupby(commands, _name):
             if name in self._names:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+from comitia.extension import USED, native
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
 from comitia.net.intake import Intake
@@ -47,12 +48,17 @@ class Beside:
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""
         if self._known or self._admits(commands, done):
-            self._service.write([[self._name, *each] for each in commands], size, done)
+            self._service.write(self._named(commands), size, done)
 
     def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands`, all of which only read."""
         if self._known or self._admits(commands, done):
-            self._service.read([[self._name, *each] for each in commands], size, done)
+            self._service.read(self._named(commands), size, done)
+
+    def _named(self, commands: Sequence[Command]) -> Sequence[Command]:
+        """Return `commands` behind the name of their machine."""
+        packed = USED and native.pack(self._name, commands)
+        return packed or [[self._name, *each] for each in commands]
 
     def _admits(self, commands: Sequence[Command], done: Done) -> bool:
         """Return whether all members have the machine; if not, `commands` are refused."""

@@ -197,11 +197,16 @@ class Measures:
     ) -> None:
         """Count `commands`, at least one, that took `took_s` together."""
         each_s = took_s / len(commands)
-        if type(commands) is Packed:  # none of them has a prefix, or is a bundle
-            for name, calls in commands.names().items():
-                self.count(name, calls, each_s)
-        else:
+        if type(commands) is not Packed:
             self._count_each(commands, each_s)
+        elif self.vocabulary.machines.isdisjoint(names := commands.names()):
+            for name, calls in names.items():  # none of them has a prefix, or is a bundle
+                self.count(name, calls, each_s)
+        elif len(names) == 1:
+            for name, calls in commands.inner().names().items():
+                self.count(b"%b.%b" % (commands.last, name), calls, each_s)
+        else:
+            self._count_each([*commands], each_s)
         misses = native.misses(replies) if USED else None
         if misses is None:
             kinds = set(map(type, replies))

@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable
 from struct import Struct
 
-from comitia.extension import USED, native
 from comitia.wire import hpack
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -70,19 +69,18 @@ class Stream:
     def received(self, data: bytes, last: bool) -> None:
         """The client has sent a part of the request's body."""
 
-    def received_alone(self, body: bytes) -> bool:
-        """The client has sent the whole body, and no other request; return False if that has
-        certainly caused no output.
-        """
-        self.received(body, True)
-        return True
-
     def reset(self) -> None:
         """The stream has ended before its response did."""
 
 
 class Session:
     """One connection."""
+
+    __slots__ = (
+        "__weakref__", "_accept", "_decode", "_first_window", "_greeted", "_last", "_leaving",
+        "_out", "_ready", "_resize", "_rest", "_taken", "_unfinished", "_waiting", "_window",
+        "choked", "queued", "streams",
+    )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Stream]) -> None:
         """`accept` makes the stream for a request's headers; it may respond once it `received`."""
@@ -144,31 +142,6 @@ class Session:
         if at < end:
             self._rest = data[at:]
         return bool(self._out or self._waiting)
-
-    @property
-    def silent(self) -> bool:
-        """Return whether no frame waits for `output`; data in the queues may."""
-        return not self._out
-
-    def open_whole(self, id: int, block: bytes, size: int) -> Stream | None:
-        """Begin a stream whose headers have come together with its whole body of `size` bytes.
-
-        The caller hands the body to the stream.  If the result is None, nothing has happened, and
-        `feed` must handle the frames.  Raises Violation.
-        """
-        taken, streams = self._taken + size, self.streams
-        if id <= self._last or taken > WINDOW // 2 or len(streams) >= STREAMS:
-            return None
-        if self._rest or self._unfinished or self._leaving or not self._greeted:
-            return None
-        try:
-            headers = self._decode(block)
-        except hpack.Undecodable as error:
-            raise Violation(COMPRESSION_ERROR, str(error)) from None
-        self._last, self._taken = id, taken
-        stream = streams[id] = self._accept(headers)
-        stream.id, stream.window, stream.receiving = id, self._first_window, False
-        return stream
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
@@ -271,6 +244,39 @@ class Session:
             self._out.append(frame(RST_STREAM, 0, stream.id, code.to_bytes(4)))
         stream.reset()
 
+    # -- a request that arrives whole and alone needs no `Stream`, if its response is short --
+
+    def admit(self, id: int, block: bytes, size: int) -> dict[bytes, bytes] | None:
+        """Return the headers of a request that has come with its whole body of `size` bytes.
+
+        The caller must `open` its stream before any more input, unless it can `respond_alone`.  If
+        the result is None, nothing has happened, and `feed` must handle the frames.  Raises
+        Violation.
+        """
+        taken = self._taken + size
+        if id <= self._last or taken > WINDOW // 2 or len(self.streams) >= STREAMS:
+            return None
+        if self._rest or self._unfinished or self._leaving or not self._greeted:
+            return None
+        try:
+            headers = self._decode(block)
+        except hpack.Undecodable as error:
+            raise Violation(COMPRESSION_ERROR, str(error)) from None
+        self._last, self._taken = id, taken
+        return headers
+
+    def open(self, id: int, stream: Stream) -> None:
+        """Let `stream` stand for a request that was admitted."""
+        self.streams[id] = stream
+        stream.id, stream.window, stream.receiving = id, self._first_window, False
+
+    def respond_alone(self, size: int) -> bool:
+        """Return whether a response with `size` bytes of data may leave now; it then counts."""
+        if size > self._window or size > self._first_window or self._out or self._resize:
+            return False
+        self._window -= size
+        return True
+
     # -- to the client; only for streams that have not ended --
 
     def begin(self, stream: Stream, headers: bytes, flags: int = END_HEADERS) -> None:
@@ -297,32 +303,24 @@ class Session:
 
     def respond(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
         """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
-        if self._ready <= PORTION and (frames := self.at_once(stream, headers, data, trailers)):
-            self._ready += len(data)
-            self._out.append(frames)
-        else:
+        size, id = len(data), stream.id
+        fits = size <= FRAME and size <= stream.window and size <= self._window
+        if not fits or stream.receiving or self._resize or self.choked or self._ready > PORTION:
             self.begin(stream, headers)
             self.send(stream, data)
             self.end(stream, trailers)
-
-    def at_once(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> bytes | None:
-        """End `stream`, and return the frames of its whole response, unless they have to wait.
-
-        The caller sends them behind all earlier `output`.
-        """
-        size, id = len(data), stream.id
-        fits = size <= FRAME and size <= stream.window and size <= self._window
-        if not fits or stream.receiving or self._resize or self.choked:
-            return None
+            return
         self._window -= size
+        self._ready += size
+        self._out += (
+            _head.pack(len(headers) << 8 | HEADERS, END_HEADERS, id),
+            headers,
+            _head.pack(size << 8, 0, id),
+            data,
+            _head.pack(len(trailers) << 8 | HEADERS, END_HEADERS | END_STREAM, id),
+            trailers,
+        )
         del self.streams[id]
-        if USED and (frames := native.response_frames(id, headers, data, trailers)):
-            return frames
-        return b"".join((
-            _head.pack(len(headers) << 8 | HEADERS, END_HEADERS, id), headers,
-            _head.pack(size << 8, 0, id), data,
-            _head.pack(len(trailers) << 8 | HEADERS, END_HEADERS | END_STREAM, id), trailers,
-        ))  # fmt: skip
 
     def end(self, stream: Stream, trailers: bytes) -> None:
         """End the response with a header block, once its body has left."""

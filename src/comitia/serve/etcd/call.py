@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Status
@@ -47,7 +47,7 @@ class Call:
 
     client: Client
     method: Method
-    request: Mapping[str, Any] = {}
+    request: Values
     """The request of a Range, whose later pages need it."""
     credentials = b""
     """See `comitia.machines.etcd.users`."""

@@ -1,4 +1,8 @@
-"""gRPC on a connection of HTTP/2: each stream is one call."""
+"""gRPC on a connection of HTTP/2: each stream is one call.
+
+With the extension, a plain Put or Range of one key that arrives *alone* goes straight to the
+backend.  It becomes a `GrpcCall` only if more input comes before its reply, or if that is unusual.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +33,10 @@ PORTIONS = 8
 """The most writes to one client in a turn."""
 
 _BY_PATH = {method.path: method for method in METHODS.values()}
-_PUT, _RANGE = METHODS["Put"], METHODS["Range"]
 _HEADERS = hpack.encode((b":status", b"200"), (b"content-type", b"application/grpc"))
 _OK = hpack.encode((b"grpc-status", b"0"))
+_FRAMING = 27 + len(_HEADERS) + len(_OK)  # the bytes of a response besides its data
+_WRITES = {METHODS["Put"].path: True, METHODS["Range"].path: False}
 _PRINTABLE = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 _PREFIX = 5  # a byte that marks compression, and the length
 
@@ -45,11 +50,16 @@ def _trailers(status: Status) -> bytes:
 class Grpc:
     """The `Speech` of a connection that began with the preface of HTTP/2."""
 
+    __slots__ = ("__weakref__", "_alone", "_call", "_writes", "client", "session", "unfinished")
+
     def __init__(self, client: Client) -> None:
         self.client = client
         self.session = Session(self._accept)
         self.unfinished = 0
         """The bytes of requests that have not arrived completely."""
+        self._alone = 0  # the stream of a call that has arrived alone, until its reply comes
+        self._writes = False  # whether it is a Put
+        self._call: GrpcCall | None = None  # its object, once it has one
 
     def _accept(self, headers: dict[bytes, bytes]) -> Stream:
         method = _BY_PATH.get(headers.get(b":path", b""))
@@ -66,16 +76,57 @@ class Grpc:
 
     def feed(self, data: bytes) -> bool:
         try:
-            if USED and (whole := native.whole_stream(data)):
+            if self._alone:
+                self._call_alone()
+            elif USED and (whole := native.whole_stream(data)):
                 id, block, body = whole
-                if (stream := self.session.open_whole(id, block, len(body))) is not None:
-                    return stream.received_alone(body)
+                if (headers := self.session.admit(id, block, len(body))) is not None:
+                    return self._take_alone(id, headers, body)
             return self.session.feed(data)
         except Violation as violation:
             self.session.leave(violation.code, str(violation))
             self.session.close()
             self.client.finish()
             return True
+
+    def _take_alone(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
+        """Begin a call that the session has admitted; return whether there may be output."""
+        client, writes = self.client, _WRITES.get(headers.get(b":path", b""))
+        backend = client.services.backend
+        named = b"token" in headers or b"authorization" in headers or client.certified
+        plain = writes is not None and not (named or backend.guard.protected)
+        if not (plain and (request := native.key_request(body, writes is True))):
+            self.session.open(id, stream := self._accept(headers))
+            stream.received(body, True)
+            return True
+        self._alone, self._writes = id, writes is True
+        client.due += 1
+        if writes:
+            backend.write([[b"PUT", b"", request]], len(body), self._answer_alone)
+        else:
+            backend.read([[b"RANGE", b"", request]], len(body), self._answer_alone)
+        return False
+
+    def _call_alone(self) -> GrpcCall:
+        """Return the object for the call that has arrived alone."""
+        if (call := self._call) is None:
+            call = self._call = GrpcCall()
+            call.grpc, call.client, call.request = self, self.client, {}
+            call.method, call.asked, call.due = METHODS["Put" if self._writes else "Range"], True, 1
+            self.session.open(self._alone, call)
+        return call
+
+    def _answer_alone(self, outcomes: Sequence[Any]) -> None:
+        client, reply = self.client, outcomes[0]
+        if self._call is None and not (client.busy or client.choked):
+            frames = native.response(self._alone, client.services.who, reply, _HEADERS, _OK)
+            if frames and self.session.respond_alone(len(frames) - _FRAMING):
+                self._alone = 0
+                client.due -= 1
+                client.write(frames)
+                return
+        call, self._alone, self._call = self._call_alone(), 0, None
+        client.answer([call], self._writes, outcomes)
 
     def flush(self) -> None:
         session, client = self.session, self.client
@@ -103,6 +154,8 @@ class Grpc:
                 stream.end(NOT_SENT)
 
     def close(self) -> None:
+        if self._alone:
+            self._call_alone()
         self.session.close()
         del self.session  # they refer to each other, and a member collects no old garbage
 
@@ -165,35 +218,6 @@ class GrpcCall(Stream, Call):
         elif at < len(data):
             self._partial = bytearray(data[at:])
             self.grpc.unfinished += len(self._partial)
-
-    def received_alone(self, body: bytes) -> bool:
-        """A plain Put or Range of one key goes straight to the backend."""
-        writes = self.method is _PUT
-        plain = (writes or self.method is _RANGE) and not self.credentials
-        if not (plain and (request := native.key_request(body, writes))):
-            return super().received_alone(body)
-        client = self.client
-        self.asked, self.due = True, 1
-        client.due += 1
-        backend = client.services.backend
-        if writes:
-            backend.write([[b"PUT", b"", request]], len(body), self._answer_alone)
-        else:
-            backend.read([[b"RANGE", b"", request]], len(body), self._answer_alone)
-        return False
-
-    def _answer_alone(self, outcomes: Sequence[Any]) -> None:
-        client, reply = self.client, outcomes[0]
-        if type(reply) is tuple and len(reply) == 2 and not (self.over or client.busy):
-            session = self.grpc.session
-            data = session.silent and native.response(client.services.who, reply[0], reply[1])
-            if data and (frames := session.at_once(self, _HEADERS, data, _OK)):
-                self.over = True
-                client.due -= 1
-                client.write(frames)
-                session.choked = client.choked
-                return
-        client.answer([self], self.method is _PUT, outcomes)
 
     def _request(self, message: bytes) -> None:
         if self.asked and not self.method.many_requests:
