@@ -62,6 +62,15 @@ def test_a_member_that_falls_silent_delays_one_round_by_one_cycle() -> None:
     assert paced.begins_s() < 3 * CYCLE_S
 
 
+def test_a_short_pipeline_does_not_wait_out_the_pauses_of_another_client() -> None:
+    paced = after_rounds({1: 5, 2: 5}, cycle_s=0.008)
+    paced.came(1, 0.004)  # the other member is not due for 4 ms
+    assert paced.begins_s() == -math.inf
+    paced = after_rounds({1: 5, 2: 5}, cycle_s=0.008)
+    paced.came(1, 0.008)  # it is due now, but may take another 8 ms
+    assert paced.begins_s() == pytest.approx(0.009)
+
+
 def test_a_quick_member_does_not_wait_for_a_slow_one_that_is_not_due() -> None:
     paced = Pacing()
     for tick in range(-800, 1):  # n1 sends a batch every millisecond, n2 every eighth

@@ -6,7 +6,8 @@ batch of one busy member for a moment, until the others have sent theirs.  They 
 decision together, and their next batches arrive together again.
 
 The leader never waits for a member with few commands, and never holds a batch of one.  It holds a
-batch at most for as long as its own member usually takes from one batch to the next.
+batch at most for as long as its own member usually takes from one batch to the next, and a small
+batch for less: a few clients that send short pipelines now and then leave the members idle.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ from comitia.net.intake import MANY
 
 LONGEST_S = 0.01
 """A member is not busy if it takes longer from one batch to the next."""
+COMMAND_S = 0.0002
+"""The longest that a batch is held, for each of its commands."""
 WEIGHT = 1 / 4
 """The weight of the newest value in an average."""
 
@@ -37,6 +40,10 @@ class _Member:
     @property
     def busy(self) -> bool:
         return self.commands >= MANY and self.cycle_s < LONGEST_S
+
+    @property
+    def patience_s(self) -> float:
+        return min(self.cycle_s, self.commands * COMMAND_S)
 
 
 class Pacing:
@@ -62,7 +69,7 @@ class Pacing:
     def decided(self, origin: NodeId, commands: int) -> None:
         """A batch of member `origin` with this many commands was decided."""
         if (member := self._members.get(origin)) is not None:
-            counted = min(commands, 4 * MANY)  # a single large batch is soon forgotten
+            counted = min(commands, 8 * MANY)  # a single large batch is soon forgotten
             member.commands += (counted - member.commands) * WEIGHT
 
     def begins_s(self) -> float:
@@ -73,7 +80,7 @@ class Pacing:
                 if member.busy:
                     missing.append(member)
             elif member.busy:
-                latest_s = min(latest_s, member.came_s + member.cycle_s)
+                latest_s = min(latest_s, member.came_s + member.patience_s)
             else:
                 return -math.inf
         if latest_s == math.inf:
