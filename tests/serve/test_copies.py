@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import closing
+from typing import NamedTuple
 
 import pytest
 import redis
@@ -13,7 +15,10 @@ from redis.connection import DefaultParser
 from scenes import Scene
 from served_member import Stage
 
+from comitia.machines.coordination import Coordination
+from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch, sealed
+from comitia.machines.together import Together
 from comitia.serve.redis import copies
 from redis_peer import Peer
 
@@ -130,6 +135,35 @@ def test_other_members_changes_are_told(stage: Stage) -> None:
 
     stage.set(decide)
     assert reader.reply().startswith(b">2\r\n$10\r\ninvalidate")
+
+
+def test_a_change_behind_another_machines_command_is_not_taken_for_ones_own() -> None:
+    class Writer(NamedTuple):
+        id: int
+
+        def answered(self, replies: object) -> None:
+            pass
+
+    def write(cluster: Cluster) -> None:
+        for id, command in (
+            (own, b"SET other v"),
+            (own + 1, b"LOCKS OPEN a 1000 -"),
+            (own + 2, b"SET k v"),
+            (own, b"SET mine v"),
+        ):
+            cluster.hosts[1].service.write([command.split()], 1, Writer(id).answered)
+
+    with closing(Stage(machine=lambda: Together(Redis(), {b"LOCKS": Coordination}))) as stage:
+        stage.open()
+        reader = Peer(stage.port)
+        reader.call(b"HELLO 3\r\n")
+        reader.call(b"SET k old\r\n")  # only the first batch raises the level of features
+        own = int(reader.call(b"CLIENT ID\r\n")[1:])
+        for line in (b"CLIENT TRACKING ON NOLOOP\r\n", b"GET mine\r\n", b"GET k\r\n"):
+            reader.call(line)
+        stage.set(write)
+        assert reader.reply() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"
+        assert reader.call(b"PING\r\n") == b"+PONG\r\n"
 
 
 def test_who_keeps_copies_is_disconnected_when_its_member_may_be_behind(

@@ -206,8 +206,13 @@ class Service(Served):
 
     @property
     def askers(self) -> Sequence[object]:
-        """Return the senders of all commands of the present batch; nothing if it is not ours."""
-        return [asker for _, asker in self._timed.gathered.asked()] if self._timed else ()
+        """Return the senders of the present batch's unanswered commands; nothing if it is not ours.
+
+        With several machines, each counts its commands from the first one that has no reply yet.
+        """
+        if (timed := self._timed) is None:
+            return ()
+        return [asker for _, asker in timed.gathered.asked()][sum(timed.sizes) :]
 
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, between two batches, however old."""

@@ -50,8 +50,8 @@ class Telling:
 
     @property
     def askers(self) -> Sequence[object]:
-        """Return the connections that sent the commands of the present batch; none if it is another
-        member's.
+        """Return the connections that sent the unanswered commands of the present batch; none if it
+        is another member's.
         """
         return self._service.askers
 
