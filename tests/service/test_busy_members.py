@@ -12,7 +12,7 @@ from comitia.service import outbox, pacing
 from comitia.service.backend import nobody
 from comitia.service.pacing import LONGEST_S, Pacing
 
-CYCLE_S = 0.002
+CYCLE_S, ROUND_S = 0.002, 0.001
 
 
 def after_rounds(commands: dict[int, int], cycle_s: float = CYCLE_S) -> Pacing:
@@ -23,7 +23,7 @@ def after_rounds(commands: dict[int, int], cycle_s: float = CYCLE_S) -> Pacing:
             paced.came(member, now_s)
         paced.proposed(now_s)
         for member, count in commands.items():
-            paced.decided(member, count)
+            paced.decided(member, count, now_s + ROUND_S)
     return paced
 
 
@@ -53,10 +53,10 @@ def test_nothing_waits_between_distant_members() -> None:
     assert paced.begins_s() == -math.inf
 
 
-def test_a_member_that_falls_silent_delays_one_round_by_one_cycle() -> None:
+def test_a_member_that_falls_silent_delays_one_batch_by_one_round() -> None:
     paced = after_rounds({1: 20, 2: 20})
     paced.came(1, CYCLE_S)
-    assert paced.begins_s() == pytest.approx(2 * CYCLE_S)
+    assert paced.begins_s() == pytest.approx(CYCLE_S + ROUND_S)
     paced.proposed(2 * CYCLE_S)
     paced.came(1, 3 * CYCLE_S)
     assert paced.begins_s() < 3 * CYCLE_S
@@ -76,8 +76,9 @@ def test_a_quick_member_does_not_wait_for_a_slow_one_that_is_not_due() -> None:
     for tick in range(-800, 1):  # n1 sends a batch every millisecond, n2 every eighth
         for member in (1, 2) if tick % 8 == 0 else (1,):
             paced.came(member, tick / 1000)
-            paced.decided(member, 20)
         paced.proposed(tick / 1000)
+        for member in (1, 2) if tick % 8 == 0 else (1,):
+            paced.decided(member, 20, tick / 1000 + ROUND_S)
     paced.came(1, 0.001)
     assert paced.begins_s() == -math.inf
 

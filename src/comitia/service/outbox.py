@@ -173,7 +173,7 @@ class Outbox:
             self._proposed = max(0, self._proposed - size)
             self._moved_s = time.monotonic()
             if batch is not None:
-                self.pacing.decided(batch.origin, len(batch.commands))
+                self.pacing.decided(batch.origin, len(batch.commands), self._moved_s)
         if not (self._proposed or self.held):
             self.for_others = False
 

@@ -6,8 +6,8 @@ batch of one busy member for a moment, until the others have sent theirs.  They 
 decision together, and their next batches arrive together again.
 
 The leader never waits for a member with few commands, and never holds a batch of one.  It holds a
-batch at most for as long as its own member usually takes from one batch to the next, and a small
-batch for less: a few clients that send short pipelines now and then leave the members idle.
+batch at most as long as a round takes, and only if the others are due by then: clients that send
+pipelines now and then must not wait out each other's pauses.
 """
 
 from __future__ import annotations
@@ -21,8 +21,6 @@ from comitia.net.intake import MANY
 
 LONGEST_S = 0.01
 """A member is not busy if it takes longer from one batch to the next."""
-COMMAND_S = 0.0002
-"""The longest that a batch is held, for each of its commands."""
 WEIGHT = 1 / 4
 """The weight of the newest value in an average."""
 
@@ -41,16 +39,13 @@ class _Member:
     def busy(self) -> bool:
         return self.commands >= MANY and self.cycle_s < LONGEST_S
 
-    @property
-    def patience_s(self) -> float:
-        return min(self.cycle_s, self.commands * COMMAND_S)
-
 
 class Pacing:
     """The leader's view of the members that send batches; the caller tells the time."""
 
     def __init__(self) -> None:
         self._members: defaultdict[NodeId, _Member] = defaultdict(_Member)
+        self._round_s = 0.0  # the average time from a proposal to its decision
 
     def came(self, origin: NodeId, now_s: float) -> None:
         """A batch of member `origin` has arrived."""
@@ -66,11 +61,13 @@ class Pacing:
             if member.came_s is not None:
                 member.came_s, member.proposed_s = None, now_s
 
-    def decided(self, origin: NodeId, commands: int) -> None:
+    def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
         """A batch of member `origin` with this many commands was decided."""
         if (member := self._members.get(origin)) is not None:
-            counted = min(commands, 8 * MANY)  # a single large batch is soon forgotten
+            counted = min(commands, 4 * MANY)  # a single large batch is soon forgotten
             member.commands += (counted - member.commands) * WEIGHT
+            round_s = min(now_s - member.proposed_s, LONGEST_S)
+            self._round_s += (round_s - self._round_s) * WEIGHT
 
     def begins_s(self) -> float:
         """Return when the batches that have arrived are proposed, unless more arrive before."""
@@ -80,7 +77,7 @@ class Pacing:
                 if member.busy:
                     missing.append(member)
             elif member.busy:
-                latest_s = min(latest_s, member.came_s + member.patience_s)
+                latest_s = min(latest_s, member.came_s + min(member.cycle_s, self._round_s))
             else:
                 return -math.inf
         if latest_s == math.inf:
