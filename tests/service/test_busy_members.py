@@ -15,7 +15,7 @@ from comitia.service.pacing import LONGEST_S, Pacing
 CYCLE_S, ROUND_S = 0.002, 0.001
 
 
-def after_rounds(commands: dict[int, int], cycle_s: float = CYCLE_S) -> Pacing:
+def after_rounds(commands: dict[int, int], cycle_s=CYCLE_S, round_s=ROUND_S) -> Pacing:
     """Return the leader's view at time 0, when it has proposed the batches of many rounds."""
     paced = Pacing()
     for now_s in (cycle_s * number for number in range(-100, 1)):
@@ -23,7 +23,7 @@ def after_rounds(commands: dict[int, int], cycle_s: float = CYCLE_S) -> Pacing:
             paced.came(member, now_s)
         paced.proposed(now_s)
         for member, count in commands.items():
-            paced.decided(member, count, now_s + ROUND_S)
+            paced.decided(member, count, now_s + round_s)
     return paced
 
 
@@ -48,7 +48,7 @@ def test_a_member_with_few_commands_neither_waits_nor_is_waited_for(commands) ->
 
 
 def test_nothing_waits_between_distant_members() -> None:
-    paced = after_rounds({1: 20, 2: 20}, cycle_s=1.5 * LONGEST_S)
+    paced = after_rounds({1: 20, 2: 20}, cycle_s=1.5 * LONGEST_S, round_s=LONGEST_S)
     paced.came(1, 1.5 * LONGEST_S)
     assert paced.begins_s() == -math.inf
 
@@ -62,24 +62,22 @@ def test_a_member_that_falls_silent_delays_one_batch_by_one_round() -> None:
     assert paced.begins_s() < 3 * CYCLE_S
 
 
-def test_a_short_pipeline_does_not_wait_out_the_pauses_of_another_client() -> None:
-    paced = after_rounds({1: 5, 2: 5}, cycle_s=0.008)
-    paced.came(1, 0.004)  # the other member is not due for 4 ms
+def test_a_pipeline_does_not_wait_out_the_pauses_of_another_client() -> None:
+    paced = after_rounds({1: 20, 2: 20}, cycle_s=5 * ROUND_S)
+    paced.came(1, 5 * ROUND_S)
     assert paced.begins_s() == -math.inf
-    paced = after_rounds({1: 5, 2: 5}, cycle_s=0.008)
-    paced.came(1, 0.008)  # it is due now, but may take another 8 ms
-    assert paced.begins_s() == pytest.approx(0.009)
 
 
-def test_a_quick_member_does_not_wait_for_a_slow_one_that_is_not_due() -> None:
+def test_a_quick_member_does_not_wait_for_a_slower_one_that_is_not_due() -> None:
     paced = Pacing()
-    for tick in range(-800, 1):  # n1 sends a batch every millisecond, n2 every eighth
-        for member in (1, 2) if tick % 8 == 0 else (1,):
-            paced.came(member, tick / 1000)
-        paced.proposed(tick / 1000)
-        for member in (1, 2) if tick % 8 == 0 else (1,):
-            paced.decided(member, 20, tick / 1000 + ROUND_S)
-    paced.came(1, 0.001)
+    for tick in range(-300, 1):  # n1 sends a batch in every round, n2 in every third
+        members = (1, 2) if tick % 3 == 0 else (1,)
+        for member in members:
+            paced.came(member, tick * ROUND_S)
+        paced.proposed(tick * ROUND_S)
+        for member in members:
+            paced.decided(member, 20, (tick + 1) * ROUND_S)
+    paced.came(1, ROUND_S)
     assert paced.begins_s() == -math.inf
 
 

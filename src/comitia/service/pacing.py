@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from comitia.kernel import NodeId
 from comitia.net.intake import MANY
 
-LONGEST_S = 0.01
-"""A member is not busy if it takes longer from one batch to the next."""
+ROUNDS, LONGEST_S = 4, 0.01
+"""A busy member takes less than this many rounds from one batch to the next, and less time."""
 WEIGHT = 1 / 4
 """The weight of the newest value in an average."""
 
@@ -34,10 +34,6 @@ class _Member:
     proposed_s: float = -math.inf
     came_s: float | None = None
     """The arrival of its oldest batch that the leader still holds."""
-
-    @property
-    def busy(self) -> bool:
-        return self.commands >= MANY and self.cycle_s < LONGEST_S
 
 
 class Pacing:
@@ -72,11 +68,13 @@ class Pacing:
     def begins_s(self) -> float:
         """Return when the batches that have arrived are proposed, unless more arrive before."""
         latest_s, missing = math.inf, []
+        longest_s = min(ROUNDS * self._round_s, LONGEST_S)
         for member in self._members.values():
+            busy = member.commands >= MANY and member.cycle_s < longest_s
             if member.came_s is None:
-                if member.busy:
+                if busy:
                     missing.append(member)
-            elif member.busy:
+            elif busy:
                 latest_s = min(latest_s, member.came_s + min(member.cycle_s, self._round_s))
             else:
                 return -math.inf
