@@ -6,8 +6,8 @@
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`
 first, so Comitia's read is compared with that pair.  For the failover time the leader is killed,
 and clients of the other members try a write every 25 ms until one succeeds.  The same writes also
-go to Comitia's Redis door, whose parser and commands are written in C: that shows how much a faster
-front door could gain.
+go to Comitia's Redis door, which has the simplest protocol and keeps no history: that shows how
+much the other two doors cost.
 
 All systems have their default settings and sync their logs.  They share this machine's processors
 and its disk with the load, one system at a time, in alternating rounds: trust the ratios, not the
