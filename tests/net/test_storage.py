@@ -131,10 +131,10 @@ def test_a_thread_syncs_while_the_disk_is_slow_and_the_loop_otherwise(
 
         monkeypatch.setattr(storage, "_write", pretended)
         for syncs_s, slow in (
-            ([0.0009], False),
+            ([0.00135], False),
             ([0.0004] * 24 + [0.01], False),
             ([0.0004] * 4 + [0.01], True),  # as beside a snapshot; the median is the same
-            ([0.0009], True),
+            ([0.00135], True),
             ([0.0004], False),
         ):
             disk = cycle(syncs_s)
