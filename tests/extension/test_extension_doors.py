@@ -282,3 +282,22 @@ def test_a_client_of_grpc_gets_the_same_bytes_and_the_log_the_same_commands(nati
                 seen.append(asyncio.run(_conversation(Random(seed))))
         assert seen[0] == seen[1], f"seed {seed}"
     assert len(quick) > 300
+
+
+@pytest.mark.parametrize("proof", ["token", "authorization", "certificate", "password", "none"])
+def test_a_lone_call_carries_its_credentials_into_the_log(native, proof: str) -> None:
+    connection = Connection()
+    client, asked = connection.client, []
+    client.services.access.credentials = lambda *given: asked.append(given) or b"somebody"
+    client.services.access.refusal = lambda call: None
+    client.certified = b"name" if proof == "certificate" else b""
+    connection.guard.protected = proof == "password"
+    more = [(proof.encode(), b"secret")] if proof in ("token", "authorization") else []
+    block = hpack.encode((b":path", METHODS["Put"].path), *more)
+    client.data_received(http2.PREFACE)
+    client.data_received(
+        frame(HEADERS, END_HEADERS, 1, block) + frame(DATA, END_STREAM, 1, b"\0\0\0\0\3\n\1k")
+    )
+    ((_, commands, _),) = connection.waiting
+    assert commands == [[b"PUT", b"" if proof == "none" else b"somebody", encode({"key": b"k"})]]
+    assert asked == ([] if proof == "none" else [(client, b"secret" if more else b"")])

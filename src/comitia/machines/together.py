@@ -72,7 +72,7 @@ class Together:
 
     def _runs(self, commands: Sequence[Command]) -> Sequence[tuple[bytes, Sequence[Command]]]:
         """Return runs of consecutive commands for one machine, with its name; b"" is the
-        first machine.  Not all of `commands` may be for that one.
+        first machine.  Some of `commands` must be for another one.
         """
         if type(commands) is Packed and len(commands.names()) == 1:
             return [(commands.last, commands.inner())]

@@ -24,7 +24,7 @@ MANY = 4
 NAPS, NAP_S = 8, 0.0001
 """How often and how long a member pauses after a pass in vain: its clients may need its processor.
 
-It does so only after writes, and only if most clients of the batch before wrote again in time.
+It does so only after writes, and only if at least half as many came back the last time.
 """
 TICK_S = 0.1
 

@@ -5,9 +5,9 @@ A busy member sends its next batch soon after the last one was decided.  So the 
 batch of one busy member for a moment, until the others have sent theirs.  They then hear of the
 decision together, and their next batches arrive together again.
 
-The leader never waits for a member with few commands, and never holds a batch of one.  It holds a
-batch at most as long as a round takes, and only if the others are due by then: clients that send
-pipelines now and then must not wait out each other's pauses.
+The leader never waits for a member with few commands, and such a member's batch never waits.  Other
+batches wait about as long as a round takes at most, and only if the missing ones are due by then:
+clients that send pipelines now and then must not wait out each other's pauses.
 """
 
 from __future__ import annotations

@@ -339,11 +339,7 @@ class Client(Connection):
         prompt = len(self._requests) > 1 or self in self.door.watches.held
         for _, operation, request in self._requests:
             if operation == CLOSE:
-                sender = SENDER.pack(
-                    self.session, self._attachment, self._serial, may_repeat, prompt
-                )
-                self._serial += 1
-                self._awaited += 1
+                sender = self._next_sender(may_repeat, prompt)
                 self._leaving = True
                 self.door.backend.write([[b"CLOSE", sender]], 64, self._written)
                 return
@@ -355,10 +351,15 @@ class Client(Connection):
                 return
             may_repeat = may_repeat and operation in _SILENT
 
-    def _write(self, word: bytes, request: bytes, may_repeat: bool, prompt: bool) -> None:
+    def _next_sender(self, may_repeat: bool, prompt: bool) -> bytes:
+        """Return the `SENDER` of the next write, whose reply is awaited from now on."""
         sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat, prompt)
         self._serial += 1
         self._awaited += 1
+        return sender
+
+    def _write(self, word: bytes, request: bytes, may_repeat: bool, prompt: bool) -> None:
+        sender = self._next_sender(may_repeat, prompt)
         size = 64 + len(request) + len(self.credentials)
         self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
