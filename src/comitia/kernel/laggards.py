@@ -24,9 +24,13 @@ class Laggards:
         self.furthest: Slot = 0
         """The highest slot that a peer has committed: until then, this member lags itself."""
 
-    def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float) -> None:
-        """`peer` has committed everything up to `committed`, and this member up to `here`."""
+    def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float, cut: Slot = 0) -> None:
+        """`peer` has committed everything up to `committed`, and this member up to `here`.  This
+        member's log starts from the snapshot of slot `cut`.
+        """
         self.furthest = max(self.furthest, committed)
+        if committed < cut:  # it lags, however well it kept up before it went away
+            self._before.pop(peer, None)
         before, since_s = self._before.get(peer, (here, now_s - LATELY_S))
         if committed < before:
             self.behind.add(peer)

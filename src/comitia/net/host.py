@@ -194,8 +194,9 @@ class Host(Delivery):
         self.clocks.heard(peer, report)
         if self._moments is not None and not self.failure.done():
             self._compare_moments(self._moments, peer, report)
-        now_s = self._loop.time()
-        self.compaction.laggards.heard(peer, report.committed, self.applied, now_s)
+        self.compaction.laggards.heard(
+            peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
+        )
 
     def _compare_moments(self, moments: Moments, peer: NodeId, report: Report) -> None:
         """Stop if the members' disks are copies of different moments, and this node would continue

@@ -78,7 +78,7 @@ class KeepingUp:
             host, laggards = sim.hosts[id], self.laggards[id]
             for peer in self.members:
                 if self.away not in (id, peer) or not sim.chaos.pairs:
-                    laggards.heard(peer, sim.hosts[peer].applied, host.applied, now)
+                    laggards.heard(peer, sim.hosts[peer].applied, host.applied, now, host.newest)
             long = host.applied - host.newest >= EVERY
             if long and host.node is not None and host.saving is None and not laggards.behind:
                 sim.save(host)

@@ -1,0 +1,21 @@
+"""The log is kept for members that catch up, from the moment when they are first heard."""
+
+from comitia.kernel.laggards import LATELY_S, Laggards
+
+
+def test_a_member_that_only_lacks_the_latest_entries_does_not_lag() -> None:
+    laggards = Laggards()
+    laggards.heard(2, committed=10, here=10, now_s=0)
+    laggards.heard(2, committed=55, here=60, now_s=LATELY_S, cut=33)
+    assert not laggards.behind
+
+
+def test_a_member_that_comes_back_and_needs_a_snapshot_lags_until_it_has_the_rest() -> None:
+    laggards = Laggards()
+    laggards.heard(2, committed=10, here=10, now_s=0)
+    laggards.heard(2, committed=10, here=60, now_s=0.1, cut=33)
+    assert laggards.behind == {2}
+    laggards.heard(2, committed=33, here=70, now_s=0.2, cut=33)
+    assert laggards.behind == {2}
+    laggards.heard(2, committed=78, here=80, now_s=0.3, cut=33)
+    assert not laggards.behind
