@@ -340,10 +340,25 @@ def test_the_first_process_of_a_container_ends_when_told_so_before_it_serves(
         written = wait(lambda: opened(config), "a node that reads its configuration")
         children = Path(f"/proc/{outside.pid}/task/{outside.pid}/children")
         os.kill(int(children.read_text()), signal.SIGTERM)
+        os.close(written)  # Python delays a signal that comes just before a read until it returns
         assert outside.wait(60) == 128 + signal.SIGTERM
-        os.close(written)
     finally:
         outside.kill()
+
+
+def test_the_first_process_of_a_container_ends_where_python_ignores_exceptions() -> None:
+    program = """
+import signal
+from comitia.cli import _end_by_signals
+
+class Collected:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+
+_end_by_signals()
+Collected()
+"""
+    assert subprocess.run([sys.executable, "-c", program]).returncode == 128 + signal.SIGTERM
 
 
 def opened(fifo: Path) -> int | None:

@@ -96,7 +96,7 @@ def _end_by_signals() -> None:
     """
 
     def end(number: int, frame: FrameType | None) -> None:
-        sys.exit(128 + number)
+        os._exit(128 + number)  # Python ignores SystemExit in some callbacks of an import
 
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
