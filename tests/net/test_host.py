@@ -136,6 +136,36 @@ def test_a_host_that_lets_go_before_the_disk_has_it_is_caught(tmp_path: Path) ->
     run(tmp_path, scene)
 
 
+def test_a_leader_tells_waiting_members_a_decision_before_it_reads_its_own_clients(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scene(cluster: Cluster) -> None:
+        await cluster.start_all()
+        await cluster.linked()
+        await cluster.propose([b"first"])
+        leader = await cluster.leader()
+        intake, post = leader.application.intake, leader.post
+        intake.came(1, 0)  # a client of its own has a command under way
+        intake.for_others = True
+        told, untold = [leader.view.committed], []
+
+        def telling(to: NodeId, message: Message) -> None:
+            told.append(getattr(message, "leader_commit", 0))
+            post(to, message)
+
+        def gathers(heard: bool) -> bool:
+            if leader.view.leader == leader.id:
+                untold.append(leader.view.committed > max(told))
+            return False
+
+        monkeypatch.setattr(leader, "post", telling)
+        monkeypatch.setattr(intake, "gathers", gathers)
+        await cluster.propose([b"second", b"third"])
+        assert not any(untold)
+
+    run(tmp_path, scene)
+
+
 def test_clients_that_were_answered_are_read_before_the_turn_goes_on(tmp_path: Path) -> None:
     class Client(Ledger):
         """Asks twice when it is answered: at once, and when the loop comes to it."""
