@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 import redis
-from time_limit import TimeLimit, limit_at
+from time_limit import struck_everywhere
 
 import comitia
 from comitia.coordination.backend import Backend, Holder
@@ -307,21 +307,15 @@ def test_a_time_limit_leaves_nothing_locked_wherever_it_strikes(
     member: str, connect: Connect
 ) -> None:
     one, other = connect(member), connect(member)
-    with one.lock("x"):
-        pass
+
+    def hold() -> None:
+        with one.lock("x"):
+            pass
+
+    hold()
     struck = 0
-    while True:
-        before = sys.gettrace()
-        sys.settrace(limit_at(struck + 1, "coordination", "asyncio", "futures", "threading.py"))
-        try:
-            with one.lock("x"):
-                pass
-        except TimeLimit:
-            struck += 1
-        else:
-            break
-        finally:
-            sys.settrace(before)
+    for _ in struck_everywhere(hold, "coordination", "asyncio", "futures", "threading.py"):
+        struck += 1
         for session in (other, one):
             with session.lock("x", wait=5):
                 pass

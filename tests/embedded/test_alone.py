@@ -15,7 +15,7 @@ import time
 
 import pytest
 from stock import Order, SoldOut, Stock
-from time_limit import TimeLimit, limit_at
+from time_limit import struck_everywhere
 
 import comitia
 from comitia.embedded.handle import access_to
@@ -69,18 +69,8 @@ def test_threads_share_it_and_no_call_is_lost(stock):
 
 
 def test_a_time_limit_that_strikes_in_a_call_leaves_the_member_at_work(stock):
-    struck = 0
-    while True:
-        before = sys.gettrace()
-        sys.settrace(limit_at(struck + 1, "embedded", "asyncio", "futures", "threading.py"))
-        try:
-            stock.put("candle")
-        except TimeLimit:
-            struck += 1
-        else:
-            break
-        finally:
-            sys.settrace(before)
+    rooms = "embedded", "asyncio", "futures", "threading.py"
+    for struck in struck_everywhere(lambda: stock.put("candle"), *rooms):
         with comitia.within(60):
             assert stock.of("candle") <= struck
     assert struck > 20

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from types import FrameType
 
@@ -12,7 +15,25 @@ class TimeLimit(Exception):
     """What a signal's handler raises, wherever the program is."""
 
 
-def limit_at(step: int, *rooms: str) -> Callable[..., object]:
+def struck_everywhere(call: Callable[[], object], *rooms: str) -> Iterator[int]:
+    """Repeat `call` with a time limit at each line in `rooms`; yield the number of strikes so far.
+
+    A strike inside an `except` clause can leave that exception current for ever.  A generator has
+    its own current exception, so later tests do not inherit it.
+    """
+    for step in count(1):
+        before = sys.gettrace()
+        with suppress(TimeLimit):
+            sys.settrace(_limit_at(step, *rooms))
+            try:
+                call()
+                return
+            finally:
+                sys.settrace(before)
+        yield step
+
+
+def _limit_at(step: int, *rooms: str) -> Callable[..., object]:
     """Return what raises TimeLimit before the given line that is executed in `rooms`.
 
     It is for `sys.settrace`.
@@ -20,7 +41,8 @@ def limit_at(step: int, *rooms: str) -> Callable[..., object]:
     seen: Counter[object] = Counter()
 
     def trace(frame: FrameType, event: str, value: object) -> object:
-        if not set(rooms) & set(Path(frame.f_code.co_filename).parts):
+        file = Path(frame.f_code.co_filename)
+        if file.name.startswith("test_") or not set(rooms) & set(file.parts):
             return None
         if event == "line":
             seen[frame] += 1
