@@ -1,12 +1,15 @@
 """The log is kept for members that catch up, from the moment when they are first heard."""
 
+import pytest
+
 from comitia.kernel.laggards import LATELY_S, Laggards
 
 
-def test_a_member_that_only_lacks_the_latest_entries_does_not_lag() -> None:
+@pytest.mark.parametrize("uptime_s", [0.0, 5e3, 2e4, 1e5, 3e5, 2e6])  # each rounds differently
+def test_a_member_that_only_lacks_the_latest_entries_does_not_lag(uptime_s: float) -> None:
     laggards = Laggards()
-    laggards.heard(2, committed=10, here=10, now_s=0)
-    laggards.heard(2, committed=55, here=60, now_s=LATELY_S, cut=33)
+    laggards.heard(2, committed=10, here=10, now_s=uptime_s)
+    laggards.heard(2, committed=55, here=60, now_s=uptime_s + LATELY_S, cut=33)
     assert not laggards.behind
 
 

@@ -8,6 +8,8 @@ a host consults this class before it takes the next snapshot.
 
 from __future__ import annotations
 
+import math
+
 from comitia.kernel.node import NodeId, Slot
 
 LATELY_S = 0.9
@@ -31,7 +33,7 @@ class Laggards:
         self.furthest = max(self.furthest, committed)
         if committed < cut:  # it lags, however well it kept up before it went away
             self._before.pop(peer, None)
-        before, since_s = self._before.get(peer, (here, now_s - LATELY_S))
+        before, since_s = self._before.get(peer, (here, -math.inf))
         if committed < before:
             self.behind.add(peer)
         else:
