@@ -102,6 +102,17 @@ def test_a_compaction_frees_everything_that_no_revision_shows():
     assert (kept._older, list(kept._gone), len(kept._log), kept.attached) == ({}, [], 1, {})
 
 
+def test_freeing_keeps_up_with_transactions_of_many_puts():
+    """At a member that has never had a client, nobody but `apply` frees anything."""
+    machine, puts = Etcd(), [{"request_put": {"key": b"%d" % n}} for n in range(128)]
+    for _ in range(10):
+        for _ in range(5):
+            revision = do(machine, b"TXN", success=puts)[0]
+        do(machine, b"COMPACT", revision=revision)
+    assert max(map(len, machine.store._older.values())) <= 6
+    assert len(machine.store._log) <= 6
+
+
 def test_a_record_gives_its_numbers_back_even_if_they_look_like_tags():
     numbers = (1, 0x18, 0x20, 0x30, 0x18 << 7, 0x20 << 14, 0x30 << 42)
     for key, create, mod, lease in product((b"\x18", bytes(200)), numbers, numbers, (0, 0x30, -1)):

@@ -136,7 +136,10 @@ class Etcd:
                 continue
             store = self.store
             if store.pending:
-                self._changes.append((store.revision + 1, store.commit()))
+                events = store.commit()
+                self._changes.append((store.revision, events))
+                if len(events) > 1:  # `apply` frees only enough for commands with one event
+                    store.free(2 * min(len(events), PAGE))
             if type(response) is bytes:
                 replies.append((store.revision, response))
             else:
