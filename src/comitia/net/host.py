@@ -102,6 +102,7 @@ class Host(Delivery):
         self._inbox: list[Input] = []
         self._pressing = False  # some of it may not wait for later inputs
         self._scheduled = self._turning = False
+        self._resting = False  # another turn would be in vain until the disk has written
         self._closing = False
         self.backlog = Backlog()
         self.outgrown = asyncio.Event()
@@ -262,7 +263,7 @@ class Host(Delivery):
 
     def wake(self) -> None:
         """Run a turn as soon as the present input has been read."""
-        if not self._scheduled:
+        if not (self._scheduled or self._resting):
             self._scheduled = True
             self._loop.call_soon(self._guarded_turn)
 
@@ -442,7 +443,9 @@ class Host(Delivery):
         if again:
             self._round()
         if again or not heard:
+            self._resting = storage.busy and storage.stuck is None  # the end of its write wakes
             application.after_turn()
+            self._resting = False
         self.links.flush()
         self.compaction.consider()
         if self._pressing and not storage.busy:
