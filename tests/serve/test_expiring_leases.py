@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import pytest
 
+from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.machine import Command
 from comitia.machines.redis import Redis
 from comitia.service.leases import GAP_MS, Deadlines, Leases
@@ -124,6 +125,23 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
     (end_ms,) = ended_ms
     assert due_ms < end_ms <= due_ms + 2 * GAP_MS
     assert loop.woken <= 26  # four times a second, until the lease is forgotten
+
+
+def test_revoked_leases_do_not_pile_up_until_their_time_is_over(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    loop, machine = Loop(), Etcd()
+    monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
+    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: loop.now_ms)
+    leases = Leases(cast(Any, SimpleNamespace()), machine)
+    for id in range(1, 2001):
+        machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 86_400})]])
+        deadlines = leases.present()
+        if id > 10:
+            machine.apply([[b"REVOKE", b"", encode({"ID": id})]])
+    assert len(deadlines) < 40 and len(deadlines._order) < 200
+    timed = {name for name, _, _ in deadlines.left(200)}
+    assert timed >= {machine.leases.name(id) for id in range(1, 11)}
 
 
 def test_a_lease_that_has_ended_is_forgotten() -> None:

@@ -7,6 +7,8 @@ change of leader or a restart of all members can only make a lease live longer.
 
 Members only look at renewed leases and those about to end: leases at rest cost nothing.  They look
 when the machine has changed and when a lease ends, so a member without leases never wakes for them.
+For each new lease they also look at two older ones, which their owners may have ended long before
+their time.
 """
 
 from __future__ import annotations
@@ -14,7 +16,8 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Iterable
-from heapq import heappop, heappush, heapreplace
+from heapq import heapify, heappop, heappush, heapreplace
+from itertools import islice
 
 from comitia.machines.machine import Leasing
 from comitia.net.clocks import elapsed_ms
@@ -104,6 +107,16 @@ class Deadlines:
     def forget(self, name: bytes) -> None:
         """A lease has ended."""
         self._leases.pop(name, None)
+        if len(self._order) > 2 * len(self._leases) + 100:
+            self._order = [(end_ms, each) for each, (_, _, end_ms) in self._leases.items()]
+            heapify(self._order)
+
+    def in_turn(self, count: int) -> list[tuple[bytes, int]]:
+        """Return name and renewal of `count` leases; the next call goes on with the others."""
+        found = [*islice(self._leases.items(), count)]
+        for name, _ in found:
+            self._leases[name] = self._leases.pop(name)
+        return [(name, renewal) for name, (renewal, _, _) in found]
 
     def known(self) -> Known:
         """Return the present leases; a renewal replaces a lease's entry by another object."""
@@ -167,7 +180,11 @@ class Leases:
     def _look(self) -> None:
         self.stop()
         deadlines, self._looked_ms, self._heeds = self._deadlines, elapsed_ms(), True
+        older = len(deadlines)
         deadlines.renew(self._machine.renewed(), self._looked_ms)
+        for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
+            if self._machine.expire(name, renewal) is None:
+                deadlines.forget(name)
         for name, renewal in deadlines.over():
             command = self._machine.expire(name, renewal)
             if command is None:
