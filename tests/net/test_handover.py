@@ -100,13 +100,14 @@ async def served_by_another(cluster: Cluster, former: Host) -> None:
 @every_log
 @pytest.mark.usefixtures("hasty")
 def test_in_every_log_a_leader_without_room_hands_over_and_leadership_stays_there(
-    tmp_path: Path, protocol: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
 ) -> None:
     async def life() -> None:
         cluster = Cluster(tmp_path, protocol=load(protocol))
         await cluster.start_all()
         await cluster.propose([b"before"])
         leader = await cluster.leader()
+        monkeypatch.setattr(leader.storage, "_note_low", lambda: None)  # it would find room
         leader.storage.low = FULL
         leader.storage.on_space()
         assert cluster.ledger(leader.id).refusing == FULL

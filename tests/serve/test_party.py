@@ -54,6 +54,8 @@ def test_what_the_owner_said_while_the_disk_was_full_counts_when_there_is_space(
         outcome = asyncio.create_task(party.commit({1: b"part"}))
         await owner.asked.wait()
         storage = party.host.storage
+        while storage.in_flight:  # the end of a write would show that there is space
+            await asyncio.sleep(0.001)
         storage.stuck = "no space"
         storage.on_space()
         owner.let.set()
