@@ -7,6 +7,7 @@ says how busy it was, which shows whether it held the servers back.
 
 from __future__ import annotations
 
+import re
 import select
 import socket
 import struct
@@ -29,6 +30,7 @@ from etcd_load import (
     literal,
 )
 
+from comitia.machines.varints import delimited
 from comitia.torture.zookeeper import session as jute
 
 KEYS = 100
@@ -37,6 +39,7 @@ VALUE = b"x" * 100
 WARM_UP_S = 0.3
 PATIENCE_S = 30
 SYNC, CLOSE = 9, -11
+METHODS = {"read": b"Range", "update": b"Txn"}
 header = struct.Struct(">xHBBI").pack
 """Returns the head of a frame of HTTP/2: length, kind, flags, stream."""
 
@@ -122,7 +125,7 @@ class ZooKeeper(Client):
 
 
 class Etcd(Client):
-    """A connection of gRPC that sends `write` or `read`, which is linearizable.
+    """A connection of gRPC that sends `write`, `update` or `read`, which is linearizable.
 
     Like real clients, it names its headers once and refers to them by number afterwards.
     """
@@ -134,7 +137,7 @@ class Etcd(Client):
             PREFACE + frame(SETTINGS, 0, 0, b"") + frame(WINDOW_UPDATE, 0, 0, window)
         )
         named = {
-            b":path": b"/etcdserverpb.KV/" + (b"Range" if load == "read" else b"Put"),
+            b":path": b"/etcdserverpb.KV/" + METHODS.get(load, b"Put"),
             b":authority": b"localhost",
             b"content-type": b"application/grpc",
             b"te": b"trailers",
@@ -145,12 +148,15 @@ class Etcd(Client):
         value = b"" if load == "read" else b"\x12%c%b" % (len(VALUE), VALUE)
         messages = [b"\x0a\x0bkey-%03d-%03d%b" % (number, key, value) for key in range(KEYS)]
         self._bodies = cycle([struct.pack(">BI", 0, len(each)) + each for each in messages])
-        self._stream, self._answered = -1, False
+        self._stream, self._answer = -1, b""
+
+    def _body(self) -> bytes:
+        return next(self._bodies)
 
     def send(self) -> None:
         stream = self._stream = self._stream + 2
-        head, body, self._head = self._head, next(self._bodies), self._later
-        self._answered = False
+        head, body, self._head = self._head, self._body(), self._later
+        self._answer = b""
         self.socket.send(
             header(len(head), HEADERS, END_HEADERS, stream)
             + head
@@ -164,7 +170,7 @@ class Etcd(Client):
         while at + 9 <= size and (end := at + 9 + (data[at + 1] << 8 | data[at + 2])) <= size:
             kind, flags = data[at + 3], data[at + 4]
             if kind == DATA:
-                self._answered = True
+                self._answer = data[at + 9 : end]
             elif kind == HEADERS:
                 done = bool(flags & END_STREAM)
             elif kind in (SETTINGS, PING) and not flags & ACK:
@@ -172,10 +178,41 @@ class Etcd(Client):
                     frame(kind, ACK, 0, data[at + 9 : end] if kind == PING else b"")
                 )
             at = end
-        if done and not self._answered:
+        if done and not self._answer:
             raise ConnectionError(f"an error: {data!r}")
         self.rest = data[at:]
         return done
+
+
+class Updating(Etcd):
+    """Writes as Kubernetes does: a transaction puts a key if its revision is the expected one."""
+
+    _NUMBER = rb"[\x80-\xff]*[\0-\x7f]"
+    _succeeded = re.compile(
+        rb".{5}\n.(?:[^\x18]%b)*\x18(%b)(?:\x20%b)?\x10\x01" % ((_NUMBER,) * 3), re.DOTALL
+    ).match
+    """Finds the revision in the header of a response whose comparison held."""
+
+    def __init__(self, port: int, number: int, load: str) -> None:
+        super().__init__(port, number, load)
+        self._key = delimited(1, b"/registry/%d" % time.time_ns())  # a new one for each client
+        put = delimited(2, self._key + delimited(2, VALUE))
+        self._branches = delimited(2, put) + delimited(3, delimited(1, self._key))
+        self._compare = b"\x10\x02\x1a%b\x30" % self._key[1:]  # its mod_revision equals ...
+        self._revision = b"\0"
+
+    def _body(self) -> bytes:
+        compare = self._compare + self._revision
+        message = b"\n%c%b%b" % (len(compare), compare, self._branches)
+        return len(message).to_bytes(5) + message
+
+    def receive(self) -> bool:
+        if not super().receive():
+            return False
+        if (found := self._succeeded(self._answer)) is None:
+            raise ConnectionError(f"an update failed: {self._answer!r}")
+        self._revision = found[1]
+        return True
 
 
 class Redis(Client):

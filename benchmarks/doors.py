@@ -7,7 +7,7 @@ ZooKeeper's reads may be stale; its clients get close to a linearizable read by 
 first, so Comitia's read is compared with that pair.  For the failover time the leader is killed,
 and clients of the other members try a write every 25 ms until one succeeds.  The same writes also
 go to Comitia's Redis door, which has the simplest protocol and keeps no history: that shows how
-much the other two doors cost.
+much the other two doors cost.  An update is the transaction with which Kubernetes writes an object.
 
 All systems have their default settings and sync their logs.  They share this machine's processors
 and its disk with the load, one system at a time, in alternating rounds: trust the ratios, not the
@@ -52,7 +52,7 @@ AGAIN_S = 0.025
 JAVA_WARM_UP_S = 4.0
 """Each load runs this long before it is measured, so that Java has compiled its code."""
 CLIENT = {"zookeeper": door_load.ZooKeeper, "etcd": door_load.Etcd}
-LOADS = {"zookeeper": ("write", "read", "sync and read"), "etcd": ("write", "read")}
+LOADS = {"zookeeper": ("write", "read", "sync and read"), "etcd": ("write", "update", "read")}
 SET = "SET of Redis"
 RATIOS = {
     "zookeeper": [
@@ -64,6 +64,7 @@ RATIOS = {
     ],
     "etcd": [
         ("writes", "write", "write", 3.0),
+        ("updates, as Kubernetes writes", "update", "update", 0.0),
         ("writes through the Redis door", SET, "write", 0.0),
         ("linearizable reads", "read", "read", 4.0),
     ],
@@ -115,7 +116,8 @@ class Trio:
         process.wait()
 
     def clients(self, door: str, load: str) -> list[door_load.Client]:
-        return [CLIENT[door](self.ports[door][n % 3], n, load) for n in range(CLIENTS)]
+        kind = door_load.Updating if load == "update" else CLIENT[door]
+        return [kind(self.ports[door][n % 3], n, load) for n in range(CLIENTS)]
 
 
 class Comitia(Trio):
