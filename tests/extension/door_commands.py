@@ -8,6 +8,9 @@ from plain_commands import damaged
 
 from comitia.extension import native
 from comitia.machines.etcd.machine import encode
+from comitia.machines.etcd.records import mod_of
+from comitia.machines.etcd.store import Store
+from comitia.machines.etcd.transactions import MOD
 from comitia.machines.zookeeper import access
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import INT, LONG, string
@@ -49,8 +52,30 @@ def of_zookeeper(random: Random, machine: ZooKeeper) -> list[list[bytes]]:
     return _spoiled(random, batch)
 
 
-def of_etcd(random: Random, revision: int, writing: bool) -> list[list[bytes]]:
-    """Return a batch of reads, or of reads and writes, for a store at this revision."""
+def update(random: Random, put: dict, store: Store) -> dict:
+    """Return a transaction as Kubernetes sends it, or one that differs a little."""
+    key, found = put["key"], store.live.get(put["key"])
+    compare = {"target": MOD, "key": key, "mod_revision": mod_of(found) if found else 0}
+    read, put = {"key": key}, dict(put)
+    if not random.randrange(3):
+        part, name, values = random.choice((
+            (compare, "mod_revision", (0, -1, store.revision, store.revision + 1, 1 << 62)),
+            (compare, "target", range(5)),
+            (compare, "result", range(4)),
+            (compare, "range_end", (b"z",)),
+            (compare, "key", KEYS),
+            (read, "key", KEYS),
+            (read, "sort_order", (1, 9)),
+            (put, "lease", (1, -1)),
+            (put, "prev_kv", (True,)),
+        ))  # fmt: skip
+        part[name] = random.choice(values)
+    failure = {"failure": [{"request_range": read}]} if random.randrange(3) else {}
+    return {"compare": [compare], "success": [{"request_put": put}]} | failure
+
+
+def of_etcd(random: Random, store: Store, writing: bool) -> list[list[bytes]]:
+    """Return a batch of reads, or of reads and writes, for `store` in its present state."""
     batch = []
     for _ in range(random.randrange(8)):
         key, lease = random.choice(KEYS), random.choice((1, -1, 1 << 40))
@@ -60,6 +85,7 @@ def of_etcd(random: Random, revision: int, writing: bool) -> list[list[bytes]]:
         choices += [(b"RANGE", {"key": key, "range_end": b"z"})]
         if writing:
             choices += [(b"PUT", put)] * 30 + [(b"PUT", {"key": key}), (b"DELETE", {"key": key})]
+            choices += [(b"TXN", update(random, put, store))] * 20
             choices += [
                 (b"PUT", put | {"lease": lease}),
                 (b"PUT", put | {"prev_kv": True}),
@@ -68,7 +94,7 @@ def of_etcd(random: Random, revision: int, writing: bool) -> list[list[bytes]]:
                     {"success": [{"request_put": put | {"lease": random.choice((0, lease))}}]},
                 ),
                 (random.choice((b"GRANT", b"GRANT", b"REVOKE")), {"ID": lease, "TTL": 60}),
-                (b"COMPACT", {"revision": revision - 20}),
+                (b"COMPACT", {"revision": store.revision - 20}),
                 (b"ALARM", {"action": 1 + (random.random() < 0.9), "alarm": 1}),
             ]
         word, request = random.choice(choices)

@@ -109,7 +109,7 @@ static bool unpacks(Reader in)
     return any;
 }
 
-enum { SENDER, SET_DATA, GET_DATA, RECORD, KEY_MAP, STREAM, KEY_MESSAGE, READERS };
+enum { SENDER, SET_DATA, GET_DATA, RECORD, KEY_MAP, UPDATE, STREAM, KEY_MESSAGE, READERS };
 
 #define MESSAGE "\0\0\0\0\x09\x0a\x03key\x12\x02vv"
 
@@ -121,6 +121,9 @@ static size_t invent_request(uint8_t *start, size_t reader)
         [GET_DATA] = WORD("\0\0\0\4/x/y\0"),
         [RECORD] = WORD("\x0a\x03key\x10\x81\x01\x18\x82\x01\x20\x02\x30\x07\x2a\x01v"),
         [KEY_MAP] = WORD("\x82\xa3key\xc4\x01k\xa5value\xc5\0\2vv"),
+        [UPDATE] = WORD("\x83\xa7" "compare\x91\x83\xa6target\x02\xa3key\xc4\x01k\xacmod_revision\7"
+                        "\xa7success\x91\x81\xabrequest_put\x82\xa3key\xc4\x01k\xa5value\xc4\1v"
+                        "\xa7" "failure\x91\x81\xadrequest_range\x81\xa3key\xc4\x01k"),
         [STREAM] = WORD("\0\0\2\1\4\0\0\0\3hh\0\0\x0e\0\1\0\0\0\3" MESSAGE),
         [KEY_MESSAGE] = WORD(MESSAGE),
     };
@@ -159,6 +162,8 @@ static bool reads(size_t reader, Word in)
         return read_record(in, &record) && inside(record.key, in);
     case KEY_MAP:
         return read_key_map(in, &key, &more) && inside(key, in) && inside(more, in);
+    case UPDATE:
+        return read_update(in, &key, &more, &record.mod) && inside(key, in) && inside(more, in);
     case STREAM:
         return read_whole_stream(in, &stream) && inside(stream.block, in)
                && inside(stream.body, in);

@@ -41,9 +41,9 @@ def doors() -> None:
     for _ in range(40):
         zookeeper.apply(inner(b"zookeeper", of_zookeeper(random, zookeeper)), 1 << 40, 1, len)
         zookeeper.tree.simply(string(b"/a") + b"\0")
-        etcd.apply(inner(b"etcd", of_etcd(random, 1, writing=True)))
+        etcd.apply(inner(b"etcd", of_etcd(random, etcd.store, writing=True)))
         assert inner(b"etcd", [[b"PUT"], [b"RANGE"], [b"PUT"]]).names() == {b"PUT": 2, b"RANGE": 1}
-        etcd.read(of_etcd(random, 1, writing=False))
+        etcd.read(of_etcd(random, etcd.store, writing=False))
         assert native.whole_stream(call) and not native.whole_stream(call[:-1])
         assert native.key_request(body, True) and not native.key_request(body, False)
         assert native.response(1001, b"who", (1000, body), b"headers", b"trailers")

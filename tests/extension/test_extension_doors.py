@@ -104,7 +104,7 @@ def test_packed_commands_reach_their_machine_and_are_logged_and_counted_alike(na
     measures = [Measures(Several(Vocabulary(), names)) for _ in "12"]
     for step in range(1, 500):
         parts = {
-            b"etcd": of_etcd(random, 1, writing=True),
+            b"etcd": of_etcd(random, machines[0].others[b"etcd"].store, writing=True),
             b"zookeeper": of_zookeeper(random, machines[0].others[b"zookeeper"]),
             b"SET": [[b"k", b"v"]],
         }
@@ -152,7 +152,7 @@ def test_the_version_of_a_node_wraps_as_in_java(taken) -> None:
 def test_stores_stay_equal_and_report_the_same_changes(taken, seed) -> None:
     random, machines = Random(seed), (Etcd(), Etcd())
     for step in range(1000):
-        writes, reads = (of_etcd(random, machines[0].store.revision, w) for w in (True, False))
+        writes, reads = (of_etcd(random, machines[0].store, w) for w in (True, False))
         if step % 3:
             writes, reads = inner(b"etcd", writes), inner(b"etcd", reads)
         alike(machines, lambda m, tell: m.apply(writes, 1000 * step, 1, tell))  # noqa: B023
@@ -160,7 +160,7 @@ def test_stores_stay_equal_and_report_the_same_changes(taken, seed) -> None:
         alike(machines, lambda m, tell: (m.store.size, m.store.attached, m.store._older))
         if step % 50 == 0:
             alike(machines, lambda m, tell: [*m.snapshot()])
-    assert taken[b"PUT"] > 500 and taken[b"RANGE"] > 500
+    assert taken[b"PUT"] > 500 and taken[b"RANGE"] > 500 and taken[b"TXN"] > 200
 
 
 def test_once_there_are_users_a_client_without_credentials_is_refused(taken) -> None:

@@ -97,4 +97,4 @@ def test_ten_million_inputs_trouble_no_sanitizer(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stderr[-3000:]
     inputs, translated, unpacked, *accepted = map(int, done.stdout.split())
     assert inputs == 10_000_000 and min(translated, unpacked) > 500_000
-    assert len(accepted) == 7 and min(accepted) > 300_000
+    assert len(accepted) == 8 and min(accepted) > 300_000

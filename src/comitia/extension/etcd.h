@@ -1,8 +1,8 @@
-/* Put, and Range of one key, on the objects of `comitia.machines.etcd`.
+/* Put, updates (see `read_update`), and Range of one key, on the objects of `machines.etcd`.
  *
- * Both decline a request with options, and a client with limited rights; Put also declines a key
- * with a lease.  Put makes all checks before its first change: only a lack of memory can stop it
- * then.
+ * All decline a request with options, and a client with limited rights.  Writes also decline a key
+ * with a lease, and an update declines if its comparison fails.  Writes make all checks before
+ * their first change: only a lack of memory can stop them then.
  */
 
 enum { OVERHEAD = 250, LONG_RECORD = 64 << 10 }; /* as in store.py and machine.py */
@@ -54,15 +54,20 @@ static bool open_store(PyObject *machine, Store *store)
 /* A command that names one key. */
 typedef struct {
     Word credentials, key, value;
+    bool updates;
+    uint64_t expected; /* by an update */
 } KeyCommand;
 
-static bool read_command(PyObject *commands, Py_ssize_t place, Word name, KeyCommand *command)
+static bool read_command(PyObject *commands, Py_ssize_t place, bool writes, KeyCommand *command)
 {
     Word words[3];
-    if (!words_at(commands, place, name, words, 3))
+    command->updates = !words_at(commands, place, writes ? WORD("PUT") : WORD("RANGE"), words, 3);
+    if (command->updates && !(writes && words_at(commands, place, WORD("TXN"), words, 3)))
         return false;
     command->credentials = words[1];
-    return read_key_map(words[2], &command->key, &command->value);
+    return command->updates
+               ? read_update(words[2], &command->key, &command->value, &command->expected)
+               : read_key_map(words[2], &command->key, &command->value);
 }
 
 /* Returns whether the machine has found before that this client may do everything. */
@@ -103,6 +108,17 @@ static bool note_change(Store *store, PyObject *key, PyObject *before, PyObject 
     return change && !PyList_Append(store->changes, change) && !PyList_Append(store->log, new);
 }
 
+/* Returns the response to an update that succeeded, as `transactions.execute` does. */
+static PyObject *updated(uint64_t revision)
+{
+    /* succeeded, and responses { response_put { header { revision } } } with their lengths open */
+    uint8_t room[8 + LONGEST_FIELD] = "\x10\x01\x1a_\x12_\x0a_";
+    size_t size = (size_t)(put_field(room + 8, REVISION, revision) - room);
+    for (size_t place = 3; place < 8; place += 2)
+        room[place] = (uint8_t)(size - place - 1);
+    return bytes_of((Word){room, size});
+}
+
 static PyObject *put_key(Store *store, const KeyCommand *command, PyObject *key)
 {
     Word old;
@@ -114,19 +130,22 @@ static PyObject *put_key(Store *store, const KeyCommand *command, PyObject *key)
     if (before ? !word_of(before, &old) || !read_record(old, &fields) || fields.lease
                : PyErr_Occurred() != NULL)
         return NULL;
+    if (command->updates && fields.mod != command->expected)
+        return NULL;
 
     fields.mod = (uint64_t)++revision;
     fields.create = before ? fields.create : fields.mod;
     fields.version++;
     OWNED new = record_of(&fields, command->value);
-    PyObject *number = new ? PyLong_FromLongLong(revision) : NULL;
+    OWNED response = !new ? NULL : command->updates ? updated(fields.mod) : Py_NewRef(EMPTY);
+    PyObject *number = response ? PyLong_FromLongLong(revision) : NULL;
     if (!number)
         return NULL;
     Py_SETREF(store->revision, number);
     store->written += PyBytes_GET_SIZE(new) + OVERHEAD;
     bool done = (before ? replace_key(store, key, before, new) : add_key(store, key, new))
                 && note_change(store, key, before, new);
-    return done ? PyTuple_Pack(2, number, EMPTY) : NULL;
+    return done ? PyTuple_Pack(2, number, response) : NULL;
 }
 
 static PyObject *get_key(Store *store, PyObject *key)
@@ -149,13 +168,13 @@ static PyObject *get_key(Store *store, PyObject *key)
 
 /* Executes the next commands, with their keys prefetched; returns whether more may follow. */
 static bool execute_some(
-    Store *store, PyObject *commands, PyObject *replies, Word name, bool writes, Py_ssize_t most)
+    Store *store, PyObject *commands, PyObject *replies, bool writes, Py_ssize_t most)
 {
     KeyCommand group[GROUP];
     Key keys[GROUP];
     PyObject *live[GROUP], *older[GROUP];
     Py_ssize_t first = PyList_GET_SIZE(replies), count = 0, done = 0;
-    while (count < most && read_command(commands, first + count, name, &group[count])
+    while (count < most && read_command(commands, first + count, writes, &group[count])
            && is_unlimited(store, &group[count])
            && (keys[count].bytes = bytes_of(group[count].key))) {
         keys[count].hash = PyObject_Hash(keys[count].bytes);
@@ -178,15 +197,14 @@ static PyObject *execute_keys(
     PyObject *commands, PyObject *replies, PyObject *machine, PyObject *writing)
 {
     bool writes = writing == Py_True;
-    Word name = writes ? WORD("PUT") : WORD("RANGE");
     KeyCommand first;
     __attribute__((cleanup(close_store))) Store store = {0};
     if (!PyList_CheckExact(replies)
-        || !read_command(commands, PyList_GET_SIZE(replies), name, &first)
+        || !read_command(commands, PyList_GET_SIZE(replies), writes, &first)
         || !open_store(machine, &store))
         return NULL;
     Py_ssize_t most = 1; /* if the first is declined, no other was read in vain */
-    while (execute_some(&store, commands, replies, name, writes, most))
+    while (execute_some(&store, commands, replies, writes, most))
         most = GROUP;
     if (store.written && !PyErr_Occurred() && grow(store.object, ATTRIBUTE.size, store.grown)
         && grow(store.object, ATTRIBUTE.written, store.written))

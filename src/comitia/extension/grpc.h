@@ -1,7 +1,5 @@
 /* The bytes of the commonest calls of etcd's clients; these functions keep no state. */
 
-enum { HEADER = 0x0a, REVISION = 0x18 }; /* the tags of a response's header, and of its revision */
-
 static PyObject *split_stream(PyObject *data)
 {
     Word bytes;

@@ -97,8 +97,8 @@ def zookeeper_data(directories: dict[bytes, Any], request: bytes, /) -> bytes | 
 def etcd_commands(
     commands: Sequence[Sequence[bytes]], replies: list[Any], machine: Any, writing: bool, /
 ) -> None:
-    """Execute the first `commands` without a reply, as long as each simply puts a key or, unless
-    `writing`, gets one.  It adds their `replies`.
+    """Execute the first `commands` without a reply, as long as each simply puts or updates a key
+    or, unless `writing`, gets one.  It adds their `replies`.
     """
 
 def whole_stream(data: bytes, /) -> tuple[int, bytes, bytes] | None:

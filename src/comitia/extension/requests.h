@@ -84,6 +84,7 @@ static inline bool read_get_data(Word word, Path *path)
 /* The tags of the fields of a KeyValue; the first two are also those of Put and Range. */
 enum { KEY = 0x0a, SECOND = 0x12, CREATE_REVISION = 0x10, MOD_REVISION = 0x18, KEY_VERSION = 0x20 };
 enum { VALUE = 0x2a, LEASE = 0x30, LONGEST_FIELD = 11 };
+enum { HEADER = 0x0a, REVISION = 0x18 }; /* the tags of a response's header, and of its revision */
 
 /* A KeyValue without its value. */
 typedef struct {
@@ -131,15 +132,40 @@ static inline bool read_record(Word word, Record *record)
            && (!left(&in) || *in.at != LEASE || take_field(&in, LEASE, &record->lease));
 }
 
-/* Reads a command's request, a map of MessagePack, if it has a key and at most a value. */
+/* Reads a map of MessagePack that has a key and at most a value. */
+static inline bool take_key_map(Reader *in, Word *key, Word *value)
+{
+    *value = (Word){in->at, 0};
+    bool both = skip(in, WORD("\x82"));
+    return (both || skip(in, WORD("\x81"))) && skip(in, WORD("\xa3key")) && unpack_word(in, key)
+           && key->size && (!both || (skip(in, WORD("\xa5value")) && unpack_word(in, value)));
+}
+
+/* Reads the request of a plain PUT or RANGE. */
 static inline bool read_key_map(Word word, Word *key, Word *value)
 {
     Reader in = reading(word);
-    *value = (Word){word.at, 0};
-    bool both = skip(&in, WORD("\x82"));
-    return (both || skip(&in, WORD("\x81"))) && skip(&in, WORD("\xa3key"))
-           && unpack_word(&in, key) && key->size
-           && (!both || (skip(&in, WORD("\xa5value")) && unpack_word(&in, value))) && !left(&in);
+    return take_key_map(&in, key, value) && !left(&in);
+}
+
+/* Reads the request of a TXN that is an *update*, as Kubernetes writes its objects: it puts a key
+ * whose mod_revision is `expected`, and otherwise at most reads that key.
+ */
+static inline bool read_update(Word word, Word *key, Word *value, uint64_t *expected)
+{
+    Reader in = reading(word);
+    Word other, ignored;
+    bool reads = skip(&in, WORD("\x83"));
+    return (reads || skip(&in, WORD("\x82")))
+           && skip(&in, WORD("\xa7" "compare\x91\x83\xa6target\x02\xa3key"))
+           && unpack_word(&in, &other) && skip(&in, WORD("\xacmod_revision"))
+           && unpack_unsigned(&in, expected)
+           && skip(&in, WORD("\xa7success\x91\x81\xabrequest_put"))
+           && take_key_map(&in, key, value) && same(*key, other)
+           && (!reads
+               || (skip(&in, WORD("\xa7" "failure\x91\x81\xadrequest_range"))
+                   && take_key_map(&in, &other, &ignored) && same(*key, other)))
+           && !left(&in);
 }
 
 /* -- gRPC -- */

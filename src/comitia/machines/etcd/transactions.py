@@ -215,7 +215,7 @@ def delete(store: Store, request: Delete) -> bytes:
 
 
 def execute(store: Store, made: Plan) -> bytes:
-    """Take the steps of a transaction."""
+    """Take the steps of a transaction.  `extension/etcd.h` repeats the update of one key."""
     response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:
         if isinstance(step, Put):
