@@ -33,6 +33,11 @@ from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
 USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records"
 MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.grpc")]
+ENABLING = [
+    [b"USERADD", b"", encode({"name": "root"})],
+    [b"USERGRANTROLE", b"", encode({"user": "root", "role": "root"})],
+    [b"AUTHENABLE", b"", encode({"secret": b"s"})],
+]
 
 
 @contextmanager
@@ -166,15 +171,23 @@ def test_stores_stay_equal_and_report_the_same_changes(taken, seed) -> None:
 def test_once_there_are_users_a_client_without_credentials_is_refused(taken) -> None:
     machines = Etcd(), Etcd()
     put, get = ([word, b"", encode({"key": b"k"})] for word in (b"PUT", b"RANGE"))
-    users = [
-        [b"USERADD", b"", encode({"name": "root"})],
-        [b"USERGRANTROLE", b"", encode({"user": "root", "role": "root"})],
-        [b"AUTHENABLE", b"", encode({"secret": b"s"})],
-    ]
-    replies = alike(machines, lambda m, tell: m.apply([put, put, *users, put, put]))
+    replies = alike(machines, lambda m, tell: m.apply([put, put, *ENABLING, put, put]))
     replies += alike(machines, lambda m, tell: m.read([get, get]))
     assert [type(each) is tuple for each in replies] == [True] * 5 + [False] * 4
     assert taken == {b"PUT": 1}
+
+
+def test_once_there_are_users_an_update_without_credentials_is_refused(taken) -> None:
+    def update(key: bytes) -> list[bytes]:
+        compare = {"target": 2, "key": key, "mod_revision": 0}
+        request = {"compare": [compare], "success": [{"request_put": {"key": key}}]}
+        return [b"TXN", b"", encode(request)]
+
+    machines = Etcd(), Etcd()
+    batch = [update(b"a"), update(b"b"), *ENABLING, update(b"c"), update(b"d")]
+    replies = alike(machines, lambda m, tell: m.apply(batch))
+    assert [type(each) is tuple for each in replies] == [True] * 5 + [False] * 2
+    assert taken == {b"TXN": 1} and [*machines[0].store.live] == [b"a", b"b"]
 
 
 def test_records_follow_each_other_alike_at_every_length_of_their_numbers(native) -> None:
