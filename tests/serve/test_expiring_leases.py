@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -102,18 +103,26 @@ class Loop:
                 call()
 
 
+@pytest.fixture
+def loop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
+    """The running loop of this thread alone: other threads must not set timers in it."""
+    made = Loop()
+    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: made.now_ms)
+    asyncio._set_running_loop(cast(Any, made))
+    yield made
+    asyncio._set_running_loop(None)
+
+
 @pytest.mark.parametrize("after_ms", [1, 100, 333, 60_000])
 def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
-    after_ms: int, monkeypatch: pytest.MonkeyPatch
+    after_ms: int, loop: Loop
 ) -> None:
-    loop, machine, ended_ms = Loop(), Redis(1), []
+    machine, ended_ms = Redis(1), []
 
     def write(commands: list[Command], *_: object) -> None:
         ended_ms.append(loop.now_ms)
         machine.apply(commands)
 
-    monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
-    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: loop.now_ms)
     leases = Leases(cast(Any, SimpleNamespace(leads=True, write=write)), machine)
     leases.start()
     loop.run(after_ms)
@@ -127,12 +136,8 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
     assert loop.woken <= 26  # four times a second, until the lease is forgotten
 
 
-def test_revoked_leases_do_not_pile_up_until_their_time_is_over(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    loop, machine = Loop(), Etcd()
-    monkeypatch.setattr("asyncio.get_running_loop", lambda: loop)
-    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: loop.now_ms)
+def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> None:
+    machine = Etcd()
     leases = Leases(cast(Any, SimpleNamespace()), machine)
     for id in range(1, 2001):
         machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 86_400})]])
