@@ -13,7 +13,7 @@ from typing import Protocol
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
 from comitia.net.application import Application, Hosting
-from comitia.net.config import TIMEOUT_MS
+from comitia.net.config import TIMEOUT_MS, Config
 from comitia.net.intake import Intake
 from comitia.service.measures import Measures
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
@@ -73,6 +73,8 @@ class Served(Application):
         """A command that cannot be served in `deadline_ms` is given up."""
         super().__init__(Intake(deadline_ms))
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
+        self.settings = Config()
+        """The node's settings: the defaults, until a member sets its own before it starts."""
         self.measures = Measures()
         """Counts the clients' commands, and their durations."""
         self.no_writes: NotExecuted | None = None

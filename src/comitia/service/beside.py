@@ -9,6 +9,7 @@ from typing import Protocol
 from comitia.extension import USED, native
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
+from comitia.net.config import Config
 from comitia.net.intake import Intake
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
 from comitia.service.replicated import Service
@@ -82,6 +83,11 @@ class Beside:
         """
         leases = self._service.leases
         return None if leases is None else leases.left_ms(b"%b\0%b" % (self._name, lease))
+
+    @property
+    def settings(self) -> Config:
+        """Return the node's settings; a front door reads them when it opens, or later."""
+        return self._service.settings
 
     @property
     def leads(self) -> bool:

@@ -38,6 +38,7 @@ class Member:
         """Raises PortTaken, Locked, BookError, KeysError (and CertificateError), ConfigError."""
         self.config, self.protocol = config, protocol
         self.front = front()
+        self.front.application.settings = config
         doors = config.opened(self.front.doors)
         self.doors = {name: str(at) for name, at in doors.items()}
         self.sockets = {name: listening(name, at) for name, at in self.doors.items()}

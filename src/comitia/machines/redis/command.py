@@ -49,7 +49,7 @@ def counted(position: int) -> FindKeys:
     return find
 
 
-LEVEL = 2
+LEVEL = 3
 """The level of this version.
 
 It grows with the first new command, or new effect of an old one, after a release; the first release
