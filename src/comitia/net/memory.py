@@ -1,16 +1,66 @@
-"""Returns freed memory to the system.
-
-The entries of a cut log were scattered over the heap of the C library, which keeps the memory for
-later: a hundred bytes per key, for a million keys.
-"""
+"""How much memory the process may use, and how it returns freed memory to the system."""
 
 from __future__ import annotations
 
 import ctypes
+import os
+import resource
+from collections.abc import Iterator
+from pathlib import Path, PurePosixPath
+
+# For each kind of file system, the files in which a control group states a limit.  Beyond
+# `memory.high` the kernel stalls the process, which for a member is as bad as an end.
+_LIMIT_FILES = {"cgroup": ("memory.limit_in_bytes",), "cgroup2": ("memory.max", "memory.high")}
+
+
+def memory_limit() -> int:
+    """Return the bytes that this process may use.
+
+    That is the least of the machine's memory, the limits of the process on its data and its
+    address space, and the limits of its control group and of that group's ancestors.
+    """
+    machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    own = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
+    limits = (machine, *own, *cgroup_limits())
+    return min(limit for limit in limits if limit != resource.RLIM_INFINITY)
+
+
+def cgroup_limits(process: Path = Path("/proc/self")) -> Iterator[int]:
+    """Yield the memory limits of the control groups, of version 1 or 2, that hold a process."""
+    groups = {}
+    for line in _text(process / "cgroup").splitlines():
+        _, controllers, path = line.split(":", 2)
+        if not controllers or "memory" in controllers.split(","):
+            groups["cgroup" if controllers else "cgroup2"] = PurePosixPath(path)
+    for line in _text(process / "mountinfo").splitlines():
+        mount, _, system = line.partition(" - ")
+        kind = system.partition(" ")[0]
+        if kind not in groups:
+            continue
+        # A container sees only its own part of the hierarchy, which begins at `root`.
+        root, point = mount.split(" ")[3:5]
+        group = groups[kind]
+        below = group.relative_to(root) if group.is_relative_to(root) else PurePosixPath()
+        for folder in (below, *below.parents):
+            for name in _LIMIT_FILES[kind]:
+                if (limit := _text(Path(point, folder, name)).strip()).isdigit():
+                    yield int(limit)
+
+
+def _text(path: Path) -> str:
+    """Return the content of one of the kernel's files, or nothing if this system lacks it."""
+    try:
+        return path.read_text(errors="surrogateescape")
+    except OSError:
+        return ""
 
 
 def give_back() -> None:
-    """Return unused memory, where the C library can: 20 ms for 100 MB, so call it in a thread."""
+    """Return unused memory, where the C library can: 20 ms for 100 MB, so call it in a thread.
+
+    The entries of a cut log were scattered over the heap of the C library, which keeps the memory
+    for later: a hundred bytes per key, for a million keys.
+    """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
