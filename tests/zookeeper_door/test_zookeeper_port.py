@@ -41,6 +41,7 @@ from zookeeper_raw import (
 )
 
 import comitia
+from comitia.net.config import ConfigError, load
 from comitia.net.peers.authority import Authority
 from comitia.serve.zookeeper.connection import PIECE, Client
 from comitia.service.backend import nobody
@@ -195,6 +196,34 @@ def test_large_replies_between_writes_end_the_connection_before_they_fill_the_me
     alone.inside(lambda: connection.data_received(data))
     assert client.is_closed()
     assert connection.received - answered == 4
+
+
+def test_settings_bound_the_size_of_requests_and_the_timeouts_of_sessions(tmp_path: Path) -> None:
+    timeouts = {
+        "zookeeper_min_session_timeout_ms": 4000,
+        "zookeeper_max_session_timeout_ms": 90_000,
+    }
+    with Alone(tmp_path, zookeeper_max_request_bytes=2 << 20, **timeouts) as alone:
+        given = [Raw(alone.port, asked).timeout_ms for asked in (1000, 60_000, 1_200_000)]
+        assert given == [4000, 60_000, 90_000]
+        assert b"maxSessionTimeout=90000\njute.maxbuffer=2097152\n" in said(alone.port, b"conf")
+        client = Raw(alone.port)
+        assert client.do(create("/a", bytes(2_000_000)), get("/a"))[1].stat.length == 2_000_000
+        client.socket.sendall(client.frames([put("/a", bytes(2 << 20))])[:1000])
+        assert client.is_closed()
+
+
+@pytest.mark.parametrize(
+    ("setting", "value"),
+    [
+        ("zookeeper_max_request_bytes", 33 << 20),
+        ("zookeeper_min_session_timeout_ms", 0),
+        ("zookeeper_max_session_timeout_ms", 999),
+    ],
+)
+def test_a_limit_out_of_range_is_refused_by_name(setting: str, value: int) -> None:
+    with pytest.raises(ConfigError, match=f"{setting}: want "):
+        load(None, {}, {setting: value})
 
 
 def test_a_member_closes_connections_beyond_its_limit(tmp_path: Path) -> None:

@@ -38,6 +38,11 @@ from comitia.net.protection import Unprotected, check_protected
 @click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
 @click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served.")
 @click.option("--zookeeper", metavar="HOST:PORT", help="Where ZooKeeper clients are served.")
+@click.option(
+    "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."
+)
+@click.option("--zookeeper-min-session-timeout-ms", type=int, help="The shortest session timeout.")
+@click.option("--zookeeper-max-session-timeout-ms", type=int, help="The longest session timeout.")
 @click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
 @click.option(
     "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."

@@ -52,6 +52,12 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The address on which this node serves Redis clients."""
     zookeeper: str = ""
     """The address on which this node serves ZooKeeper clients; without it, the node serves none."""
+    zookeeper_max_request_bytes: int = 1 << 20
+    """The largest request of a ZooKeeper client, like `jute.maxbuffer`; at most 32 MiB."""
+    zookeeper_min_session_timeout_ms: int = 1000
+    """The shortest session timeout that a ZooKeeper client gets, like `minSessionTimeout`."""
+    zookeeper_max_session_timeout_ms: int = 600_000
+    """The longest session timeout that a ZooKeeper client gets, like `maxSessionTimeout`."""
     etcd: str = ""
     """The address on which this node serves etcd clients; without it, the node serves none."""
     doors: dict[str, str] = {}
@@ -191,6 +197,17 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
                     "its own"
                 )
 
+    def _check_zookeeper(self) -> None:
+        """Raise ConfigError if a limit of the ZooKeeper service is out of range."""
+        shortest_ms = self.zookeeper_min_session_timeout_ms
+        for setting, least, most in (
+            ("zookeeper_max_request_bytes", 1 << 10, 32 << 20),  # half of a message between nodes
+            ("zookeeper_min_session_timeout_ms", SHORTEST_TIMEOUT_MS, (1 << 31) - 1),
+            ("zookeeper_max_session_timeout_ms", shortest_ms, (1 << 31) - 1),
+        ):
+            if not least <= getattr(self, setting) <= most:
+                raise ConfigError(f"{setting}: want {least} to {most}")
+
     def check(self) -> None:
         """Raise ConfigError if the settings cannot work together."""
         if self.node < 1:
@@ -204,6 +221,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         for door in self.advertise_doors:
             if door not in self.listens():
                 raise ConfigError(f"advertise_doors: {door} is none of the doors")
+        self._check_zookeeper()
         self._check_addresses()
         self._check_reach()
         for door in self.listens():

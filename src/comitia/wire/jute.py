@@ -12,9 +12,8 @@ from typing import Final, NamedTuple
 
 from comitia.machines.zookeeper.records import SET_WATCHES, SET_WATCHES2, read_string, string
 
-MAX_REQUEST: Final = 1 << 20
 MAX_WATCHES: Final = 4 << 20
-"""The limit for the request with which a client sets all its watches again."""
+"""The limit for the request with which a client sets all its watches again, at least."""
 MAX_CONNECT: Final = 1024
 EVENT_XID: Final = -1
 CONNECTED: Final = 3
@@ -78,9 +77,11 @@ def event(zxid: int, kind: int, path: bytes) -> bytes:
 class Frames:
     """Cuts the bytes of a connection into requests."""
 
-    __slots__ = ("_missing", "_pieces", "fault")
+    __slots__ = ("_missing", "_most", "_pieces", "fault")
 
-    def __init__(self) -> None:
+    def __init__(self, most: int) -> None:
+        """A request may have `most` bytes."""
+        self._most = most
         self._pieces: list[bytes] = []  # the beginning of a frame
         self._missing = 0
         self.fault = ""
@@ -96,7 +97,7 @@ class Frames:
             data = b"".join(self._pieces)
             self._pieces.clear()
         at, size = 0, len(data)
-        if 12 <= size <= MAX_REQUEST:
+        if 12 <= size <= self._most:
             length, xid, operation = _REQUEST(data)
             if length + 4 == size:  # as usual, one whole request
                 return [(xid, operation, data[12:])]
@@ -104,10 +105,14 @@ class Frames:
         self._missing = 0
         while size - at >= 12:
             length, xid, operation = _REQUEST(data, at)
-            if not 8 <= length <= MAX_REQUEST:
-                most = MAX_WATCHES if operation in (SET_WATCHES, SET_WATCHES2) else MAX_REQUEST
+            if not 8 <= length <= self._most:
+                watches = operation in (SET_WATCHES, SET_WATCHES2)
+                most = max(self._most, MAX_WATCHES) if watches else self._most
                 if not 8 <= length <= most:
-                    self.fault = f"a request of {length:,} bytes; it may have 8 to {most:,}"
+                    self.fault = (
+                        f"a request of {length:,} bytes; it may have 8 to {most:,} "
+                        "(zookeeper_max_request_bytes)"
+                    )
                     return requests
             end = at + 4 + length
             if end > size:

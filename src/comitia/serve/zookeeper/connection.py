@@ -45,13 +45,7 @@ from comitia.machines.zookeeper.records import (
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.net.journal import Journal
 from comitia.serve.zookeeper import watches, words
-from comitia.serve.zookeeper.renewals import (
-    LEAST_TIMEOUT_MS,
-    MOST_TIMEOUT_MS,
-    PATIENCE,
-    RENEW_AFTER,
-    SPEAK_FOR,
-)
+from comitia.serve.zookeeper.renewals import PATIENCE, RENEW_AFTER, SPEAK_FOR
 from comitia.serve.zookeeper.requests import LOCAL, unknown
 from comitia.service.backend import nobody
 from comitia.service.connection import UNREAD, Connection
@@ -111,7 +105,7 @@ class Client(Connection):
         """Whether the client has given the cluster's password, or needs none."""
         self.received = self.sent = 0
         self._first = b""  # the bytes that came before the session
-        self._frames = jute.Frames()
+        self._frames = jute.Frames(door.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
         self._awaited = 0  # calls to the backend that have not answered yet
@@ -170,7 +164,9 @@ class Client(Connection):
         if found is None:
             return
         connect, self._first = found
-        timeout_ms = min(max(connect.timeout_ms, LEAST_TIMEOUT_MS), MOST_TIMEOUT_MS)
+        settings = self.door.backend.settings
+        timeout_ms = max(connect.timeout_ms, settings.zookeeper_min_session_timeout_ms)
+        timeout_ms = min(timeout_ms, settings.zookeeper_max_session_timeout_ms)
         connect = connect._replace(timeout_ms=timeout_ms)
         command: Command
         if connect.session == NO_SESSION:

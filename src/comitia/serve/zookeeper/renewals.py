@@ -25,7 +25,6 @@ from comitia.service.backend import Backend
 from comitia.service.leases import SPARE
 from comitia.service.outcome import GivenUp
 
-LEAST_TIMEOUT_MS, MOST_TIMEOUT_MS = 1000, 600_000
 RENEW_AFTER: Final = 1 / SPARE
 SPEAK_FOR: Final = 3 / 8
 GATHER: Final = 1 / 32

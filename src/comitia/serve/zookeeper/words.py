@@ -13,7 +13,6 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final, cast
 
 from comitia.net.operators.health import trouble
-from comitia.serve.zookeeper.renewals import LEAST_TIMEOUT_MS, MOST_TIMEOUT_MS
 
 if TYPE_CHECKING:
     from comitia.net.host import Host
@@ -139,8 +138,9 @@ def _stat(door: Door) -> Iterator[str]:
 def _conf(door: Door) -> Iterator[str]:
     yield f"{'secureClientPort' if door.tls else 'clientPort'}={door.port}"
     yield f"maxClientCnxns={door.max_clients}"
-    yield f"minSessionTimeout={LEAST_TIMEOUT_MS}"
-    yield f"maxSessionTimeout={MOST_TIMEOUT_MS}"
+    yield f"minSessionTimeout={door.backend.settings.zookeeper_min_session_timeout_ms}"
+    yield f"maxSessionTimeout={door.backend.settings.zookeeper_max_session_timeout_ms}"
+    yield f"jute.maxbuffer={door.backend.settings.zookeeper_max_request_bytes}"
     yield f"serverId={door.backend.facts()['member']}"
 
 
