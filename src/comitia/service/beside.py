@@ -69,6 +69,11 @@ class Beside:
         asyncio.get_running_loop().call_soon(done, GivenUp([OUTDATED] * len(commands), OUTDATED))
         return False
 
+    @property
+    def outdated(self) -> bool:
+        """Return whether commands are refused because some member lacks the machine."""
+        return self._service.usable < self._needs
+
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, at once, however old it is.
 

@@ -73,6 +73,15 @@ def troubles_of(host: Host) -> Iterator[str]:
         yield f"the disk takes no writes: {reason}"
 
 
+def full_disk(host: Host) -> NodeId | None:
+    """Return the member whose full disk stops writes through this one: itself, or its leader."""
+    if host.no_writes is not None:
+        return host.id
+    leader = host.view.leader
+    report = host.links.reports.get(leader) if leader in host.links.connected else None
+    return None if report is None or report.disk is None else leader
+
+
 def outside(host: Host) -> str | None:
     """Return why the node takes no part in its cluster, or not yet; None if it does."""
     links = host.links

@@ -101,7 +101,7 @@ class Gateway:
         if b"origin" in headers:  # any page that a browser on this machine shows could send it
             self.refuse(_FROM_A_PAGE)
         elif path not in _BY_PATH:
-            services.maintenance.page(path, query, self.answer)
+            services.pages.serve(path, query, self.answer)
         elif request.method != b"POST":
             self.refuse(Status(Code.UNIMPLEMENTED, "Method Not Allowed"))
         else:

@@ -1,4 +1,4 @@
-"""The services Cluster and Maintenance, and the pages /version, /health and /metrics."""
+"""The services Cluster and Maintenance."""
 
 from __future__ import annotations
 
@@ -7,20 +7,18 @@ import contextlib
 import os
 import tempfile
 import zlib
-from collections.abc import Callable
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any
-
-import msgspec
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.machine import GET
 from comitia.machines.etcd.store import PAGE
 from comitia.machines.varints import delimited, number
 from comitia.net.forked import computed
 from comitia.net.operators import operations
-from comitia.net.operators.metrics import CONTENT_TYPE, Metrics
 from comitia.serve.etcd.call import Call
+from comitia.serve.etcd.report import VERSION, alarm_name, alarms
 from comitia.wire import etcd_snapshots
 from comitia.wire.etcd import MESSAGES
 from comitia.wire.protobuf import Values
@@ -28,20 +26,14 @@ from comitia.wire.protobuf import Values
 if TYPE_CHECKING:
     from comitia.serve.etcd.services import Services, Work
 
-VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
-"""Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
 ATTEMPTS, ATTEMPT_S = 4, 2.0
 """How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
 that time, so it is not asked without a pause.
 """
 BLOB = 32 << 10
 """The bytes of a snapshot in each response, as in etcd."""
-JSON, TEXT = "application/json", "text/plain; charset=utf-8"
 
 MEMBERS = Status(Code.FAILED_PRECONDITION, "comitia: change the members with `comitia members`")
-
-Answer = Callable[[int, bytes, str], None]
-"""Sends a page: the status, the body and its type."""
 
 
 class Maintenance:
@@ -53,6 +45,7 @@ class Maintenance:
         self.work: dict[str, Work] = {
             "MemberList": self._members,
             "Status": self._status,
+            "Alarm": self._alarm,
             "Defragment": self._defragment,
             "Hash": self._hash,
             "HashKV": self._hash,
@@ -88,9 +81,8 @@ class Maintenance:
     async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
         view, machine = self._host.view, self._services.machine
         size = machine.store.size + 1  # tools divide by it
-        troubles = [
-            f"memberID:{id} alarm:{_ALARMS.get(kind, kind)} " for id, kind in machine.alarms
-        ]
+        raised = alarms(self._services.door)
+        troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
         status = {
             "version": VERSION,
             "dbSize": size,
@@ -98,11 +90,22 @@ class Maintenance:
             "raftIndex": max(view.committed, self._host.applied),
             "raftTerm": view.epoch,
             "raftAppliedIndex": self._host.applied,
-            "errors": sorted(troubles) + ([] if view.leader else [errors.NO_LEADER.text]),
+            "errors": troubles + ([] if view.leader else [errors.NO_LEADER.text]),
             "dbSizeInUse": size,
             "isLearner": self._host.id in view.learners,
         }
         return self._response("StatusResponse", status)
+
+    async def _alarm(self, call: Call, request: Values) -> Any:
+        if request.get("action", GET) != GET:
+            return await self._services.ask(b"ALARM", call.credentials, request, True)
+        await self._services.ask(b"ALARMS", call.credentials, request, False)  # judges the client
+        listed = [
+            {"memberID": id, "alarm": kind}
+            for id, kind in alarms(self._services.door)
+            if request.get("alarm", 0) in (0, kind)
+        ]
+        return self._response("AlarmResponse", {"alarms": listed})
 
     async def _as_root(self, call: Call) -> None:
         await self._services.ask(b"ISROOT", call.credentials, {}, False)
@@ -177,45 +180,6 @@ class Maintenance:
                 with contextlib.suppress(operations.Refused):  # it lags, or another was asked
                     await host.operations.transfer(target)
             await asyncio.sleep(operations.LOOK_S)
-
-    # -- pages --
-
-    @cached_property
-    def _metrics(self) -> Metrics:
-        return Metrics(self._host)
-
-    def page(self, path: str, query: str, answer: Answer) -> None:
-        """Answer a request for anything but a method."""
-        if path == "/version":
-            answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
-        elif path == "/metrics":
-            answer(200, self._metrics.text(), CONTENT_TYPE)
-        elif path == "/livez":
-            answer(200, b"ok\n", TEXT)
-        elif path in ("/health", "/readyz"):
-            self._services.spawn(self._health(path, query, answer))
-        else:
-            answer(404, b"404 page not found\n", TEXT)
-
-    async def _health(self, path: str, query: str, answer: Answer) -> None:
-        reason = ""
-        try:
-            if "serializable=true" not in query:
-                await self._services.sync()
-        except Refused:
-            reason = "RAFT NO LEADER"
-        for _, kind in self._services.machine.alarms if path == "/health" else ():
-            if f"exclude={_ALARMS.get(kind)}" not in query:
-                reason = f"ALARM {_ALARMS.get(kind, 'UNKNOWN')}"
-        code = 503 if reason else 200
-        if path == "/health":
-            answer(code, _json({"health": "false" if reason else "true", "reason": reason}), JSON)
-        else:
-            answer(code, f"{reason or 'ok'}\n".encode(), TEXT)
-
-
-_ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
-_json = msgspec.json.encode
 
 
 async def _change_members(call: Call, request: Values) -> Any:

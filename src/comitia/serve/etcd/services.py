@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.machines.etcd.machine import GET, LONG, encode
+from comitia.machines.etcd.machine import LONG, encode
 from comitia.machines.etcd.records import Record, key_of, without_value
 from comitia.machines.etcd.store import PAGE
 from comitia.machines.machine import Command
@@ -24,6 +24,7 @@ from comitia.serve.etcd.access import Access
 from comitia.serve.etcd.call import LONGEST, NOT_SENT, Call, new_lease, status_of
 from comitia.serve.etcd.locks import Locks
 from comitia.serve.etcd.maintenance import Maintenance
+from comitia.serve.etcd.pages import Pages
 from comitia.serve.etcd.watches import Watches
 from comitia.service.outcome import GivenUp
 from comitia.wire.protobuf import Values
@@ -74,6 +75,7 @@ class Services:
         self.access = Access(self)
         self.watches = Watches(self)
         self.maintenance = Maintenance(self)
+        self.pages = Pages(self)
         self._work: dict[str, Work] = self.access.work | self.maintenance.work | Locks(self).work
         self._quick: dict[str, Callable[[Call, Values, int], None]] = {
             "Range": self._range,
@@ -81,7 +83,6 @@ class Services:
             "Watch": self.watches.handle,
             "LeaseGrant": self._grant,
             "LeaseKeepAlive": self._keep_alive,
-            "Alarm": self._alarm,
         }
         self._tasks: set[asyncio.Task[Any]] = set()
         self._flushing = self._looks = False
@@ -167,11 +168,6 @@ class Services:
         if call.on_end is None:
             call.last(lambda: None)
         call.client.submit(call, [b"KEEPALIVE", call.credentials, encode(request)], size, True)
-
-    def _alarm(self, call: Call, request: Values, size: int) -> None:
-        writes = request.get("action", GET) != GET
-        command = [b"ALARM" if writes else b"ALARMS", call.credentials, encode(request)]
-        call.client.submit(call, command, size, writes)
 
     # -- work that takes several turns --
 

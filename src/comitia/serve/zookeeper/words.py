@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Final, cast
 
-from comitia.net.operators.health import trouble
+from comitia.net.operators.health import full_disk, trouble
 
 if TYPE_CHECKING:
     from comitia.net.host import Host
@@ -194,7 +194,7 @@ _PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
     b"srvr": _srvr,
     b"conf": _conf,
     b"wchs": _wchs,
-    b"isro": lambda door: ["rw"],
+    b"isro": lambda door: ["rw" if full_disk(cast("Host", door.host)) is None else "ro"],
 }
 _PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
     b"stat": _stat,
@@ -215,6 +215,6 @@ def answer(door: Door, word: bytes) -> bytes | None:
         return None
     if word in _PRIVATE and door.backend.guard.protected:
         return word + b" is not executed because this cluster has a password.\n"
-    if word != b"envi" and not door.backend.facts()["leader"]:
+    if word != b"envi" and (door.backend.outdated or not door.backend.facts()["leader"]):
         return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
     return ("\n".join(lines(door)) + "\n" * (word != b"isro")).encode()
