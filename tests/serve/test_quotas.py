@@ -84,8 +84,8 @@ def test_a_client_watches_and_hears_no_more_than_others_can_keep_in_mind(
 def test_where_few_files_may_be_open_most_are_for_clients_and_the_log_says_so(
     stage: Stage, monkeypatch: pytest.MonkeyPatch, files: int, clients: int
 ) -> None:
-    monkeypatch.setattr(port.resource, "getrlimit", lambda _: (files, files))
-    monkeypatch.setattr(port.resource, "setrlimit", lambda *_: None)
+    monkeypatch.setattr("resource.getrlimit", lambda _: (files, files))
+    monkeypatch.setattr("resource.setrlimit", lambda *_: None)
     warned: list[str] = []
     monkeypatch.setattr(port.log, "warning", lambda event, most, reason: warned.append(reason))
     stage.open()

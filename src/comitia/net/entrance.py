@@ -64,6 +64,11 @@ class Entrance:
         listen.listen(1024)
         self._open()
 
+    @property
+    def waiting(self) -> int:
+        """Return the number of connections that have not agreed on keys yet."""
+        return len(self._waiting)
+
     def _open(self) -> None:
         self._loop.add_reader(self._listen.fileno(), self._take)
 

@@ -5,21 +5,26 @@ that is answered: a client that sends far ahead only makes its portions larger. 
 keeps commands and replies in order and limits the commands that a client can have under way.
 
 A front door derives its connection from this one.  Its `take` receives bytes.  It sets `busy` while
-an answer is due, and calls `proceed` once it has written that answer.
+an answer is due, and calls `proceed` once it has written that answer.  If it keeps bytes of its
+own, it adds them to `unfinished` or `unread`, and tells that pool of `port.budget` when they grow.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
 from comitia.net.intake import Intake
+from comitia.service.budget import Budget
 
 BACKLOG = 256 << 10
 """The bytes that a client may send ahead of its replies before the port stops reading."""
 UNREAD = 32 << 20
 """The bytes of unrequested messages that may wait for a client to read them."""
+NOTED = 16 << 10
+"""A connection that holds more bytes than this counts for the member's budget."""
 LINGER_S = 1.0
 """How long a client may take, at the end, to read its last replies and disconnect."""
 
@@ -30,6 +35,14 @@ class Port(Protocol):
     @property
     def intake(self) -> Intake:
         """Return the commands that clients have under way."""
+
+    @property
+    def budget(self) -> Budget:
+        """Return the files and memory that all clients of the member share."""
+
+    @property
+    def strangers(self) -> Mapping[int, Any]:
+        """Return the clients that have yet to authenticate, by number."""
 
     def welcome(self, connection: Any, transport: asyncio.Transport) -> None:
         """A client has connected."""
@@ -86,6 +99,21 @@ class Connection(asyncio.Protocol):
         """Return whether some input will get no answer, because the connection ends."""
         return False
 
+    @property
+    def unfinished(self) -> int:
+        """Return the bytes of input that the connection holds and has not handed in."""
+        return self._kept
+
+    @property
+    def unread(self) -> int:
+        """Return the bytes of output that the connection holds until its client reads."""
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
+    @property
+    def stranger(self) -> bool:
+        """Return whether the client has yet to authenticate."""
+        return self.id in self.port.strangers
+
     def flush(self) -> None:
         """Write replies that have waited for the client to read."""
 
@@ -104,6 +132,8 @@ class Connection(asyncio.Protocol):
         self._kept = 0
         self.left()
         self.port.goodbye(self)
+        self.port.budget.unfinished.forget(self)
+        self.port.budget.unread.forget(self)
 
     def data_received(self, data: bytes) -> None:
         self.last_s = time.monotonic()
@@ -122,6 +152,8 @@ class Connection(asyncio.Protocol):
             return
         self._backlog.append(data)
         self._kept += len(data)
+        if self._kept > NOTED:
+            self.port.budget.unfinished.note(self)
         if self._kept > most:
             self._pause(True)
 
@@ -141,9 +173,12 @@ class Connection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._choked = True
+        # Not at once: the budget may abort this connection, whose transport is still writing.
+        asyncio.get_running_loop().call_soon(self.port.budget.unread.note, self)
 
     def resume_writing(self) -> None:
         self._choked = False
+        self.port.budget.unread.progressed(self)
         self.flush()
         if not self.busy:
             self.proceed()

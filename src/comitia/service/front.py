@@ -18,6 +18,7 @@ from comitia.machines.machine import Leasing
 from comitia.net.application import Hosting
 from comitia.net.operators.guesses import Guesses
 from comitia.service.backend import Served
+from comitia.service.budget import Budget
 from comitia.service.leases import Leases
 from comitia.service.outcome import GivenUp
 from comitia.service.recall import Recall
@@ -34,6 +35,8 @@ Listening: TypeAlias = socket.socket | Mapping[str, socket.socket]
 
 class Door(Protocol):
     """The entrance for clients: see `comitia.service.port.Port`."""
+
+    budget: Budget
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Clients speak TLS from the start; if it is `optional`, they may also connect without."""
@@ -53,6 +56,8 @@ class Front:
 
     def __init__(self, application: Served, doors: Mapping[str, Door]) -> None:
         self.application, self.doors = application, dict(doors)
+        self.budget = Budget()
+        """The files and memory that the clients of all doors share."""
         self.leases: Leases | None = None
         """Ends the leases that the machine keeps, if it keeps any."""
         if isinstance(application, Service) and isinstance(application.machine, Leasing):
@@ -91,6 +96,9 @@ class Front:
         return False
 
     def _each(self, listen: Listening) -> list[tuple[Door, socket.socket]]:
+        """Return the doors that listen, with their sockets; they share the member's budget."""
+        for door in self.doors.values():
+            door.budget = self.budget
         if isinstance(listen, socket.socket):
             (door,) = self.doors.values()
             return [(door, listen)]

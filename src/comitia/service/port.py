@@ -14,12 +14,15 @@ from comitia.net.application import Hosting
 from comitia.net.entrance import Entrance
 from comitia.net.intake import Intake
 from comitia.net.journal import Journal
+from comitia.service.budget import Budget
 from comitia.service.connection import LINGER_S, Connection
 
 C = TypeVar("C", bound=Connection)
 
-FILES = 400
-"""File descriptors reserved for other uses than clients; half of all if there are few."""
+QUEUED, AT_ONCE = 1024, 16
+"""The connections that may wait in the kernel, and those that a port accepts in one pass of the
+loop: they take reserved files until the port has counted them.
+"""
 FEW = "this process may open {:,} files, one a client: raise ulimit -n, or LimitNOFILE= of systemd"
 KEEP_ALIVE_S = 300
 """A client that is silent for this long is tested by keep-alive, as in redis-server."""
@@ -39,6 +42,8 @@ class Port(Generic[C]):
         """Clients are read while `intake` is not full."""
         self.intake = intake
         self.max_clients: int = max_clients
+        self.budget = Budget()
+        """The files and memory for clients; a member gives all its ports the same."""
         self.tls: ssl.SSLContext | None = None
         """The TLS settings of connections, if they are encrypted."""
         self.tls_optional = False
@@ -73,7 +78,7 @@ class Port(Generic[C]):
     async def start(self, listen: socket.socket) -> None:
         """Serve the clients of `listen`, a bound socket."""
         loop = asyncio.get_running_loop()
-        if (possible := _allow_files(self.max_clients)) < self.max_clients:
+        if (possible := self.possible(self.max_clients)) < self.max_clients:
             self.max_clients = possible
             files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
             log.warning("few clients", most=possible, reason=FEW.format(files))
@@ -82,18 +87,32 @@ class Port(Generic[C]):
         if self.tls is None:
             # In two steps, so that `close` finds the server even if this call is cancelled.
             self._server = server = await loop.create_server(
-                self.connection, sock=listen, backlog=1024, start_serving=False
+                self.connection, sock=listen, backlog=AT_ONCE, start_serving=False
             )
             await server.start_serving()
+            listen.listen(QUEUED)  # asyncio takes `backlog` for both numbers
         else:
             self._server = Entrance(
                 listen, self.connection, self.tls, self.tls_optional,
-                lambda: self.max_clients - len(self.connections),
+                lambda: self._room() + self._handshakes,
             )  # fmt: skip
+
+    @property
+    def _handshakes(self) -> int:
+        return self._server.waiting if isinstance(self._server, Entrance) else 0
+
+    @property
+    def open_files(self) -> int:
+        """Return the number of connections, including those in a TLS handshake."""
+        return len(self.connections) + self._handshakes
+
+    def _room(self) -> int:
+        """Return how many more connections this port may open."""
+        return min(self.max_clients - self.open_files, self.budget.files.room(self))
 
     def possible(self, clients: int) -> int:
         """Return how many of this many clients the system allows."""
-        return _allow_files(clients)
+        return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
         """Accept no new clients or commands, and answer the commands under way.
@@ -123,11 +142,7 @@ class Port(Generic[C]):
         if self._closed:  # the loop accepted it just before
             connection.close()
             return
-        if len(self.connections) >= self.max_clients and self.strangers:
-            oldest = next(iter(self.strangers.values()))
-            self.goodbye(oldest)
-            oldest.abort()
-        if len(self.connections) >= self.max_clients:
+        if not self._makes_room():
             self.rejected += 1
             transport.write(self.full)
             connection.close()
@@ -139,6 +154,20 @@ class Port(Generic[C]):
         connection.address = address_of(transport.get_extra_info("peername"))
         connection.local_address = address_of(transport.get_extra_info("sockname"))
         self.connections[connection.id] = connection
+
+    def _makes_room(self) -> bool:
+        """Return whether there is room for a client, if need be in place of a stranger."""
+        own = len(self.connections) >= self.max_clients
+        # A client with TLS has had a file since its handshake, and others have theirs still.
+        if not own and self.budget.files.room(self) + self._handshakes > 0:
+            return True
+        ports = [self] if own else self.budget.files.ports
+        if not (strangers := max((port.strangers for port in ports), key=len)):
+            return False
+        oldest = next(iter(strangers.values()))
+        oldest.port.goodbye(oldest)
+        oldest.abort()
+        return True
 
     def note_stranger(self, id: int, strange: bool) -> None:
         """Note whether the client of this number still has to authenticate."""
@@ -161,17 +190,6 @@ class Port(Generic[C]):
         stalled, self._stalled = self._stalled, {}
         for connection in stalled.values():
             connection.proceed()
-
-
-def _allow_files(clients: int) -> int:
-    """Request as many descriptors as `clients` need; return how many clients they allow."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if hard == resource.RLIM_INFINITY:
-        hard = max(soft, clients + FILES)
-    if soft != resource.RLIM_INFINITY and soft < clients + FILES:
-        soft = min(hard, clients + FILES)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-    return clients if soft == resource.RLIM_INFINITY else max(soft - min(FILES, soft // 2), 1)
 
 
 def _keep_alive(listen: socket.socket) -> None:

@@ -77,13 +77,15 @@ def event(zxid: int, kind: int, path: bytes) -> bytes:
 class Frames:
     """Cuts the bytes of a connection into requests."""
 
-    __slots__ = ("_missing", "_most", "_pieces", "fault")
+    __slots__ = ("_missing", "_most", "_pieces", "fault", "pending")
 
     def __init__(self, most: int) -> None:
         """A request may have `most` bytes."""
         self._most = most
         self._pieces: list[bytes] = []  # the beginning of a frame
         self._missing = 0
+        self.pending = 0
+        """The bytes that have arrived of a request that is not complete."""
         self.fault = ""
         """The reason why no further request can be read, once there is one."""
 
@@ -93,9 +95,11 @@ class Frames:
             self._pieces.append(data)
             self._missing -= len(data)
             if self._missing > 0:
+                self.pending += len(data)
                 return []
             data = b"".join(self._pieces)
             self._pieces.clear()
+            self.pending = 0
         at, size = 0, len(data)
         if 12 <= size <= self._most:
             length, xid, operation = _REQUEST(data)
@@ -122,4 +126,5 @@ class Frames:
             at = end
         if at < size:
             self._pieces.append(data[at:])
+            self.pending = size - at
         return requests

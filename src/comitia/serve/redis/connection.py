@@ -137,6 +137,14 @@ class Connection(connection.Connection):
     def lacks(self) -> bool:
         return bool(self._commands)
 
+    @property
+    def unfinished(self) -> int:
+        return self._kept + self._begun + self.transaction.size
+
+    @property
+    def unread(self) -> int:
+        return super().unread + self._held
+
     def flush(self) -> None:
         if self._replies and not self._choked and self._refusing is None:
             replies, self._replies = list(self._replies), deque()
@@ -171,6 +179,8 @@ class Connection(connection.Connection):
             self.proceed()
             if self.user is None and self._begun > STRANGE:
                 self.abort()  # an unauthenticated client may not fill the memory
+            elif self.unfinished > connection.NOTED:
+                door.budget.unfinished.note(self)
 
     def _is_ordinary(self) -> bool:
         """Return whether the client's commands are simply executed and answered."""

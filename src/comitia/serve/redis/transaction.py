@@ -60,6 +60,11 @@ class Transaction:
         return len(self._queued)
 
     @property
+    def size(self) -> int:
+        """Return the approximate bytes of the queued commands."""
+        return self._size if self._queued else 0
+
+    @property
     def commands(self) -> list[Command]:
         """Return the queued commands."""
         return [command for command, _ in self._queued]

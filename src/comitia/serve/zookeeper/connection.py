@@ -48,7 +48,7 @@ from comitia.serve.zookeeper import watches, words
 from comitia.serve.zookeeper.renewals import PATIENCE, RENEW_AFTER, SPEAK_FOR
 from comitia.serve.zookeeper.requests import LOCAL, unknown
 from comitia.service.backend import nobody
-from comitia.service.connection import UNREAD, Connection
+from comitia.service.connection import NOTED, UNREAD, Connection
 from comitia.service.outcome import GivenUp
 from comitia.wire import jute
 from comitia.wire.jute import BEFORE_RESULT, REPLY
@@ -238,6 +238,8 @@ class Client(Connection):
         if self.last_s > self._renewed_s + self.timeout_s * RENEW_AFTER and self.admitted:
             self.door.renewals.want(self, urgent=False)
         requests = self._frames.cut(data)
+        if len(data) > NOTED or not requests:
+            self.door.budget.unfinished.note(self)
         alone = len(requests) == 1 and not self._requests
         if alone and requests[0][1] == PING:
             zxid = self._seen or self.door.machine.tree.zxid
@@ -265,6 +267,14 @@ class Client(Connection):
     @property
     def lacks(self) -> bool:
         return bool(self._requests)
+
+    @property
+    def unfinished(self) -> int:
+        return self._kept + self._frames.pending
+
+    @property
+    def unread(self) -> int:
+        return super().unread + self._size
 
     def _advance(self) -> None:
         """Answer requests until one has to wait for the cluster, or a piece of replies is full."""
