@@ -21,8 +21,10 @@ from comitia.machines.together import Together
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import GET_DATA, INT, STAT, VERSION, read_string, string
+from comitia.net.config import Config
 from comitia.serve.etcd.connection import Client
 from comitia.serve.etcd.services import Services
+from comitia.service.budget import Budget
 from comitia.service.gathering import Gathered
 from comitia.service.measures import Measures, Several, Vocabulary
 from comitia.service.outcome import GivenUp
@@ -210,15 +212,17 @@ class Connection:
 
     def __init__(self) -> None:
         self.machine, self.written, self.waiting = Etcd(), b"", []
-        self.guard = SimpleNamespace(protected=False)
+        self.guard, self.settings = SimpleNamespace(protected=False), Config()
         door = SimpleNamespace(
             backend=self, machine=self.machine, intake=SimpleNamespace(full=False)
         )
-        door.host = None
+        door.host, door.budget, door.strangers = None, Budget(), {}
         services = Services(door)
         services.who, services.touch = b"\x08\x01\x10\x02", lambda client: None
         self.client = Client(services)
-        self.client._transport = SimpleNamespace(write=self._write, is_closing=lambda: True)
+        self.client._transport = SimpleNamespace(
+            write=self._write, is_closing=lambda: True, get_write_buffer_size=int
+        )
 
     def _write(self, data: bytes) -> None:
         self.written += data

@@ -65,6 +65,8 @@ def test_without_members_a_node_is_a_cluster_of_one() -> None:
         ({"members": {"1": "a"}}, "members"),
         ({"cluster": ""}, "cluster"),
         ({"timeout_ms": 20}, "timeout_ms"),
+        ({"etcd_max_request_bytes": 1 << 30}, "etcd_max_request_bytes"),
+        ({"etcd_max_txn_ops": 0}, "etcd_max_txn_ops"),
         ({"nod": 1}, "nod"),
     ],
 )

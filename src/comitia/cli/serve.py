@@ -44,6 +44,8 @@ from comitia.net.protection import Unprotected, check_protected
 @click.option("--zookeeper-min-session-timeout-ms", type=int, help="The shortest session timeout.")
 @click.option("--zookeeper-max-session-timeout-ms", type=int, help="The longest session timeout.")
 @click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
+@click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
+@click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
 @click.option(
     "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."
 )

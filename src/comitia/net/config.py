@@ -19,6 +19,8 @@ TIMEOUT_MS = 1500
 repeat commands that may have been executed; and longer than most elections take.
 """
 SHORTEST_TIMEOUT_MS = 100
+LONGEST_ETCD_REQUEST = 32 << 20
+"""Half of the longest message between members."""
 TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
@@ -60,6 +62,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The longest session timeout that a ZooKeeper client gets, like `maxSessionTimeout`."""
     etcd: str = ""
     """The address on which this node serves etcd clients; without it, the node serves none."""
+    etcd_max_request_bytes: int = 3 << 19
+    """The most bytes of a request of an etcd client, as etcd's --max-request-bytes."""
+    etcd_max_txn_ops: int = 128
+    """The most operations of an etcd client's transaction, as etcd's --max-txn-ops."""
     doors: dict[str, str] = {}
     """The addresses of front doors, by name; an entry takes the place of the setting `redis`,
     `zookeeper` or `etcd`.
@@ -216,6 +222,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             raise ConfigError("cluster: want a name of 1 to 64 characters")
         if self.timeout_ms < SHORTEST_TIMEOUT_MS:
             raise ConfigError(f"timeout_ms: want {SHORTEST_TIMEOUT_MS} or more")
+        if not 0 < self.etcd_max_request_bytes <= LONGEST_ETCD_REQUEST:
+            raise ConfigError(f"etcd_max_request_bytes: want 1 to {LONGEST_ETCD_REQUEST}")
+        if self.etcd_max_txn_ops < 1:
+            raise ConfigError("etcd_max_txn_ops: want 1 or more")
         for setting in ("redis", "peer", "http"):
             self.address(setting, getattr(self, setting))
         for door in self.advertise_doors:

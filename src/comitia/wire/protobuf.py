@@ -16,6 +16,7 @@ Values = dict[str, Any]
 
 DEEPEST = 64
 """The most messages that may lie inside each other."""
+ANY = 1 << 29
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
 _RANGES = {
     "int64": range(-(1 << 63), 1 << 63),
@@ -28,6 +29,10 @@ _URL_SAFE = str.maketrans("-_", "+/")
 
 class Malformed(ValueError):
     """Bytes or JSON are not the expected message; the text says why."""
+
+
+class TooMany(Malformed):
+    """A repeated field has more messages than the caller allows."""
 
 
 class Field(NamedTuple):
@@ -75,14 +80,19 @@ class Message:
         if tag < 0x80:
             self._short[tag] = reading
 
-    def decode(self, data: bytes) -> Values:
-        """Return the fields in `data`, without unknown ones.  Raises Malformed."""
+    def decode(self, data: bytes, most: int = ANY) -> Values:
+        """Return the fields in `data`, without unknown ones.
+
+        Raises Malformed; TooMany as soon as a repeated field has more than `most` messages.
+        """
         try:
-            return self._decode(data, 0, len(data), {}, DEEPEST)
+            return self._decode(data, 0, len(data), {}, DEEPEST, most)
         except (IndexError, UnicodeDecodeError) as error:
             raise Malformed(f"a {self.name} is cut off or damaged: {error}") from None
 
-    def _decode(self, data: bytes, at: int, end: int, values: Values, depth: int) -> Values:
+    def _decode(
+        self, data: bytes, at: int, end: int, values: Values, depth: int, most: int
+    ) -> Values:
         """Add the fields between `at` and `end` to `values`."""
         if not depth:
             raise Malformed(f"messages are more than {DEEPEST} deep")
@@ -104,10 +114,11 @@ class Message:
                 values[name] = data[at : (at := at + number)]
             elif kind == "message":  # parts are merged
                 inner = values.setdefault(name, {})
-                of._decode(data, at, at := at + number, inner, depth - 1)
+                of._decode(data, at, at := at + number, inner, depth - 1, most)
             elif kind == "message*":
-                inner = of._decode(data, at, at := at + number, {}, depth - 1)
-                values.setdefault(name, []).append(inner)
+                if len(inner := values.setdefault(name, [])) >= most:
+                    raise TooMany(f"{name} has more than {most} messages")
+                inner.append(of._decode(data, at, at := at + number, {}, depth - 1, most))
             elif kind in _RANGES:
                 values[name] = number if number < 1 << 31 else _scalar(kind, number)
             elif kind == "bool":
@@ -158,8 +169,8 @@ class Message:
                 found[name] = _to_json(field, value)
         return found
 
-    def from_json(self, given: object, depth: int = DEEPEST) -> Values:
-        """Return the fields in the JSON form, without unknown ones.  Raises Malformed."""
+    def from_json(self, given: object, most: int = ANY, depth: int = DEEPEST) -> Values:
+        """Return the fields in the JSON form, without unknown ones.  Raises as `decode` does."""
         if not isinstance(given, dict) or not depth:
             raise Malformed(f"a {self.name} must be an object, at most {DEEPEST} deep")
         values: Values = {}
@@ -168,11 +179,13 @@ class Message:
             if field is None or value is None:
                 continue
             if not field.repeated:
-                values[field.name] = _from_json(field, value, depth)
-            elif isinstance(value, list):
-                values[field.name] = [_from_json(field, each, depth) for each in value]
-            else:
+                values[field.name] = _from_json(field, value, most, depth)
+            elif not isinstance(value, list):
                 raise Malformed(f"{name} must be an array")
+            elif len(value) > most and field.kind == "message":
+                raise TooMany(f"{name} has more than {most} messages")
+            else:
+                values[field.name] = [_from_json(field, each, most, depth) for each in value]
         return values
 
 
@@ -207,10 +220,10 @@ def _to_json(field: Field, value: Any) -> Any:
     return str(value) if field.kind in ("int64", "uint64") else value
 
 
-def _from_json(field: Field, value: Any, depth: int) -> Any:
+def _from_json(field: Field, value: Any, most: int, depth: int) -> Any:
     kind, given = field.kind, type(value)
     if kind == "message":
-        return field.of.from_json(value, depth - 1)
+        return field.of.from_json(value, most, depth - 1)
     try:
         if kind == "bytes" and given is str:
             text = "".join(value.split()).rstrip("=").translate(_URL_SAFE)

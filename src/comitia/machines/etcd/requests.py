@@ -73,6 +73,8 @@ class Txn(Request):
     compare: list[Compare] = []
     success: list[Operation] = []
     failure: list[Operation] = []
+    max_ops: int = 0
+    """The limit of the member that accepted the request, if the default would refuse it."""
 
 
 class Compact(Request):

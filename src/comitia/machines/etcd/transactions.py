@@ -14,6 +14,7 @@ from comitia.machines.etcd.store import Store, within
 from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128
+"""The limit for a command without `max_ops`; old logs depend on it."""
 EQUAL, GREATER, LESS, NOT_EQUAL = range(4)
 VERSION, CREATE, MOD, VALUE, LEASE = range(5)
 
@@ -37,7 +38,7 @@ def validate_put(request: Put) -> None:
 
 def validate(request: Txn) -> None:
     """Raise Refused if `request` is wrong whatever the store holds."""
-    _validate(request, MOST_OPERATIONS)
+    _validate(request, request.max_ops or MOST_OPERATIONS)
     for branch in (request.success, request.failure):
         if len(branch) > 1 or (branch and branch[0].request_txn):
             _writes(branch)

@@ -18,11 +18,6 @@ from comitia.wire.protobuf import Values
 if TYPE_CHECKING:
     from comitia.serve.etcd.connection import Client
 
-LONGEST = 3 << 19
-"""The most bytes of a request, as etcd's default."""
-LONGEST_MESSAGE = LONGEST + (512 << 10)
-"""A longer request is not even read."""
-
 NOT_SENT = Status(Code.UNAVAILABLE, "there is no connection available")
 """The only error after which etcd's Go client repeats a write by itself."""
 _LASTING = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAPABLE}

@@ -10,17 +10,15 @@ from typing import TYPE_CHECKING, Any
 import h11
 import msgspec
 
-from comitia.machines.etcd.errors import Code, Status
+from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.records import Record, listed
-from comitia.serve.etcd.call import LONGEST_MESSAGE, Call
+from comitia.serve.etcd.call import Call
 from comitia.wire.etcd import METHODS, Method
 from comitia.wire.protobuf import Malformed
 
 if TYPE_CHECKING:
     from comitia.serve.etcd.connection import Client
 
-LONGEST_BODY = 2 * LONGEST_MESSAGE
-"""The most bytes of JSON that may wait to be understood: base64 takes more room."""
 JSON = "application/json"
 
 _BY_PATH = {
@@ -41,6 +39,7 @@ _HTTP = {
     Code.INTERNAL: (500, "Internal Server Error"),
     Code.UNIMPLEMENTED: (501, "Not Implemented"),
     Code.UNAVAILABLE: (503, "Service Unavailable"),
+    Code.DEADLINE_EXCEEDED: (504, "Gateway Timeout"),
 }
 _REASONS = dict(_HTTP.values()) | {200: "OK"}
 _FROM_A_PAGE = Status(Code.PERMISSION_DENIED, "comitia: web pages may not call this port")
@@ -62,7 +61,7 @@ class Gateway:
     def feed(self, data: bytes) -> bool:
         if self.http.their_state not in (h11.IDLE, h11.SEND_BODY):
             self._ahead += len(data)
-        if self._ahead > LONGEST_BODY:
+        if self._ahead > self.client.services.limits.json_bytes:
             self.client.abort()
         else:
             self.http.receive_data(data)
@@ -175,11 +174,13 @@ class JsonCall(Call):
         if self.over:
             return
         self._body += data
-        if len(self._body) > LONGEST_BODY:
-            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {LONGEST_BODY} bytes"))
+        if len(self._body) > (longest := self.client.services.limits.json_bytes):
+            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {longest} bytes"))
         elif last or (self.method.many_requests and b"}" in data):
             try:
                 self._requests(last)
+            except Refused as refusal:
+                self.end(refusal.status)
             except Malformed as error:
                 self.end(Status(Code.INVALID_ARGUMENT, str(error)))
 
@@ -203,9 +204,9 @@ class JsonCall(Call):
             self._request({})
 
     def _request(self, given: Any) -> None:
-        kind = self.method.request
-        request = kind.from_json({} if given is None else given)
-        self.client.services.handle(self, request, len(kind.encode(request)))
+        services = self.client.services
+        request, size = services.limits.from_json(self.method, {} if given is None else given)
+        services.handle(self, request, size)
 
     def _json(self, message: bytes) -> dict[str, Any]:
         return self.method.response.to_json(self.method.response.decode(message))

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from comitia.extension import USED, native
-from comitia.machines.etcd.errors import Code, Status
+from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.varints import varint
-from comitia.serve.etcd.call import LONGEST_MESSAGE, NOT_SENT, Call
+from comitia.serve.etcd.call import NOT_SENT, Call
 from comitia.wire import hpack
 from comitia.wire.etcd import METHODS
 from comitia.wire.http2 import ENHANCE_YOUR_CALM, Session, Stream, Violation
@@ -95,6 +95,7 @@ class Grpc:
         backend = client.services.backend
         named = b"token" in headers or b"authorization" in headers or client.certified
         plain = writes is not None and not (named or backend.guard.protected)
+        plain = plain and len(body) <= client.services.limits.request_bytes
         if not (plain and (request := native.key_request(body, writes is True))):
             self.session.open(id, stream := self._accept(headers))
             stream.received(body, True)
@@ -192,16 +193,15 @@ class GrpcCall(Stream, Call):
             if self.grpc.unfinished > UNREAD:
                 raise Violation(ENHANCE_YOUR_CALM, "too many requests are unfinished")
             size = int.from_bytes(self._partial[1:_PREFIX])
-            if len(self._partial) < _PREFIX + size <= _PREFIX + LONGEST_MESSAGE and not last:
+            if _PREFIX + len(data) <= len(self._partial) < _PREFIX + size and not last:
                 return
             data = bytes(self._partial)
             self._forget()
         at = 0
         while len(data) - at >= _PREFIX and not self.over:
             size = int.from_bytes(data[at + 1 : at + _PREFIX])
-            if size > LONGEST_MESSAGE:
-                text = f"grpc: received message larger than max ({size} vs. {LONGEST_MESSAGE})"
-                self.end(Status(Code.RESOURCE_EXHAUSTED, text))
+            if (refusal := self.client.services.limits.too_large(self.method, size)) is not None:
+                self.end(refusal)
             elif data[at]:
                 self.end(Status(Code.UNIMPLEMENTED, "grpc: this server takes no compression"))
             elif at + _PREFIX + size <= len(data):
@@ -224,7 +224,9 @@ class GrpcCall(Stream, Call):
             return
         self.asked = True
         try:
-            request = self.method.request.decode(message)
+            request = self.client.services.limits.decode(self.method, message)
+        except Refused as refusal:
+            self.end(refusal.status)
         except Malformed as error:
             self.end(Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}"))
         else:

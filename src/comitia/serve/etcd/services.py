@@ -21,7 +21,8 @@ from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
 from comitia.serve.etcd.access import Access
-from comitia.serve.etcd.call import LONGEST, NOT_SENT, Call, new_lease, status_of
+from comitia.serve.etcd.call import NOT_SENT, Call, new_lease, status_of
+from comitia.serve.etcd.limits import Limits
 from comitia.serve.etcd.locks import Locks
 from comitia.serve.etcd.maintenance import Maintenance
 from comitia.serve.etcd.pages import Pages
@@ -72,6 +73,7 @@ class Services:
         self.door, self.backend, self.machine = door, door.backend, door.machine
         self.unflushed: dict[Client, None] = {}
         """The clients that have responses to write."""
+        self.limits = Limits(door.backend)
         self.access = Access(self)
         self.watches = Watches(self)
         self.maintenance = Maintenance(self)
@@ -97,9 +99,7 @@ class Services:
     def handle(self, call: Call, request: Values, size: int) -> None:
         """Begin to serve a request of `size` bytes."""
         name = call.method.name
-        if size > LONGEST and name != "Load":
-            call.end(errors.TOO_LARGE)
-        elif call.credentials and name not in _OPEN and self.access.refusal(call):
+        if call.credentials and name not in _OPEN and self.access.refusal(call):
             # The requests of strangers stay out of the log; but this member may be behind.
             call.due += 1
             self.backend.sync(partial(self._reconsider, call, request, size))

@@ -23,7 +23,7 @@ from comitia.machines.etcd.records import Record, is_deletion, key_of
 from comitia.machines.etcd.store import EVERYTHING, PAGE, Event, within
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number, varint
-from comitia.serve.etcd.call import LONGEST, Call
+from comitia.serve.etcd.call import Call
 from comitia.service.changes import Changes
 from comitia.wire.protobuf import Values
 
@@ -314,7 +314,7 @@ class Watches:
         """Send all `events` of `watch` up to the revision `until`; return False if its client is
         too slow for some.  The events of a revision share a response, unless it wants fragments.
         """
-        stream, at = watch.stream, 0
+        stream, at, longest = watch.stream, 0, self.services.limits.request_bytes
         while at < len(events):
             if stream.call.congested:
                 watch.next = events[at][0]
@@ -323,7 +323,7 @@ class Watches:
             size = revision = 0
             while at < len(events) and (size < RESPONSE or events[at][0] == revision):
                 revision, event = events[at]
-                if watch.fragment and parts and size + len(event) > LONGEST:
+                if watch.fragment and parts and size + len(event) > longest:
                     stream.send(watch.id, _FRAGMENT + b"".join(parts), revision)
                     parts, size = [], 0
                 parts.append(event)
