@@ -409,23 +409,6 @@ def test_a_new_leader_knows_how_much_of_a_lease_is_left(trio):
 
 
 @pytest.mark.slow
-def test_a_member_that_deletes_many_keys_asks_its_peers_to_wait(trio, monkeypatch):
-    """Its loop stands still meanwhile, and so do its heartbeats."""
-    monkeypatch.setattr("comitia.machines.etcd.store.PAGE", 10)
-    monkeypatch.setattr("comitia.net.condition.AT_WORK_S", 3600)
-    trio.client().put(b"first")
-    fill(trio, 100)
-    for member in trio.members.values():
-        machine = member.front.doors["etcd"].machine
-        trio.inside(lambda machine=machine: machine.restore(list(machine.snapshot())))
-    assert trio.client().call("DeleteRange", **ALL)["deleted"] == 101
-    for id, member in trio.members.items():
-        reports = member.host.links.reports
-        for peer in trio.members.keys() - {id}:
-            until(lambda reports=reports, peer=peer: peer in reports and reports[peer].writes)
-
-
-@pytest.mark.slow
 def test_a_successor_is_asked_again_if_it_was_not_ready_or_has_not_heard(trio, monkeypatch):
     monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPTS", 100)
     monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPT_S", 0.05)

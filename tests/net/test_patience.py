@@ -231,3 +231,27 @@ def test_who_is_waited_for(
     assert not patience.waits(host, "election")
     host.storage.works = True
     assert patience.waits(host, "election")
+
+
+@pytest.mark.slow
+def test_a_peer_whose_loop_is_held_up_may_be_silent_until_it_goes_on_or_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("comitia.net.peers.links.LATELY_S", 0)
+    monkeypatch.setattr("comitia.net.peers.links.HELD_UP_S", 3600)
+
+    async def scene(cluster: Cluster, relay: Relay) -> None:
+        await cluster.linked()
+        busy, links = cluster.hosts[1], cluster.hosts[2].links
+        go_on = busy._go_on
+        monkeypatch.setattr(busy, "_go_on", lambda: None)  # all members share this loop
+        busy.at_work()
+        await eventually(lambda: links.writing(1))
+        go_on()
+        await eventually(lambda: not links.writing(1))
+        busy.at_work()
+        await eventually(lambda: links.writing(1))
+        await cluster.stop(1)
+        await eventually(lambda: not links.writing(1))
+
+    on_slow_lines(tmp_path, scene)

@@ -56,6 +56,7 @@ class Condition:
     passwords: Callable[[], tuple[bytes, ...]]
     """Returns marks of the passwords needed here: see `net.operators.passwords.marks`."""
     _at_work_s = 0.0  # until when peers need not be told again: see `at_work`
+    _held_up = False  # `at_work` was called in this turn of the loop
     _begun: bool
     _caught_up: bool
     _onlookers: int  # the number of callers in `settled`
@@ -125,16 +126,24 @@ class Condition:
             self.passwords(),
             self._came_to,
             self._ahead_of,
+            self._held_up,
         )
 
     def at_work(self) -> None:
         """The application holds up the loop, but makes progress: peers should wait for this node.
 
-        Call it every few milliseconds meanwhile.
+        Call it every few milliseconds meanwhile: `comitia.service.watchdog` does, for Python code.
         """
+        if not self._held_up:
+            self._held_up, self._at_work_s = True, 0.0
+            asyncio.get_running_loop().call_soon(self._go_on)
         if (now_s := time.monotonic()) >= self._at_work_s:
             self._at_work_s = now_s + AT_WORK_S
             self.links.tell()
+
+    def _go_on(self) -> None:
+        self._held_up = False
+        self.links.tell()
 
     @property
     def sync_ms(self) -> float:

@@ -23,6 +23,7 @@ from comitia.net.operators.passwords import Passwords, marks
 from comitia.net.operators.systemd import Telling, notify
 from comitia.service.front import Front
 from comitia.service.node import host_of
+from comitia.service.watchdog import Watchdog
 
 TIME_S = 2.0
 """How long clients wait for a member to learn the time from the first other member it meets."""
@@ -104,7 +105,8 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Fron
     while not stopped.is_set():
         member = Member(config, protocol, front)
         member.host.on_settled = collector.put_aside
-        await _run(member, stopped)
+        with Watchdog(member.host.at_work).running():
+            await _run(member, stopped)
         del member
         if not stopped.is_set():
             collector.let_go()

@@ -326,7 +326,7 @@ class Etcd:
         loading = self._loading
         loading.add(part)
         if part.revision:
-            self._go_on_with(loading.finish(part))
+            self.store = loading.finish(part)
             self._loading, self._loaded = None, part.ID
             for id, ttl_s in sorted(loading.leases.items()):
                 if id not in self.leases.held:
@@ -337,9 +337,6 @@ class Etcd:
         return number(2, len(loading.records))
 
     # -- the whole --
-
-    def _go_on_with(self, store: Store) -> None:
-        self.store, store.at_work = store, self.store.at_work
 
     def due(self, now_ms: Millis) -> bool:
         """Return False: only leases end, and the members time them."""
@@ -414,7 +411,7 @@ class Etcd:
         if (head.format, head.revision) != (FORMAT, store.revision):
             raise DecodeError(f"no complete snapshot of {FORMAT}")
         store.compacted, store.written = head.compacted, head.written
-        self._go_on_with(store)
+        self.store = store
         self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}

@@ -8,7 +8,7 @@ a time.  A snapshot needs no copy: it reads an old revision, and the store frees
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import islice, repeat
 from operator import itemgetter
@@ -67,8 +67,6 @@ class Store:
         """The memory that all records ever written have needed."""
         self.pending: list[Event] = []
         """The events of the coming revision."""
-        self.at_work: Callable[[], None] = lambda: None
-        """Called between the pages of a long deletion; it must not use the store."""
         self._order = Order()  # the keys of `live`
         self._gone = Order()  # deleted keys that still have a history
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
@@ -167,8 +165,6 @@ class Store:
         """Delete `keys`, which exist and are sorted; return their records."""
         deleted: list[Record] = []
         for first in range(0, len(keys), PAGE):
-            if first:
-                self.at_work()
             page = keys[first : first + PAGE]
             marks = deletions(page, self.revision + 1)
             records = self._remove(page, marks)

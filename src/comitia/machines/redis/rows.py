@@ -12,7 +12,7 @@ While there is only one row, elements have the order in which they were added, a
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, islice
 from typing import Any, Generic, Self, TypeVar
 from zlib import crc32
@@ -58,15 +58,19 @@ class Rows(Parted, Container, Generic[V]):
 
     def names(self) -> Iterator[bytes]:
         """Yield all names, in order."""
-        return chain.from_iterable(self._rows)
+        return chain.from_iterable(self._each_row())
 
     def values(self) -> Iterator[V]:
         """Yield all values, in the order of their names."""
-        return chain.from_iterable(map(dict.values, self._rows))
+        return chain.from_iterable(map(dict.values, self._each_row()))
 
     def items(self) -> Iterator[tuple[bytes, V]]:
         """Yield all names and values, in order."""
-        return chain.from_iterable(map(dict.items, self._rows))
+        return chain.from_iterable(map(dict.items, self._each_row()))
+
+    def _each_row(self) -> Iterable[dict[bytes, V]]:
+        """Return the rows; Python code runs between them, which a signal handler can interrupt."""
+        return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
     def pick(self, dice: Dice) -> tuple[bytes, V]:
         """Return a random element, each with the same probability."""

@@ -47,6 +47,10 @@ ALIVE_S = 2.5
 """A process heard from this lately runs: a second one with its identity is refused."""
 LATELY_S = 0.25
 """Longer than TCP takes to repeat lost data, or a peer to say that it continues reading."""
+HELD_UP_S = 5.0
+"""How long a peer may be silent while its loop is held up: it cannot speak during a call into C,
+such as the sorting of a million elements.
+"""
 
 log = Journal("comitia.links")
 
@@ -100,7 +104,7 @@ class Links:
         self.on_keys: Callable[[], None] = lambda: None
         """Called when there are new or changed keys."""
         self._writing_s: dict[NodeId, float] = {}
-        """When each peer last said that its disk was busy."""
+        """When each peer last said that its disk or its application was busy."""
         self.revenants: dict[str, float] = {}
         """Advice about nodes that run on the data from which this cluster was made, and the time of
         the last message from each.
@@ -190,8 +194,11 @@ class Links:
         return outbound is not None and lately(outbound.taking_s)
 
     def writing(self, peer: NodeId) -> bool:
-        """Return whether the disk of `peer` was busy a moment ago, and making progress."""
-        return lately(self._writing_s.get(peer, -LATELY_S))
+        """Return whether the disk or the application of `peer` is busy, and making progress."""
+        if (said_s := self._writing_s.get(peer)) is None:
+            return False
+        held_up = peer in self._inbound and peer in self.reports and self.reports[peer].held_up
+        return asyncio.get_running_loop().time() - said_s < (HELD_UP_S if held_up else LATELY_S)
 
     def pause(self, paused: bool) -> None:
         """Stop or continue reading from peers: the node cannot keep up."""

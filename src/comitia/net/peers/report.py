@@ -48,6 +48,8 @@ class Report(Record):
     """
     ahead_of: tuple[NodeId, ...] = ()
     """A majority whose disks are older copies than its own: see `comitia.net.moments`."""
+    held_up: bool = False
+    """Whether its application holds up its event loop; it reports again when that is over."""
 
 
 class ReportError(ValueError):

@@ -31,7 +31,7 @@ class EtcdDoor(Port["Client"]):
         assert isinstance(host, Host), (
             "the door tells clients about members, metrics and the leader"
         )
-        self.host, self.machine.store.at_work = host, host.at_work
+        self.host = host
         if host.certificates is not None:
             self.tls = host.certificates.asking(PROTOCOLS)
         await self.start(listen)

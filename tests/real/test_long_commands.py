@@ -1,0 +1,28 @@
+"""A command that holds up the leader for longer than the election timeout causes no election."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from processes import Cluster, serving
+
+from slowness import steady_variables
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_leader_stays_in_office_while_it_sorts(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, 3)
+    cluster._local.settings |= {"options": steady_variables()["COMITIA_OPTIONS"]}
+    with serving(cluster):
+        leader = cluster.leader()
+        client, before = cluster.client(leader), cluster.status(leader)
+        client.rpush("list", *(n * 7919 % 50_000 for n in range(50_000)))
+        transaction = client.pipeline()
+        for _ in range(20):
+            transaction.sort_ro("list", start=0, num=1)
+        assert transaction.execute() == [[b"0"]] * 20
+        client.set("afterwards", 1)
+        after = cluster.status(cluster.leader())
+        assert before and after and after.epoch == before.epoch

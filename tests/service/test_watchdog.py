@@ -1,0 +1,65 @@
+"""The watchdog speaks for a member during a long command, and at no other time."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from types import FunctionType
+
+import pytest
+
+from comitia.service import watchdog
+from comitia.service.watchdog import Watchdog
+
+
+def compute(seconds, inner=None):
+    until_s = time.thread_time() + seconds
+    while inner is None and time.thread_time() < until_s:
+        sum(range(10_000))
+    return inner and inner(seconds)
+
+
+def in_module(name):
+    """Return `compute` as if the module `name` had defined it."""
+    return FunctionType(compute.__code__, {"__name__": name, "time": time}, None, (None,))
+
+
+MACHINE, LINKS = in_module("comitia.machines.any"), in_module("comitia.net.peers.links")
+
+
+def signs_of_life(*turns):
+    """Return how often the watchdog calls `at_work` in each of `turns`."""
+    counts = []
+
+    def at_work():
+        counts[-1] += 1
+
+    async def main():
+        with Watchdog(at_work).running():
+            for turn in turns:
+                counts.append(0)
+                turn()
+                await asyncio.sleep(0)
+
+    asyncio.run(main())
+    assert signal.getitimer(signal.ITIMER_VIRTUAL) == (0, 0)
+    return counts
+
+
+def test_only_a_long_turn_makes_the_peers_wait(monkeypatch):
+    monkeypatch.setattr(watchdog, "LONG_S", 0.15)
+    *short, long = signs_of_life(*[lambda: MACHINE(0.01)] * 20, lambda: MACHINE(0.3))
+    assert long and not any(short)
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner"), [(MACHINE, LINKS), (in_module("comitia.protocols.any"), MACHINE)]
+)
+def test_nothing_is_sent_while_the_links_or_the_protocol_are_in_use(outer, inner):
+    assert signs_of_life(lambda: outer(0.15, inner)) == [0]
+
+
+def test_a_member_that_hangs_falls_silent(monkeypatch):
+    monkeypatch.setattr(watchdog, "HUNG_S", 0.08)
+    assert signs_of_life(lambda: MACHINE(0.3))[0] <= 0.08 / watchdog.TICK_S
