@@ -28,6 +28,8 @@ def data(random: Random) -> bytes:
 
 def of_zookeeper(random: Random, machine: ZooKeeper) -> list[list[bytes]]:
     """Return a batch for `machine` in its present state."""
+    if not machine.tree.upgraded and random.randrange(2):  # trees get zxids of both sizes
+        return [[b"UPGRADE"]]
     if len(machine.sessions) < 3:
         return [[b"OPEN", INT.pack(30_000), b"secret"]]
     name, session = random.choice([*machine.sessions.items()])

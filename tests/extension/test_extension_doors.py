@@ -143,7 +143,7 @@ def test_only_lists_of_short_bytes_for_a_known_machine_are_packed(native, comman
 def test_the_version_of_a_node_wraps_as_in_java(taken) -> None:
     machines = ZooKeeper(), ZooKeeper()
     for machine in machines:
-        name = machine.apply([[b"OPEN", INT.pack(1000), b"secret"]])[0][:8]
+        name = machine.apply([[b"UPGRADE"], [b"OPEN", INT.pack(1000), b"secret"]])[1][:8]
         stat = STAT.pack(0, 0, 0, 0, 2**31 - 1, 0, 0, 0, 0, 0, 0)
         machine.tree._put(b"/a", string(b"") + stat)
     batch = [

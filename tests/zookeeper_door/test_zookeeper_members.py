@@ -21,9 +21,11 @@ from zookeeper_raw import (
     EPHEMERAL,
     SEQUENTIAL,
     Raw,
+    add_watch,
     children,
     connect_frame,
     create,
+    delete,
     exists,
     get,
     patiently,
@@ -137,7 +139,7 @@ def test_every_log_carries_sessions_writes_and_watches_through_the_death_of_its_
         watcher.do(get(lock := "/locks/0000000000", watch=True))
         with killed(cluster, leader):
             back = moved(client, cluster, follower)
-            assert back(request).text == lock
+            assert back(exists(lock)).stat.owner == client.session
             assert back.do(put("/locks", b"new"), get("/locks"))[1].text == "new"
             assert watcher(get("/locks")).text == "new"  # on the connection that it had before
         patiently(lambda: Raw(client.port, 1000, client.session, client.password)).drop()
@@ -163,14 +165,28 @@ def test_a_session_moves_to_another_member_and_the_first_lets_it_go(cluster: Loc
     assert back(exists("/moves")).stat.owner == back.session == client.session
 
 
-def test_a_session_its_lock_and_its_open_write_outlive_the_leader(cluster: LocalCluster) -> None:
+def test_a_listener_that_moves_to_another_member_gets_the_events_of_its_absence(
+    cluster: LocalCluster,
+) -> None:
+    listener, writer = at(cluster, 1), at(cluster, 1)
+    listener.do(create("/heard"), add_watch("/heard", recursive=True))
+    writer.do(create("/heard/old"))
+    listener.drop()
+    until(lambda: f"{listener.session:#x}".encode() not in said(writer.port, b"cons"))
+    writer.do(delete("/heard/old"))
+    back = moved(listener, cluster, 2)
+    back.do(set_watches(listener.seen, recursive=["/heard"]))
+    assert back.told() == [(DELETED, "/heard/old")]
+
+
+def test_a_session_and_its_lock_outlive_the_leader(cluster: LocalCluster) -> None:
     leader, follower, _ = roles(cluster)
     client, request = at(cluster, leader), create("/locks/", flags=EPHEMERAL | SEQUENTIAL)
     client.do(create("/locks"))
     client.lose_reply(request)
     with killed(cluster, leader):
         back = moved(client, cluster, follower)
-        assert back(request).text == "/locks/0000000000"
+        assert back(exists("/locks/0000000000")).stat.owner == client.session
         assert back(children("/locks")).names == ["0000000000"]
 
 

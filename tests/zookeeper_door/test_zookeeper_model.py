@@ -12,7 +12,6 @@ import pytest
 from zookeeper_raw import SEQUENTIAL, create, fields
 
 from comitia.check import System, SystemSpace, breadth_first
-from comitia.machines.zookeeper import sessions, tree
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.serve.zookeeper.renewals import RENEW_AFTER, SPEAK_FOR
@@ -79,28 +78,43 @@ def test_a_member_that_speaks_too_long_is_caught(mutant: str) -> None:
     assert breadth_first(SystemSpace(times(mutant))).outcome == "broken"
 
 
-WRITES, LOSSES = 2, 2
+DRAWS, LOSSES = (2, 1), 2
+"""The requests of each client, and the connections that the first one loses."""
 REQUEST = create("/", flags=SEQUENTIAL)[1]
 
 
-class Wires(NamedTuple):
-    """A client that wants `WRITES` sequential nodes, and repeats a create until it has a reply."""
+class Drawing(NamedTuple):
+    """A client that draws numbers by sequential nodes, one request at a time."""
 
-    machine: tuple[bytes, ...]
-    """A snapshot of the real machine."""
     name: bytes
     attachment: int
     seen: int
     """The zxid of the last reply."""
+    serial: int = 0
+    asked: int = 0
     sender: bytes = b""
     """Names the write whose reply the client waits for."""
-    serial: int = 0
-    under_way: tuple[bytes, ...] = ()
-    """The senders of writes that the log may still get, also from earlier connections."""
+    least: int = 0
+    """No number below this one was free when it sent that write."""
     reply: bytes = b""
     """The reply that is on its way to the client."""
-    made: tuple[bytes, ...] = ()
+
+
+class Wires(NamedTuple):
+    """Two clients of the real machine; the second also reads."""
+
+    machine: tuple[bytes, ...]
+    """A snapshot."""
+    clients: tuple[Drawing, ...]
+    under_way: tuple[bytes, ...] = ()
+    """The senders of writes that the log may still get, also from earlier connections."""
+    known: int = 0
+    """The count of nodes of which some client knows, by a reply or a read."""
     losses: int = 0
+    went_back: bool = False
+    """Whether a client got a number that was known to be taken before it asked."""
+    overtaken: bool = False
+    """Whether a write took effect after its session had moved to a new connection."""
 
 
 def applied(s: Wires, command: list[bytes]) -> tuple[Wires, Any]:
@@ -115,63 +129,71 @@ def restored(s: Wires) -> ZooKeeper:
     return machine
 
 
-def wires() -> System:
+def changed(s: Wires, who: int, **news: Any) -> Wires:
+    clients = (each._replace(**news) if at == who else each for at, each in enumerate(s.clients))
+    return s._replace(clients=tuple(clients))
+
+
+def wires(upgraded: bool = True, marks: bool = False) -> System:
+    """If it `marks` them, the member takes writes for repetitions, as at feature level 2."""
+
+    def of_client(s: Wires, who: int, c: Drawing) -> Iterator[tuple[str, Wires]]:
+        if not c.sender and c.asked < DRAWS[who]:
+            sender = SENDER.pack(c.name, c.attachment, c.serial, marks, False)
+            sent = changed(s, who, serial=c.serial + 1, asked=c.asked + 1, least=s.known)
+            sent = sent._replace(under_way=(*s.under_way, sender))
+            yield f"{who} draws", changed(sent, who, sender=sender)
+        if c.reply:
+            seen, number = RESULT.unpack_from(c.reply)[0], int(c.reply[-10:])
+            heard = s._replace(known=max(s.known, number + 1), went_back=number < c.least)
+            yield f"{who} hears", changed(heard, who, seen=seen, sender=b"", reply=b"")
+
     def steps(s: Wires) -> Iterator[tuple[str, Wires]]:
-        if not s.sender and len(s.made) < WRITES:
-            sender = SENDER.pack(s.name, s.attachment, s.serial, True, False)
-            under_way = (*s.under_way, sender)
-            yield "create", s._replace(sender=sender, serial=s.serial + 1, under_way=under_way)
+        first = s.clients[0]
+        for who, each in enumerate(s.clients):
+            yield from of_client(s, who, each)
+        if (count := len(restored(s).tree.children(b"/")) - 1) > s.known:
+            yield "1 reads", s._replace(known=count)
         for sender in s.under_way:
             after, reply = applied(s, [b"CREATE", sender, REQUEST, b""])
             after = after._replace(under_way=tuple(x for x in s.under_way if x != sender))
-            yield "execute", after._replace(reply=reply) if sender == s.sender else after
-        if s.reply:
-            seen, made = RESULT.unpack_from(s.reply)[0], (*s.made, s.reply[RESULT.size + 4 :])
-            yield "hear", s._replace(seen=seen, made=made, sender=b"", reply=b"")
+            waiting = [who for who, each in enumerate(s.clients) if each.sender == sender]
+            late = after._replace(overtaken=not RESULT.unpack_from(reply)[1])
+            yield "execute", changed(after, waiting[0], reply=reply) if waiting else late
         if s.losses < LOSSES:
-            after, reply = applied(s, [b"ATTACH", s.name, fields(9), LONG.pack(s.seen), b"p", b""])
-            anew = {"attachment": ATTACHED.unpack(reply)[1], "serial": 0, "losses": s.losses + 1}
-            yield "come back", after._replace(sender=b"", reply=b"", **anew)
-
-    def once(s: Wires) -> bool:
-        nodes = [b"/" + name for name in restored(s).tree.children(b"/") if name != b"zookeeper"]
-        return len(s.made) < WRITES or sorted(nodes) == [*s.made]
+            seen = LONG.pack(first.seen if marks else 0)
+            after, reply = applied(s, [b"ATTACH", first.name, fields(9), seen, b"p", b""])
+            anew = {"attachment": ATTACHED.unpack(reply)[1], "serial": 0, "sender": b""}
+            yield "0 comes back", changed(after._replace(losses=s.losses + 1), 0, reply=b"", **anew)
 
     machine = ZooKeeper()
-    name, zxid, _ = ATTACHED.unpack(machine.apply([[b"OPEN", fields(9), b"p"]], 1)[0])
+    machine.apply([[b"UPGRADE"]] * upgraded)
+    opened = map(ATTACHED.unpack, machine.apply([[b"OPEN", fields(9), b"p"]] * 2, 1))
+    clients = tuple(Drawing(name, zxid, zxid) for name, zxid, _ in opened)
     return System(
-        [Wires(tuple(machine.snapshot()), name, zxid, zxid)],
+        [Wires(tuple(machine.snapshot()), clients)],
         steps,
-        invariants={"EachNodeIsMadeOnceAndTold": once},
-        sometimes={"EndsAfterLosses": lambda s: (len(s.made), s.losses) == (WRITES, LOSSES)},
-        ends=lambda s: len(s.made) == WRITES,
+        invariants={
+            "EachWriteTakesEffectBetweenItsRequestAndItsReply": lambda s: not s.went_back,
+            "NoWriteOfAnEarlierConnectionComesLate": lambda s: not s.overtaken,
+        },
+        sometimes={"AllAreDrawnDespiteLosses": lambda s: (s.known, s.losses) == (3, LOSSES)},
+        ends=lambda s: not s.under_way,
     )
 
 
-def test_each_write_is_executed_once_however_connections_break() -> None:
-    report = breadth_first(SystemSpace(wires()))
+@pytest.mark.parametrize("upgraded", [False, True])
+def test_writes_of_two_clients_are_linearizable_however_connections_break(upgraded: bool) -> None:
+    report = breadth_first(SystemSpace(wires(upgraded)))
     assert report.outcome == "holds", report.story
 
 
-def _any_attachment(self: ZooKeeper, name: bytes, attachment: int, serial: int) -> Any:
-    return self.sessions[name]
+def test_a_member_that_takes_a_write_for_a_repetition_is_caught() -> None:
+    assert breadth_first(SystemSpace(wires(upgraded=False, marks=True))).outcome == "broken"
 
 
-def _never_closes(self: sessions.Session, tree: tree.Tree, word: bytes, request: bytes) -> Any:
-    return self.writes[-1].reply
-
-
-@pytest.mark.parametrize(
-    "mutant",
-    [
-        (ZooKeeper, "_session", _any_attachment),
-        (sessions.Session, "repeated", lambda *_: None),
-        (sessions.Session, "repeated", _never_closes),
-    ],
-    ids=["takes writes of old connections", "forgets replies", "repeats a reply twice"],
-)
-def test_a_session_that_breaks_a_rule_is_caught(
-    mutant: Any, monkeypatch: pytest.MonkeyPatch
+def test_a_machine_that_takes_writes_of_old_connections_is_caught(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(*mutant)
+    monkeypatch.setattr(ZooKeeper, "_session", lambda self, name, *_: self.sessions[name])
     assert breadth_first(SystemSpace(wires())).outcome == "broken"

@@ -21,7 +21,6 @@ from zookeeper_raw import (
     DELETED,
     EPHEMERAL,
     PATIENCE_S,
-    PING,
     SEQUENTIAL,
     Raw,
     add_watch,
@@ -122,13 +121,11 @@ def test_a_session_is_called_expired_only_when_its_nodes_are_gone(
     assert other.events == [(DELETED, f"{top}/lock")]
 
 
-def test_a_repeated_create_does_not_meet_its_own_node(client: Raw, top: str) -> None:
+def test_a_client_that_repeats_a_create_can_recognise_its_own_node(client: Raw, top: str) -> None:
     """Kafka PR 178 and 5575."""
-    client.do(exists(top))
-    client.lose_reply(create(f"{top}/broker", flags=EPHEMERAL))
-    back = client.again()
-    assert back(create(f"{top}/broker", flags=EPHEMERAL)).text == f"{top}/broker"
-    assert back(create(f"{top}/broker", flags=EPHEMERAL)).error == -110
+    client.lose_reply(request := create(f"{top}/broker", flags=EPHEMERAL))
+    again, found = client.again().all(request, exists(f"{top}/broker"))
+    assert (again.error, found.stat.owner) == (-110, client.session)
 
 
 def test_a_client_of_a_wiped_cluster_learns_that_its_session_has_ended(
@@ -305,12 +302,3 @@ def test_only_an_administrator_sees_the_digests_in_an_acl(
     assert other(get_acl(f"{top}/b")).body[:-68] == fields([(31, "digest", "super:x"), everybody])
     whole = (31, "digest", "super:D/InIHSb7yEEbrWz8b9l71RjZJU=")
     assert client(get_acl(f"{top}/b")).body[:-68] == fields([whole, everybody])
-
-
-def test_a_repeated_delete_is_answered_as_the_first(client: Raw, top: str) -> None:
-    """kazoo PR 760."""
-    client.do(create(f"{top}/contender", flags=EPHEMERAL))
-    client.lose_reply(delete(f"{top}/contender"))
-    back = client.again()
-    back.do(PING, delete(f"{top}/contender"))
-    assert back(delete(f"{top}/contender")).error == -101

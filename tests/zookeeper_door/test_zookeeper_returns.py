@@ -12,15 +12,14 @@ from zookeeper_raw import (
     DATA,
     DELETED,
     EPHEMERAL,
-    PING,
     SEQUENTIAL,
     Raw,
     add_watch,
-    auth,
     children,
     create,
     delete,
     exists,
+    fields,
     get,
     multi,
     put,
@@ -33,73 +32,35 @@ from zookeeper_raw import (
 from comitia.serve.zookeeper import missed
 
 
-def test_fifty_creates_whose_replies_are_lost_make_fifty_nodes(client: Raw, top: str) -> None:
-    client.do(exists(top))
-    request, made = create(f"{top}/", flags=SEQUENTIAL), []
-    for _ in range(50):
-        client.lose_reply(request)
-        client = client.again()
-        made.append(client(request).text)
-    assert made == [f"{top}/{number:010}" for number in range(50)]
-    assert len(client(children(top)).names) == 50
+def gone(alone: Alone, client: Raw) -> None:
+    """Break the connection, and wait until its member has noticed that."""
+    client.drop()
+    until(lambda: client.session.to_bytes(8) not in alone.door._attached)
 
 
-def test_writes_that_were_sent_together_are_each_repeated_once(client: Raw, top: str) -> None:
-    one = create(f"{top}/", bytes(500), SEQUENTIAL)
-    client.do(create(f"{top}/acl"))
-    requests = [
-        one,
-        one,
-        multi(one, put(top, version=0)),
-        set_acl(f"{top}/acl", [(1, "ip", "::1")]),
-    ]
-    client.lose_reply(*requests)
-    back = client.again()
-    replies = back.do(*requests, one)
-    assert [replies[at].text[-1] for at in (0, 1, 4)] == ["1", "2", "4"]
-    assert back(exists(top)).stat.version == 1
-
-
-def test_a_write_stays_open_however_often_the_connection_is_lost(client: Raw, top: str) -> None:
-    request = create(f"{top}/", flags=SEQUENTIAL)
-    client.do(exists(top))
-    client.lose_reply(request, request)
-    client = client.again()
-    client.do(auth("a:b"), set_watches(client.seen), PING, sync(), request, sync())
-    client = client.again()
-    client.lose_reply(request)
-    client = client.again()
-    assert client(request).text.endswith("1")
-    assert len(client(children(top)).names) == 2
-
-
-@pytest.mark.parametrize("case", ["answered", "read", "wrote", "undone", "new process", "other"])
-def test_a_write_is_executed_again_if_the_client_could_tell_the_difference(
-    client: Raw, other: Raw, top: str, case: str
+def test_a_write_after_a_lost_reply_is_executed_although_it_looks_the_same(
+    client: Raw, other: Raw, top: str
 ) -> None:
-    request = create(f"{top}/", flags=SEQUENTIAL)
+    touch, draw = put(top), create(f"{top}/", flags=SEQUENTIAL)
+    fence = multi(create(f"{top}/fence"), delete(f"{top}/fence"))
     client.do(exists(top))
-    (client.do if case == "answered" else client.lose_reply)(request)
-    if case == "undone":
-        other.do(delete(f"{top}/0000000000"))
-    client.seen *= case != "new process"
-    between = {"read": [children(top)], "wrote": [put(top)]}.get(case, [])
-    request = create(f"{top}/", b"x", SEQUENTIAL) if case == "other" else request
-    assert client.again().do(*between, request)[-1].text == f"{top}/0000000001"
+    client.lose_reply(touch, draw, fence)
+    other.do(draw, get(top, watch=True))
+    back = client.again()
+    touched, drawn = back.do(touch, draw)
+    assert (touched.stat.version, drawn.text[-2:], other.told()) == (2, "03", [(DATA, top)])
+    back.lose_reply(fence)
+    other.do(set_acl(top, [(1, "world", "anyone")]))
+    assert back.again()(fence).body.startswith(fields(-1, False, -102))
 
 
-def test_a_read_between_two_repeated_writes_closes_the_second(client: Raw, top: str) -> None:
-    request = create(f"{top}/", flags=SEQUENTIAL)
-    client.do(exists(top))
-    client.lose_reply(request, request)
-    first, seen, second = client.again().do(request, children(top), request)
-    assert (first.text[-1], len(seen.names), second.text[-1]) == ("0", 2, "2")
-
-
-def test_persistent_watches_miss_no_event(client: Raw, other: Raw, top: str) -> None:
+def test_persistent_watches_get_the_events_since_their_connection_ended(
+    alone: Alone, client: Raw, other: Raw, top: str
+) -> None:
     brief, tree = f"{top}/brief", f"{top}/tree"
     client.do(create(tree), add_watch(top), add_watch(tree, recursive=True))
-    client.drop()
+    other.do(put(tree), put(top))  # these events are sent, and never come again
+    gone(alone, client)
     other.do(create(f"{tree}/a"), put(f"{tree}/a"), delete(f"{tree}/a"), create(f"{tree}x"))
     other.do(put(top), create(brief), delete(brief), create(f"{tree}/s", acl=[(2, "ip", "::1")]))
     back = client.again()
@@ -116,31 +77,54 @@ def test_persistent_watches_miss_no_event(client: Raw, other: Raw, top: str) -> 
     assert back.told() == [(DATA, tree)] * 2
 
 
-def test_changes_that_are_no_longer_kept_are_told_by_the_stats(
+def test_a_connection_whose_end_nobody_noticed_is_followed_by_no_event_that_it_may_have_had(
+    client: Raw, other: Raw, top: str
+) -> None:
+    client.do(add_watch(top, recursive=True))
+    other.do(create(f"{top}/a"), delete(f"{top}/a"))
+    back = client.again()
+    other.do(put(top))
+    back.do(set_watches(client.seen, recursive=[top]))
+    assert back.told() == [(DATA, top)]
+
+
+def test_watches_that_overlap_in_several_requests_get_each_event_once(
+    alone: Alone, client: Raw, other: Raw, top: str
+) -> None:
+    client.do(create(node := f"{top}/a"), add_watch(node), add_watch(top, recursive=True))
+    gone(alone, client)
+    other.do(put(node), put(top))
+    back = client.again()
+    back.do(set_watches(client.seen, persistent=[node]), set_watches(client.seen, recursive=[top]))
+    assert back.told() == [(DATA, node), (DATA, top)]
+
+
+def test_without_all_changes_only_ordinary_watches_get_their_events_as_in_zookeeper(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(missed, "KEPT", 8)
     with Alone(tmp_path) as alone:
         client, other = Raw(alone.port), Raw(alone.port)
-        client.do(create("/tree"), create("/tree/old"), create("/tree/same"), create("/gone"))
-        other.do(create("/tree/new"), put("/tree/old"), delete("/gone"), *[put("/")] * 10)
+        client.do(create("/tree"), create("/gone"), add_watch("/tree", recursive=True))
+        gone(alone, client)
+        other.do(create("/tree/new"), delete("/gone"), *[put("/tree")] * 10)
         back = client.again()
-        back.do(set_watches(client.seen, persistent=["/gone"], recursive=["/tree"]))
-        assert back.told() == [(CREATED, "/tree/new"), (DATA, "/tree/old"), (DELETED, "/gone")]
+        back.do(set_watches(client.seen, data=["/gone"], recursive=["/tree"]))
+        assert back.told() == [(DELETED, "/gone")]
 
 
-def test_a_session_and_its_open_write_survive_a_restart_from_a_snapshot(tmp_path: Path) -> None:
+def test_a_session_survives_a_restart_from_a_snapshot(tmp_path: Path) -> None:
     with Alone(tmp_path) as alone:
         client, request = Raw(alone.port), create("/lock-", flags=EPHEMERAL | SEQUENTIAL)
         client.do(create("/kept", b"data"))
-        client.lose_reply(request)
+        client.do(request)
         compaction = alone.member.host.compaction
         alone.inside(compaction.begin)
         until(lambda: not compaction.running)
         alone.stop()
         alone.start()
         back = client.again()
-        assert back(request).text == "/lock-0000000001"
+        assert back(exists("/lock-0000000001")).stat.owner == client.session
         assert back(get("/kept")).text == "data"
         assert back(children("/")).names == ["kept", "lock-0000000001", "zookeeper"]
 

@@ -10,6 +10,7 @@ from zookeeper_random import request_by
 from zookeeper_raw import (
     CONTAINER,
     EPHEMERAL,
+    SEQUENTIAL,
     Request,
     check,
     create,
@@ -34,8 +35,9 @@ HERE = joined([(b"ip", b"127.0.0.1")])
 class Writer:
     """A session, as a front door would use it."""
 
-    def __init__(self, machine: ZooKeeper | None = None) -> None:
-        self.machine, self.time_ms, self.serial = machine or ZooKeeper(), 1_000_000, 0
+    def __init__(self, upgraded: bool = True, time_ms: int = 1_000_000) -> None:
+        self.machine, self.time_ms, self.serial = ZooKeeper(), time_ms, 0
+        self.machine.apply([[b"UPGRADE"]] * upgraded)
         (reply,) = self.machine.apply([[b"OPEN", fields(9000), b"secret"]], self.time_ms)
         self.name, self.attachment, _ = ATTACHED.unpack(reply)
 
@@ -158,6 +160,52 @@ def test_a_write_of_an_earlier_connection_is_refused() -> None:
 )
 def test_a_command_that_no_front_door_makes_gets_an_error(command: list[bytes]) -> None:
     assert ZooKeeper().apply([command]) == [RESULT.pack(0, -5)]
+
+
+def with_a_marked_write(upgraded: bool) -> Writer:
+    """Replay a log in which a member of feature level 2 took a write for a repetition."""
+    write, request = Writer(upgraded), create("/n", flags=SEQUENTIAL)
+    write(create("/a", bytes(200)), put("/a", b"x"), request)
+    attach = [b"ATTACH", write.name, fields(9000), write.name, b"secret", b""]
+    name, attachment, _ = ATTACHED.unpack(write.machine.apply([attach])[0])
+    write.machine.apply(
+        [[b"CREATE", SENDER.pack(name, attachment, 0, True, True), request[1], b""]]
+    )
+    return write
+
+
+def test_a_log_of_feature_level_2_leads_to_the_state_that_its_members_had() -> None:
+    write = with_a_marked_write(upgraded=False)
+    assert write.paths() == ["/a", "/n0000000001"]
+    assert (
+        write.machine.digest().hex().startswith("584f39c2bc1c0024")
+    )  # as that version computes it
+
+
+def test_an_upgraded_tree_executes_every_write_and_keeps_no_replies() -> None:
+    write = with_a_marked_write(upgraded=True)
+    assert write.paths() == ["/a", "/n0000000001", "/n0000000002"]
+    machine = with_a_marked_write(upgraded=False).machine
+    machine.apply([[b"UPGRADE"]])
+    assert [each.writes for each in machine.sessions.values()] == [[]]
+
+
+@pytest.mark.parametrize("new", [True, False])
+def test_zxids_of_a_new_tree_fit_into_a_double_and_those_of_a_used_one_never_go_back(
+    new: bool,
+) -> None:
+    write = Writer(upgraded=new, time_ms=4_100_000_000_000)  # in the year 2099
+    write(create("/a"))
+    backup, node = [*write.machine.snapshot()], write.machine.tree.get(b"/a")
+    write.machine.apply([[b"UPGRADE"]])
+    write(*[put("/")] * 3000)
+    latest = write.machine.tree.zxid
+    assert (latest < 2**53) == new
+    for chunks in ([*write.machine.snapshot()], backup):
+        restored = ZooKeeper()
+        restored.restore(chunks)
+        restored.apply([[b"UPGRADE"], [b"OPEN", fields(9000), b""]], write.time_ms + 2)
+        assert (restored.tree.zxid > latest, restored.tree.get(b"/a")) == (True, node)
 
 
 def test_a_list_of_members_yields_to_one_that_was_written_meanwhile() -> None:

@@ -229,7 +229,7 @@ static PyObject *misses(PyObject *Py_UNUSED(module), PyObject *replies)
 
 FUNCTION(pack, 2, pack_commands(args[0], args[1]))
 FUNCTION(zookeeper_writes, 5, set_all_data(args[0], args[1], args[2], args[3], args[4]))
-FUNCTION(zookeeper_data, 2, get_data(args[0], args[1]))
+FUNCTION(zookeeper_data, 3, get_data(args[0], args[1], args[2]))
 FUNCTION(etcd_commands, 4, execute_keys(args[0], args[1], args[2], args[3]))
 FUNCTION(whole_stream, 1, split_stream(args[0]))
 FUNCTION(key_request, 2, translate_request(args[0], args[1]))

@@ -91,7 +91,9 @@ def zookeeper_writes(
     It adds their `replies`.  With `prompts`, it also stops behind a prompt write, and returns True.
     """
 
-def zookeeper_data(directories: dict[bytes, Any], request: bytes, /) -> bytes | None:
+def zookeeper_data(
+    directories: dict[bytes, Any], request: bytes, time_bits: int, /
+) -> bytes | None:
     """Return the reply to a getData, if it sets no watch and its node has only data and Stat."""
 
 def etcd_commands(

@@ -13,7 +13,7 @@ static inline void release(PyObject **object) { Py_XDECREF(*object); }
 #define ATTRIBUTES(each)                                                                          \
     each(_add) each(_changes) each(_directories) each(_frozen) each(_log) each(_older)            \
     each(_rights) each(alarms) each(attachment) each(changes) each(live) each(revision)           \
-    each(seen) each(serial) each(size) each(store) each(time_ms) each(writes) each(written)       \
+    each(serial) each(size) each(store) each(time_bits) each(time_ms) each(written)               \
     each(zxid)
 #define DECLARE(name) PyObject *name;
 #define INTERN(name) && (ATTRIBUTE.name = PyUnicode_InternFromString(#name))

@@ -18,7 +18,7 @@ static inline Reader reading(Word word) { return (Reader){word.at, word.at + wor
 
 #define ANY_VERSION 0xffffffffu /* -1, also the length of missing data */
 
-/* The fields of `machine.SENDER` that a write needs if it repeats none. */
+/* The fields of `machine.SENDER` that a write needs. */
 typedef struct {
     Word session;
     uint64_t attachment, serial;

@@ -4,9 +4,8 @@
  * checks before its first change: only a lack of memory can stop it then.
  */
 
-/* The constants of tree.py and sessions.py. */
-enum { APART = 4096, TIME_BITS = 20, SHORT_NODE = 0x80, DATA_CHANGED = 3 };
-enum { KEPT = 16 << 10, SHORT_REQUEST = 160 };
+/* The constants of tree.py. */
+enum { APART = 4096, OLD_TIME_BITS = 20, SHORT_NODE = 0x80, DATA_CHANGED = 3 };
 /* The places of a Stat's fields; its size, and that of the zxid and error before a reply. */
 enum { CZXID = 0, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, LENGTH = 52, PZXID = 60 };
 enum { STAT = 68, RESULT = 12 };
@@ -14,11 +13,11 @@ enum { STAT = 68, RESULT = 12 };
 /* The attributes of a `Tree`, during a run of writes. */
 typedef struct {
     PyObject *directories, *frozen, *changes;
-    int64_t zxid, time_ms, size;
+    int64_t zxid, time_ms, time_bits, size;
 } Tree;
 
 /* Finds the data and Stat of a stored node; in the short form, the Stat follows from the zxid. */
-static bool read_node(PyObject *stored, Word *data, uint8_t *stat)
+static bool read_node(PyObject *stored, int64_t time_bits, Word *data, uint8_t *stat)
 {
     Word node;
     if (!word_of(stored, &node) || node.size < 9)
@@ -31,7 +30,7 @@ static bool read_node(PyObject *stored, Word *data, uint8_t *stat)
     uint64_t zxid = big_endian(node.at + 1, 8);
     memset(stat, 0, STAT);
     put_big_endian(put_big_endian(stat + CZXID, 8, zxid), 8, zxid);
-    put_big_endian(put_big_endian(stat + CTIME, 8, zxid >> TIME_BITS), 8, zxid >> TIME_BITS);
+    put_big_endian(put_big_endian(stat + CTIME, 8, zxid >> time_bits), 8, zxid >> time_bits);
     put_big_endian(stat + LENGTH, 4, data->size);
     put_big_endian(stat + PZXID, 8, zxid);
     return !(zxid >> 63);
@@ -47,18 +46,19 @@ static PyObject *directory_of(PyObject *directories, Word path, PyObject *frozen
     return frozen && PyDict_GetItemWithError(frozen, above) == directory ? NULL : directory;
 }
 
-static PyObject *get_data(PyObject *directories, PyObject *fields)
+static PyObject *get_data(PyObject *directories, PyObject *fields, PyObject *shift)
 {
     Word request, data;
     Path path;
     uint8_t stat[STAT], *out;
-    if (!PyDict_CheckExact(directories) || !word_of(fields, &request)
-        || !read_get_data(request, &path))
+    long time_bits = PyLong_CheckExact(shift) ? PyLong_AsLong(shift) : -1;
+    if (time_bits < 0 || time_bits > OLD_TIME_BITS || !PyDict_CheckExact(directories)
+        || !word_of(fields, &request) || !read_get_data(request, &path))
         return NULL;
     PyObject *directory = directory_of(directories, path.above, NULL);
     OWNED name = directory ? bytes_of(path.name) : NULL;
     PyObject *node = name ? PyDict_GetItemWithError(directory, name) : NULL;
-    if (!read_node(node, &data, stat))
+    if (!read_node(node, time_bits, &data, stat))
         return NULL;
     if ((uint8_t)PyBytes_AS_STRING(node)[0] != SHORT_NODE)
         return Py_NewRef(node);
@@ -68,50 +68,16 @@ static PyObject *get_data(PyObject *directories, PyObject *fields)
     return whole;
 }
 
-/* Returns the session, if this write is the next one of its connection and repeats none. */
+/* Returns the session, if this write is the next one of its connection. */
 static PyObject *session_of(PyObject *sessions, const Sender *sender)
 {
-    int64_t attachment, serial, seen;
+    int64_t attachment, serial;
     OWNED name = bytes_of(sender->session);
     OWNED session = name ? Py_XNewRef(PyDict_GetItemWithError(sessions, name)) : NULL;
     bool next = session && get_number(session, ATTRIBUTE.attachment, &attachment)
                 && get_number(session, ATTRIBUTE.serial, &serial)
-                && get_number(session, ATTRIBUTE.seen, &seen) && !seen
                 && (uint64_t)attachment == sender->attachment && (uint64_t)serial == sender->serial;
     return next ? Py_NewRef(session) : NULL;
-}
-
-/* As `Session.remember`, for a short request that has changed the data at `path`. */
-static bool remember(PyObject *session, int64_t zxid, const Word *command, Word reply, Word path)
-{
-    uint8_t room[2 * SHORT_REQUEST + RESULT + STAT + 64];
-    uint8_t *out = pack_unsigned(pack_array(room, 5), (uint64_t)zxid);
-    out = pack_word(pack_word(pack_word(out, command[0]), command[2]), reply);
-    out = pack_unsigned(pack_array(pack_array(out, 1), 4), (uint64_t)zxid);
-    out = pack_word(pack_word(pack_unsigned(out, DATA_CHANGED), path), WORD(""));
-    OWNED write = bytes_of((Word){room, (size_t)(out - room)});
-    OWNED writes = write ? PyObject_GetAttr(session, ATTRIBUTE.writes) : NULL;
-    OWNED before = writes ? PyObject_GetAttr(session, ATTRIBUTE.size) : NULL;
-    Py_ssize_t size = before ? PyLong_AsSsize_t(before) : -1, forgotten = 0;
-    if (PyErr_Occurred() || PyList_Append(writes, write))
-        return false;
-    for (size += out - room; size > KEPT;) {
-        PyObject *oldest = PyList_GetItem(writes, forgotten++);
-        size -= oldest ? PyBytes_Size(oldest) : 0;
-        if (PyErr_Occurred())
-            return false;
-    }
-    return !PyList_SetSlice(writes, 0, forgotten, NULL)
-           && set_number(session, ATTRIBUTE.size, size);
-}
-
-/* Calls `Session.remember`, which keeps the digest of a long request. */
-static bool remember_long(PyObject *session, const Word *command, PyObject *reply, PyObject *change)
-{
-    OWNED done = PyObject_CallMethod(
-        session, "remember", "Oy#y#O[O]", PyTuple_GET_ITEM(change, 0), command[0].at,
-        (Py_ssize_t)command[0].size, command[2].at, (Py_ssize_t)command[2].size, reply, change);
-    return done != NULL;
 }
 
 /* Executes one command, and returns its reply. */
@@ -128,13 +94,13 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sen
         = session ? Py_XNewRef(directory_of(tree->directories, request.path.above, tree->frozen))
                   : NULL;
     OWNED name = directory ? bytes_of(request.path.name) : NULL;
-    if (!name || !read_node(PyDict_GetItemWithError(directory, name), &old, stat))
+    if (!name || !read_node(PyDict_GetItemWithError(directory, name), tree->time_bits, &old, stat))
         return NULL;
     uint64_t version = big_endian(stat + VERSION, 4);
     if (request.version != ANY_VERSION && request.version != version)
         return NULL;
 
-    tree->zxid = Py_MAX(tree->zxid + 1, tree->time_ms << TIME_BITS);
+    tree->zxid = Py_MAX(tree->zxid + 1, tree->time_ms << tree->time_bits);
     tree->size += (int64_t)request.data.size - 4 - (int32_t)big_endian(stat + LENGTH, 4);
     put_big_endian(stat + MZXID, 8, (uint64_t)tree->zxid);
     put_big_endian(stat + MTIME, 8, (uint64_t)tree->time_ms);
@@ -143,9 +109,8 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sen
     uint8_t result[RESULT + STAT] = {0};
     put_big_endian(result, 8, (uint64_t)tree->zxid);
     memcpy(result + RESULT, stat, STAT);
-    Word replied = {result, sizeof result};
 
-    OWNED reply = bytes_of(replied);
+    OWNED reply = bytes_of((Word){result, sizeof result});
     OWNED zxid = reply ? PyLong_FromLongLong(tree->zxid) : NULL;
     OWNED kind = zxid ? PyLong_FromLong(DATA_CHANGED) : NULL;
     OWNED path = kind ? bytes_of(request.path.whole) : NULL;
@@ -155,10 +120,7 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sen
         return NULL;
     put_word(put_word(out, request.data), (Word){stat, STAT});
     bool done = !PyDict_SetItem(directory, name, node) && !PyList_Append(tree->changes, change)
-                && set_number(session, ATTRIBUTE.serial, (int64_t)sender->serial + 1)
-                && (words[2].size > SHORT_REQUEST
-                        ? remember_long(session, words, reply, change)
-                        : remember(session, tree->zxid, words, replied, request.path.whole));
+                && set_number(session, ATTRIBUTE.serial, (int64_t)sender->serial + 1);
     return done ? Py_NewRef(reply) : NULL;
 }
 
@@ -180,7 +142,8 @@ static PyObject *set_all_data(
     if (!changes || !get_number(object, ATTRIBUTE.zxid, &tree.zxid)
         || !get_number(object, ATTRIBUTE.size, &tree.size)
         || !get_number(object, ATTRIBUTE.time_ms, &tree.time_ms)
-        || tree.time_ms >> (62 - TIME_BITS))
+        || !get_number(object, ATTRIBUTE.time_bits, &tree.time_bits)
+        || (uint64_t)tree.time_bits > OLD_TIME_BITS || tree.time_ms >> (62 - tree.time_bits))
         return NULL;
     bool stops = false;
     while (!stops && words_at(commands, PyList_GET_SIZE(replies), name, words, 4)) {

@@ -44,6 +44,9 @@ class Door(Protocol):
     async def wait(self, listen: socket.socket) -> None:
         """The member does not serve yet: clients on `listen` wait, or are asked to come again."""
 
+    def attend(self, host: Hosting) -> None:
+        """The member serves, with or without this door: begin the duties that a leader has."""
+
     async def open(self, host: Hosting, listen: socket.socket) -> None:
         """The member serves: serve clients on this socket, including those that have waited."""
 
@@ -120,6 +123,8 @@ class Front:
         if self.leases is not None and isinstance(self.application, Service):
             self._recall = Recall(self.application, self.leases.present)
             self._recall.start()
+        for door in self.doors.values():
+            door.attend(host)
         for door, at in self._each(listen):
             await door.open(host, at)
 

@@ -71,6 +71,9 @@ class Port(Generic[C]):
     async def wait(self, listen: socket.socket) -> None:
         """The member does not serve yet: clients on `listen` wait until `open`."""
 
+    def attend(self, host: Hosting) -> None:
+        """The member serves, with or without this port: begin the duties that a leader has."""
+
     async def open(self, host: Hosting, listen: socket.socket) -> None:
         """The member serves: so does this port."""
         await self.start(listen)

@@ -9,7 +9,8 @@ Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet
 | `tree.py` | the nodes, and the rules for creating, changing and deleting them |
 | `access.py` | identities and access control lists |
 | `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
-| `sessions.py` | a session, and the writes that it remembers for a client that lost their replies |
+| `sessions.py` | a session |
+| `legacy.py` | the stored replies that logs of feature level 2 need |
 | `machine.py` | the commands of the log, and snapshots |
 
 **Left out**: quotas, SASL and `reconfig`.

@@ -8,10 +8,13 @@
 | `EXPIRE session renewal` | none; ends the session unless it was renewed again |
 | `CONFIG version servers` | a zxid and an error; lists the members in `/zookeeper/config` |
 | `CLOSE sender` | a zxid and an error |
+| `LEFT sender zxid` | none; tells all members that the connection got no event above `zxid` |
+| `UPGRADE` | none; from now on the rules of feature level 3 hold: see `Tree.upgraded` |
 | `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
 
-A session's name, `seen` and `renewal` have 8 bytes, `timeout` and `version` have 4; `sender` is a
-`SENDER`.  A password ends with `cluster`, a mark of the cluster that opened the session.
+A session's name, `seen`, `zxid` and `renewal` have 8 bytes, `timeout` and `version` have 4;
+`sender` is a `SENDER`, and `seen` is 0 except in old logs.  A password ends with `cluster`, a mark
+of the cluster that opened the session.
 
 If a write is *prompt*, the machine hands out its reply before it executes the next command.  So a
 front door can answer the reads that a client sent between two writes from the tree, without any
@@ -33,6 +36,7 @@ from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
+from comitia.machines.zookeeper import legacy
 from comitia.machines.zookeeper.access import SUPER, joined
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import (
@@ -49,15 +53,24 @@ from comitia.machines.zookeeper.records import (
     string,
 )
 from comitia.machines.zookeeper.sessions import Session
-from comitia.machines.zookeeper.tree import CONFIG, DETACHED, TIME_BITS, Tree, session_name
+from comitia.machines.zookeeper.tree import (
+    CONFIG,
+    DETACHED,
+    LEFT,
+    OLD_TIME_BITS,
+    TIME_BITS,
+    UPGRADED,
+    Tree,
+    session_name,
+)
 from comitia.machines.zookeeper.writes import WRITES
 
 SENDER: Final = struct.Struct(">8sqq??")
-"""The session, its attachment, the number of the write on this connection, whether the client may
-be repeating a write (see `comitia.machines.zookeeper.sessions`), and whether the write is prompt.
+"""The session, its attachment, the number of the write on this connection, a flag that only old
+logs set (see `comitia.machines.zookeeper.legacy`), and whether the write is prompt.
 """
 ATTACHED: Final = struct.Struct(">8sq?")
-"""The session, the number of its attachment, and whether it has open writes."""
+"""The session, the number of its attachment, and a flag that only old logs set."""
 REMOVALS: Final = 1000
 """The most containers and nodes with a time to live that one batch removes."""
 SESSIONS_A_CHUNK: Final = 32
@@ -68,6 +81,8 @@ class _Head(msgspec.Struct, array_like=True):
 
     zxid: int
     chunks_of_sessions: int
+    time_bits: int = 0
+    """Missing until the tree is upgraded."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -93,14 +108,18 @@ class ZooKeeper:
     ) -> list[Reply]:
         """Execute `commands` in order; `told` receives each reply after the changes up to it."""
         tree = self.tree
-        tree.time_ms = max(time_ms, tree.zxid >> TIME_BITS)
+        tree.time_ms = max(time_ms, tree.zxid >> tree.time_bits)
         if tree.overdue(tree.time_ms) is not None:
             self._remove_overdue()
         replies: list[Reply] = []
         handed = 0
         while len(replies) < len(commands):
-            prompt = USED and native.zookeeper_writes(
-                commands, replies, self.sessions, tree, told is not None
+            prompt = (
+                USED
+                and tree.upgraded
+                and native.zookeeper_writes(
+                    commands, replies, self.sessions, tree, told is not None
+                )
             )
             if not prompt and len(replies) < len(commands):
                 reply, prompt = self._execute(commands[len(replies)])
@@ -139,7 +158,7 @@ class ZooKeeper:
 
     def _next_zxid(self) -> int:
         tree = self.tree
-        least = tree.time_ms << TIME_BITS
+        least = tree.time_ms << tree.time_bits
         tree.zxid = zxid = tree.zxid + 1 if tree.zxid >= least else least
         return zxid
 
@@ -169,20 +188,29 @@ class ZooKeeper:
     ) -> bytes:
         tree = self.tree
         if session.seen:
-            if may_repeat and (reply := session.repeated(tree, word, request)) is not None:
+            if may_repeat and (reply := legacy.repeated(session, tree, word, request)) is not None:
                 return reply
             session.seen = 0
         zxid, first = self._next_zxid(), len(tree.changes)
         decode, execute = WRITES[word]
         reply = RESULT.pack(zxid, 0) + execute(tree, name, decode(request, 0))
-        if changes := tree.changes[first:]:
-            session.remember(zxid, word, request, reply, changes)
+        if not tree.upgraded and (changes := tree.changes[first:]):
+            legacy.remember(session, zxid, word, request, reply, changes)
         return reply
 
     def _config(self, version: bytes, servers: bytes) -> bytes:
         zxid, self.tree.client = self._next_zxid(), joined([SUPER])
         self.tree.set_data(CONFIG, string(b"%bversion=%x" % (servers, zxid)), *INT.unpack(version))
         return RESULT.pack(zxid, 0)
+
+    def _upgrade(self) -> bytes:
+        self.tree.upgraded = True
+        if not self.tree.zxid:  # a tree that has given out zxids must go on with its large ones
+            self.tree.time_bits = TIME_BITS
+        for session in self.sessions.values():
+            session.seen, session.writes, session.size = 0, [], 0
+        self.tree.changes.append((self.tree.zxid, UPGRADED, b"", b""))
+        return b""
 
     # -- sessions --
 
@@ -203,7 +231,9 @@ class ZooKeeper:
             self._end(name)
             return bytes(ATTACHED.size)
         zxid = self._next_zxid()
-        session.attach(zxid, INT.unpack(timeout)[0], LONG.unpack(seen)[0])
+        (timeout_ms,), (seen_zxid,) = INT.unpack(timeout), LONG.unpack(seen)
+        session.attachment, session.timeout_ms, session.serial = zxid, timeout_ms, 0
+        legacy.reopen(session, seen_zxid)
         self._alive(name)
         self.tree.changes.append((zxid, DETACHED, name, b""))
         return ATTACHED.pack(name, zxid, bool(session.seen))
@@ -215,6 +245,12 @@ class ZooKeeper:
                 session.renewal += 1
                 if renewed is not None:
                     renewed[name] = None
+        return b""
+
+    def _left(self, sender: bytes, zxid: bytes) -> bytes:
+        name, attachment, *_ = SENDER.unpack(sender)
+        if (session := self.sessions.get(name)) is not None and session.attachment == attachment:
+            self.tree.changes.append((self.tree.zxid, LEFT, name, zxid))
         return b""
 
     def _expire(self, name: bytes, renewal: bytes) -> bytes:
@@ -298,7 +334,8 @@ class ZooKeeper:
             (name, replace(each, writes=[*each.writes])) for name, each in self.sessions.items()
         ]
         starts = range(0, len(rows), SESSIONS_A_CHUNK)
-        head = _encode(_Head(self.tree.zxid, len(starts)))
+        fields = self.tree.zxid, len(starts)
+        head = _encode(_Head(*fields, self.tree.time_bits) if self.tree.upgraded else fields)
         return chain((head,), (_encode(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -308,6 +345,7 @@ class ZooKeeper:
         acls: dict[bytes, bytes] = {}
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
+            tree.upgraded, tree.time_bits = bool(head.time_bits), head.time_bits or OLD_TIME_BITS
             for _ in range(head.chunks_of_sessions):
                 rows = msgspec.msgpack.decode(next(rest, b""), type=list[tuple[bytes, Session]])
                 sessions.update(rows)
@@ -330,8 +368,19 @@ _OTHERS: Final[dict[bytes, Callable[..., bytes]]] = {
     b"EXPIRE": ZooKeeper._expire,
     b"CLOSE": ZooKeeper._close,
     b"CONFIG": ZooKeeper._config,
+    b"LEFT": ZooKeeper._left,
+    b"UPGRADE": ZooKeeper._upgrade,
 }
-_LENGTHS: Final = {b"OPEN": 3, b"ATTACH": 6, b"ALIVE": 2, b"EXPIRE": 3, b"CLOSE": 2, b"CONFIG": 3}
+_LENGTHS: Final = {
+    b"OPEN": 3,
+    b"ATTACH": 6,
+    b"ALIVE": 2,
+    b"EXPIRE": 3,
+    b"CLOSE": 2,
+    b"CONFIG": 3,
+    b"LEFT": 3,
+    b"UPGRADE": 1,
+}
 
 
 def _is_command(command: Command) -> bool:

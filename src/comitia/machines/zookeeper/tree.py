@@ -51,8 +51,12 @@ CHUNK: Final = 256 << 10
 """The approximate bytes of a chunk of a snapshot."""
 APART: Final = 4096
 """Longer data lie apart from their Stat, so that a new child does not copy them."""
-TIME_BITS: Final = 20
-"""A zxid is at least the cluster time in milliseconds, shifted by this many bits."""
+TIME_BITS: Final = 11
+"""A zxid is at least the cluster time in milliseconds, shifted by this many bits.  So it grows when
+a backup is restored, and a double holds it exactly until the year 2109.
+"""
+OLD_TIME_BITS: Final = 20
+"""The shift in a tree that was used before feature level 3: its zxids must never go back."""
 CONTAINER: Final = -1
 CONTAINER_MS: Final = 10_000
 """A container is removed this long after its last child."""
@@ -61,11 +65,13 @@ RESERVED: Final = (b"/", b"/zookeeper", CONFIG, b"/zookeeper/quota")
 """These nodes exist from the start, and cannot be deleted."""
 
 # Kinds of changes; the first four are the types of ZooKeeper's events.
-CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED, ACL_CHANGED, DETACHED = range(1, 7)
+CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = range(1, 5)
+ACL_CHANGED, DETACHED, LEFT, UPGRADED = range(5, 9)
 
 Change = tuple[int, int, bytes, bytes]
 """A zxid, the kind of change, and the path and ACL of the node.  For `DETACHED`, the name of a
-session takes the place of the path: its connection no longer counts.
+session takes the place of the path: its connection no longer counts.  `LEFT` has the arguments of
+that command: the session, and a zxid in place of the ACL.
 """
 
 _HIGHEST: Final = 0x7FFF_FFFF
@@ -150,10 +156,10 @@ def is_path(path: bytes) -> bool:
     return path == b"/" or (path[:1] == b"/" and all(map(is_name, path[1:].split(b"/"))))
 
 
-def _whole(short: bytes) -> bytes:
+def _whole(short: bytes, time_bits: int) -> bytes:
     """Return the node that has this short form."""
     zxid, size = short[1:9], len(short) - 9
-    time_ms = LONG.unpack(zxid)[0] >> TIME_BITS
+    time_ms = LONG.unpack(zxid)[0] >> time_bits
     return (
         INT.pack(size) + short[9:] + _NEW_STAT(zxid, zxid, time_ms, time_ms, NO_OWNER, size, zxid)
     )
@@ -169,6 +175,9 @@ class Tree:
 
     def __init__(self) -> None:
         self.zxid = self.time_ms = 0
+        self.upgraded = False
+        """Whether the log says that all members follow the rules of feature level 3."""
+        self.time_bits = OLD_TIME_BITS
         self.client = b""
         """The identities of the client that writes."""
         self.changes: list[Change] = []
@@ -202,7 +211,9 @@ class Tree:
         """Return the node at `path`, if there is one."""
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name) if slash else None
-        return _whole(node) if isinstance(node, bytes) and node[0] == _SHORT else node
+        if isinstance(node, bytes) and node[0] == _SHORT:
+            return _whole(node, self.time_bits)
+        return node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
         """Return the node at `path` if `client` has the permission for it; raises Refused."""
@@ -211,14 +222,14 @@ class Tree:
         if node is None or not slash:
             raise Refused(NO_NODE)
         if isinstance(node, bytes):
-            return _whole(node) if node[0] == _SHORT else node
+            return _whole(node, self.time_bits) if node[0] == _SHORT else node
         if not permissions(node.acl, client) & permission:
             raise Refused(NO_AUTH)
         return node
 
     def simply(self, request: bytes) -> bytes | None:
         """Return the reply to a getData without a watch, if the extension finds it at once."""
-        return native.zookeeper_data(self._directories, request) if USED else None
+        return native.zookeeper_data(self._directories, request, self.time_bits) if USED else None
 
     def children(self, path: bytes) -> Collection[bytes]:
         """Return the names of the children of a node."""
@@ -263,7 +274,7 @@ class Tree:
             raise Refused(EPHEMERAL_PARENT)
         zxid, time_ms, size = LONG.pack(self.zxid), self.time_ms, len(data) - 4
         plain = owner == NO_OWNER and not (acl or life or data[0]) and len(data) <= APART
-        if plain and time_ms == self.zxid >> TIME_BITS:
+        if plain and time_ms == self.zxid >> self.time_bits:
             self._put(path, b"%c%b%b" % (_SHORT, zxid, data[4:]))
         else:
             stat = _NEW_STAT(zxid, zxid, time_ms, time_ms, owner, size, zxid)
@@ -302,7 +313,7 @@ class Tree:
     def set_data(self, path: bytes, data: bytes, version: int) -> bytes:
         """Replace the data of a node; return its Stat.
 
-        `extension/zookeeper.h` repeats the simple case, and that of `Session.remember`.
+        `extension/zookeeper.h` repeats the simple case.
         """
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
@@ -443,7 +454,7 @@ class Tree:
         if stat[CHILDREN] or (node.life == CONTAINER and not stat[CVERSION]):
             return  # a container that never had a child waits for its first
         if node.life == CONTAINER:
-            end_ms = (stat[PZXID] >> TIME_BITS) + CONTAINER_MS
+            end_ms = (stat[PZXID] >> self.time_bits) + CONTAINER_MS
         else:
             end_ms = stat[MTIME] + node.life
         self._ends[path] = end_ms

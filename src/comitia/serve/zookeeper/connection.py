@@ -73,8 +73,6 @@ _WATCHING: Final = {
     records.GET_CHILDREN: watches.CHILDREN,
     records.GET_CHILDREN2: watches.CHILDREN,
 }
-_SILENT: Final = frozenset((PING, AUTH, records.SYNC, records.SET_WATCHES, records.SET_WATCHES2))
-"""The replies to these operations show nothing of the tree."""
 _LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 """The connection ends with these errors."""
 
@@ -87,9 +85,9 @@ class Client(Connection):
     # With all these in its dictionary, each object would need a table of their names.
     __slots__ = (
         "_asked_s", "_attachment", "_awaited", "_confirmed", "_first", "_frames", "_leaving",
-        "_out", "_owed", "_renewed_s", "_requests", "_seen", "_serial", "_size", "_speaks_until_s",
+        "_out", "_owed", "_renewed_s", "_requests", "_serial", "_size", "_speaks_until_s",
         "_timer", "admitted", "credentials", "door", "identities", "received", "sent", "session",
-        "timeout_s",
+        "timeout_s", "told",
     )  # fmt: skip
 
     def __init__(self, door: Door) -> None:
@@ -103,6 +101,8 @@ class Client(Connection):
         """The identities in the form that the machine takes."""
         self.admitted = False
         """Whether the client has given the cluster's password, or needs none."""
+        self.told = 0
+        """No earlier connection of the session was sent an event above this zxid."""
         self.received = self.sent = 0
         self._first = b""  # the bytes that came before the session
         self._frames = jute.Frames(door.backend.settings.zookeeper_max_request_bytes)
@@ -114,7 +114,6 @@ class Client(Connection):
         self._size = 0  # of `_out`
         self._owed = False  # `_out` contains a reply
         self._attachment = self._serial = 0  # see `SENDER`
-        self._seen = 0  # while the client may repeat a write: the last zxid that it has seen
         self._renewed_s = self._speaks_until_s = 0.0  # see `renewals`
         self._leaving = False  # the client has asked to close its session
         self._timer: asyncio.TimerHandle | None = None
@@ -126,13 +125,16 @@ class Client(Connection):
         self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        listens = self.door.watches.listens(self)
         super().connection_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
         if not self.admitted and self.session == LONG.pack(self._attachment):
             # Clients without the password must leave no new sessions behind.
-            sender = SENDER.pack(self.session, self._attachment, self._serial, False, False)
-            self.door.backend.write([[b"CLOSE", sender]], 64, nobody)
+            self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, nobody)
+        elif listens and self.door.machine.tree.upgraded:  # see `missed`
+            left = [b"LEFT", self._next_sender(False), LONG.pack(self.door.machine.tree.zxid)]
+            self.door.backend.write([left], 64, nobody)
         self._requests.clear()
         self._out.clear()
 
@@ -173,7 +175,7 @@ class Client(Connection):
             connect = connect._replace(password=secrets.token_bytes(12) + self.door.mark)
             command = [b"OPEN", INT.pack(timeout_ms), connect.password]
         else:
-            times = INT.pack(timeout_ms), LONG.pack(connect.seen)
+            times = INT.pack(timeout_ms), LONG.pack(0)
             command = [b"ATTACH", connect.session, *times, connect.password, self.door.mark]
         self.busy, self._awaited, asked_s = True, 1, monotonic()
         self.door.ensemble.greet()
@@ -186,15 +188,14 @@ class Client(Connection):
         if not self._answered(replies):
             return
         assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
-        session, self._attachment, has_open_writes = ATTACHED.unpack(replies[0])
+        session, self._attachment, _ = ATTACHED.unpack(replies[0])
         if session == NO_SESSION:
             self.write(jute.connected(0, session, bytes(16), connect.modern))
             self.busy = False
             self.finish()
             return
         self.session, self.timeout_s = session, connect.timeout_ms / 1000
-        self._seen = connect.seen if has_open_writes else 0
-        self.door.attach(self)
+        self.door.attach(self, self._attachment)
         self._reply(jute.connected(connect.timeout_ms, session, connect.password, connect.modern))
         self._requests += self._frames.cut(self._first)
         self._first = b""
@@ -242,8 +243,7 @@ class Client(Connection):
             self.door.budget.unfinished.note(self)
         alone = len(requests) == 1 and not self._requests
         if alone and requests[0][1] == PING:
-            zxid = self._seen or self.door.machine.tree.zxid
-            self._go_on(REPLY.pack(16, requests[0][0], zxid, 0))
+            self._go_on(REPLY.pack(16, requests[0][0], self.door.machine.tree.zxid, 0))
             return
         self._requests += requests
         self._confirmed = False
@@ -251,7 +251,7 @@ class Client(Connection):
             self._advance()
         elif (word := WORDS.get(requests[0][1])) is not None:  # as `_advance` would, but sooner
             self.busy = True
-            self._write(word, requests[0][2], bool(self._seen), self in self.door.watches.held)
+            self._write(word, requests[0][2], self in self.door.watches.held)
         elif requests[0][1] in READS:
             self.busy, self._awaited, self._asked_s = True, 1, self.last_s
             self.door.backend.sync(self._synced)
@@ -341,31 +341,30 @@ class Client(Connection):
 
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""
-        reads, may_repeat = 0, bool(self._seen)
+        reads = 0
         prompt = len(self._requests) > 1 or self in self.door.watches.held
         for _, operation, request in self._requests:
             if operation == CLOSE:
-                sender = self._next_sender(may_repeat, prompt)
+                sender = self._next_sender(prompt)
                 self._leaving = True
                 self.door.backend.write([[b"CLOSE", sender]], 64, self._written)
                 return
             if operation in WORDS:
-                self._write(WORDS[operation], request, may_repeat, prompt)
+                self._write(WORDS[operation], request, prompt)
                 continue
             reads += 1
             if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
                 return
-            may_repeat = may_repeat and operation in _SILENT
 
-    def _next_sender(self, may_repeat: bool, prompt: bool) -> bytes:
+    def _next_sender(self, prompt: bool) -> bytes:
         """Return the `SENDER` of the next write, whose reply is awaited from now on."""
-        sender = SENDER.pack(self.session, self._attachment, self._serial, may_repeat, prompt)
+        sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
         self._serial += 1
         self._awaited += 1
         return sender
 
-    def _write(self, word: bytes, request: bytes, may_repeat: bool, prompt: bool) -> None:
-        sender = self._next_sender(may_repeat, prompt)
+    def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
+        sender = self._next_sender(prompt)
         size = 64 + len(request) + len(self.credentials)
         self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
@@ -379,9 +378,6 @@ class Client(Connection):
             return
         xid, operation, _ = self._requests.popleft()
         frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
-        if self._seen:  # a repeated write has its old zxid, and later ones may follow it
-            zxid = LONG.unpack_from(reply)[0]
-            self._seen = zxid if zxid < self._attachment else 0
         if operation == CLOSE:
             self.closing, self._speaks_until_s = True, math.inf
         if self._awaited:
@@ -417,10 +413,7 @@ class Client(Connection):
             error, body = code_of(fault), b""
             if error in _LAST or operation not in _ANSWERED:
                 self.closing = True
-        if self._seen and operation not in _SILENT:
-            self._seen = 0
-        # The zxid must not pass an open write: the client may lose this connection too.
-        zxid = 0 if operation == AUTH else self._seen or tree.zxid
+        zxid = 0 if operation == AUTH else tree.zxid
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
     def _read_and_watch(self, operation: int, path: bytes) -> bytes:

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.machines.zookeeper.access import OPEN, READ, SUPER, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.machines.zookeeper.tree import ACL_CHANGED, DETACHED, Change
+from comitia.machines.zookeeper.records import LONG
+from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, Change
 from comitia.net.application import Hosting
 from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
@@ -51,6 +52,8 @@ class Door(Port["Client"]):
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
         self._attached: dict[bytes, Client] = {}
+        self._left: dict[bytes, int] = {}  # by session without a connection: see `Client.told`
+        self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
         self._unflushed: list[Client] = []
         self._follows = False
         self._complained_s = -COMPLAIN_S
@@ -59,11 +62,13 @@ class Door(Port["Client"]):
         """Follow the tree while the log is replayed: returning clients may have missed that."""
         self._follow()
 
+    def attend(self, host: Hosting) -> None:
+        self.ensemble.start(host)
+
     async def open(self, host: Hosting, listen: socket.socket) -> None:
         self.host = host
         self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
         self._follow()
-        self.ensemble.start(host)
         await super().open(host, listen)
 
     async def close(self) -> None:
@@ -81,8 +86,9 @@ class Door(Port["Client"]):
         connection.admitted = not self.backend.guard.protected
         self.note_stranger(connection.id, True)
 
-    def attach(self, client: Client) -> None:
-        """`client` has its session."""
+    def attach(self, client: Client, attachment: int) -> None:
+        """`client` has taken its session, at the zxid `attachment`."""
+        client.told = self._taken_over[1] if self._taken_over[0] == attachment else attachment
         self._attached[client.session] = client
         self.note_stranger(client.id, not client.admitted)
 
@@ -136,17 +142,23 @@ class Door(Port["Client"]):
     def _changed(self, changes: Sequence[Change] | None) -> None:
         if changes is None:  # clients come back with their watches, and learn what they missed
             self.history = History(self.machine.tree.zxid)
+            self._left.clear()
             for client in [*self.connections.values()]:
                 client.close()
             return
         self.history.extend(changes)
         watched = self.watches.held
         for zxid, kind, path, acl in changes:
-            if kind == DETACHED:
+            if kind == LEFT:
+                self._left[path] = LONG.unpack(acl)[0]
+            elif kind == DETACHED:
+                self._taken_over = zxid, self._left.pop(path, zxid)
                 if (attached := self._attached.pop(path, None)) is not None:
                     self.watches.forget(attached)
                     attached.detached()
-            elif watched and kind != ACL_CHANGED and (watchers := self.watches.fire(kind, path)):
+            elif (
+                watched and kind <= CHILDREN_CHANGED and (watchers := self.watches.fire(kind, path))
+            ):
                 event = jute.event(zxid, kind, path)
                 for client in watchers:
                     if acl == OPEN or permissions(acl, client.credentials) & READ:

@@ -1,9 +1,11 @@
 """Keeps `/zookeeper/config` up to date: clients such as Curator find the members there.
 
 The node changes through the log, so it is the same at all members and can be watched.  The leader
-looks after it while there are sessions; a cluster without ZooKeeper clients writes nothing.  Each
-member also corrects it before its first session, which must not find the node empty or, after a
-restore, find the members of another cluster in it.
+looks after it while there are sessions, even if it has no ZooKeeper port; a cluster without
+ZooKeeper clients writes nothing.  Each member also corrects it before its first session, which must
+not find the node empty or, after a restore, find the members of another cluster in it.
+
+On the same occasions a member upgrades the tree, once all members have feature level 3.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from comitia.machines.zookeeper.records import INT, STAT, VERSION
 from comitia.machines.zookeeper.tree import CONFIG, parts_of
 from comitia.net.application import Hosting
 from comitia.net.pauses import Regularly
+from comitia.service.backend import nobody
 from comitia.service.beside import Beside
 from comitia.service.outcome import GivenUp
 
@@ -45,12 +48,18 @@ class Ensemble:
 
     def greet(self) -> None:
         """A client is about to ask for its session."""
+        self._upgrade()
         if not self._compared:
             self._compare()
 
     def _look(self) -> None:
         if self._machine.sessions and self._backend.leads:
+            self._upgrade()
             self._compare()
+
+    def _upgrade(self) -> None:
+        if not self._machine.tree.upgraded and self._backend.usable >= 3:
+            self._backend.write([[b"UPGRADE"]], 16, nobody)
 
     def _compare(self) -> None:
         node = self._machine.tree.get(CONFIG)

@@ -1,16 +1,21 @@
 """The events that a client missed while it had no connection.
 
 A client that comes back names its watches and the last zxid that it has seen in a reply.  The Stat
-of a node shows whether an ordinary watch has missed its event.  A persistent watch needs every
-event, and a node may have come and gone: for these, each member keeps the latest changes.
+of a node shows whether an ordinary watch has missed its event, as in ZooKeeper.  For persistent
+watches, and for a node that has come and gone, each member keeps the latest changes.
+
+The client's zxid says nothing about the events that it has received since.  So a persistent watch
+gets only the changes that no member can have sent it: those after the earlier connection ended, if
+its member has said so in the log, and otherwise those after the new one took the session.  If the
+member no longer has all of them, the watch gets none, as in ZooKeeper.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, islice, takewhile
-from typing import Final
+from collections.abc import Iterator, Sequence
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING, Final
 
 from comitia.machines.zookeeper.access import OPEN, READ, permissions
 from comitia.machines.zookeeper.records import CZXID, MZXID, PZXID, STAT
@@ -20,11 +25,12 @@ from comitia.machines.zookeeper.tree import (
     DATA_CHANGED,
     DELETED,
     Change,
-    Tree,
-    acl_of,
     stat_of,
 )
 from comitia.serve.zookeeper.watches import CHILDREN, DATA, PERSISTENT, RECURSIVE
+
+if TYPE_CHECKING:
+    from comitia.serve.zookeeper.connection import Client
 
 KEPT: Final = 65_536
 """The number of changes that a member keeps."""
@@ -51,27 +57,23 @@ class History:
 class Return:
     """A client that has seen the zxid `seen` sets its watches again."""
 
-    def __init__(self, tree: Tree, history: History, seen: int, client: bytes) -> None:
-        self._tree, self._history, self._seen, self._client = tree, history, seen, client
+    def __init__(self, client: Client, seen: int) -> None:
+        self._client, self._seen = client, seen
+        door = client.door
+        self._tree, self._history, self._watches = door.machine.tree, door.history, door.watches
 
-    def events(
-        self, paths: Sequence[Sequence[bytes]], watch: Callable[[int, bytes], None]
-    ) -> list[Change]:
-        """Return the missed events in order, and `watch` by mode the paths that are still watched.
+    def events(self, paths: Sequence[Sequence[bytes]]) -> list[Change]:
+        """Return the missed events in order, and set the watches that have not ended with one.
 
         `paths` are those of data, exist, child, persistent and recursive watches.
         """
         data, exist, child, persistent, recursive = paths
-        for mode, path in [(PERSISTENT, p) for p in persistent] + [
-            (RECURSIVE, p) for p in recursive
-        ]:
-            watch(mode, path)
-        found = self._lasting(persistent, recursive)
+        found = self._lasting(persistent, recursive) if persistent or recursive else []
         told = {each[:3] for each in found}
         ordinary = chain(
-            self._of_existing(data, DATA, watch),
-            self._of_missing(exist, watch),
-            self._of_existing(child, CHILDREN, watch),
+            self._of_existing(data, DATA),
+            self._of_missing(exist),
+            self._of_existing(child, CHILDREN),
         )
         found += [each for each in dict.fromkeys(ordinary) if each[:3] not in told]
         return sorted(found, key=lambda each: each[0])
@@ -80,9 +82,7 @@ class Return:
         node = self._tree.get(path)
         return None if node is None else STAT.unpack(stat_of(node))
 
-    def _of_existing(
-        self, paths: Sequence[bytes], mode: int, watch: Callable[[int, bytes], None]
-    ) -> Iterator[Change]:
+    def _of_existing(self, paths: Sequence[bytes], mode: int) -> Iterator[Change]:
         field, kind = (MZXID, DATA_CHANGED) if mode == DATA else (PZXID, CHILDREN_CHANGED)
         for path in paths:
             if (stat := self._stat(path)) is None:
@@ -90,17 +90,15 @@ class Return:
             elif stat[field] > self._seen:
                 yield stat[field], kind, path, OPEN
             else:
-                watch(mode, path)
+                self._watches.add(self._client, mode, path)
 
-    def _of_missing(
-        self, paths: Sequence[bytes], watch: Callable[[int, bytes], None]
-    ) -> Iterator[Change]:
+    def _of_missing(self, paths: Sequence[bytes]) -> Iterator[Change]:
         created: dict[bytes, int] | None = None
         for path in paths:
             zxid = 0
             if (stat := self._stat(path)) is not None:
                 zxid = stat[CZXID]
-            elif self._may_have_changed(path):
+            elif self._missing_since(path) > self._seen:
                 if created is None:
                     since = self._history.since(self._seen)
                     created = {each[2]: each[0] for each in since if each[1] == CREATED}
@@ -108,13 +106,7 @@ class Return:
             if stat is not None or zxid:
                 yield zxid, CREATED, path, OPEN
             else:
-                watch(DATA, path)
-
-    def _may_have_changed(self, path: bytes) -> bool:
-        """Return whether the Stat of the node, or of its nearest ancestor, shows a change."""
-        if (stat := self._stat(path)) is not None:
-            return max(stat[MZXID], stat[PZXID]) > self._seen
-        return self._missing_since(path) > self._seen
+                self._watches.add(self._client, DATA, path)
 
     def _missing_since(self, path: bytes) -> int:
         """Return the latest zxid at which a node that is missing can have been deleted."""
@@ -125,31 +117,21 @@ class Return:
         return stat[PZXID]
 
     def _lasting(self, persistent: Sequence[bytes], recursive: Sequence[bytes]) -> list[Change]:
-        exact, roots = set(filter(self._may_have_changed, persistent)), set(recursive)
-        if not (exact or roots):
-            return []
-        if self._history.reaches(self._seen):
-            changes = self._history.since(self._seen)
-        else:
-            below = islice(chain.from_iterable(map(self._tree.below, recursive)), KEPT)
-            paths = dict.fromkeys(chain(persistent, recursive, below))
-            changes = [each for path in paths for each in self._by_stat(path)]
-        inside = tuple(root.rstrip(b"/") + b"/" for root in roots)
+        client, watches = self._client, self._watches
+        told = max(self._seen, client.told)
+        changes = self._history.since(told) if self._history.reaches(told) else []
+        # A client may spread its watches over several requests, and needs each event once.
+        changes = [
+            each
+            for each in changes
+            if each[1] <= CHILDREN_CHANGED and not watches.covers(client, each[1], each[2])
+        ]
+        for mode, paths in (PERSISTENT, persistent), (RECURSIVE, recursive):
+            for path in paths:
+                watches.add(client, mode, path)
         return [
             (zxid, kind, path, acl)
             for zxid, kind, path, acl in changes
-            if (kind <= CHILDREN_CHANGED and path in exact)
-            or (kind < CHILDREN_CHANGED and (path in roots or path.startswith(inside)))
-            if acl == OPEN or permissions(acl, self._client) & READ
+            if watches.covers(client, kind, path)
+            if acl == OPEN or permissions(acl, client.credentials) & READ
         ]
-
-    def _by_stat(self, path: bytes) -> Iterator[Change]:
-        """Yield the changes of a node as far as its Stat still shows them."""
-        if (node := self._tree.get(path)) is None:
-            if self._may_have_changed(path):
-                yield self._missing_since(path), DELETED, path, OPEN
-            return
-        stat = STAT.unpack(stat_of(node))
-        for field, kind in (CZXID, CREATED), (MZXID, DATA_CHANGED), (PZXID, CHILDREN_CHANGED):
-            if stat[field] > self._seen and (field == CZXID or stat[field] != stat[CZXID]):
-                yield stat[field], kind, path, acl_of(node)

@@ -91,9 +91,7 @@ def _set_watches(vectors: int, client: Client, request: bytes) -> bytes:
     paths: list[list[bytes]] = [[]] * 5
     for index in range(vectors):
         paths[index], at = read_strings(request, at)
-    door = client.door
-    back = Return(door.machine.tree, door.history, seen, client.credentials)
-    for zxid, kind, path, _ in back.events(paths, partial(door.watches.add, client)):
+    for zxid, kind, path, _ in Return(client, seen).events(paths):
         client.notify(jute.event(zxid, kind, path))
     return b""
 

@@ -39,6 +39,23 @@ class Watches(Generic[W]):
         """Return whether this watch is set."""
         return (mode, path) in self.held.get(watcher, ())
 
+    def listens(self, watcher: W) -> bool:
+        """Return whether a client has any persistent or recursive watch."""
+        return any(mode >= PERSISTENT for mode, _ in self.held.get(watcher, ()))
+
+    def covers(self, watcher: W, kind: int, path: bytes) -> bool:
+        """Return whether a persistent or recursive watch of a client meets this change."""
+        held = self.held.get(watcher, ())
+        if (PERSISTENT, path) in held:
+            return True
+        if kind == CHILDREN_CHANGED:
+            return False
+        while (RECURSIVE, path) not in held:
+            if path == b"/":
+                return False
+            path = parent_of(path)
+        return True
+
     def remove(self, watcher: W, mode: int, path: bytes) -> None:
         """Remove a watch that is set."""
         watchers, held = self._tables[mode][path], self.held[watcher]

@@ -123,7 +123,7 @@ def _srvr(door: Door, clients: Iterable[str] = ()) -> Iterator[str]:
 def _client(client: Client, brief: bool) -> str:
     facts = f"queued={client.outstanding},recved={client.received},sent={client.sent}"
     if client.session and not brief:
-        facts += f",sid=0x{client.session.hex()},to={client.timeout_s * 1000:.0f}"
+        facts += f",sid={int.from_bytes(client.session):#x},to={client.timeout_s * 1000:.0f}"
     return f" /{client.address}[{int(bool(client.session))}]({facts})"
 
 
@@ -158,11 +158,13 @@ def _dump(door: Door) -> Iterator[str]:
     sessions, ephemerals = door.machine.sessions, door.machine.tree.ephemerals
     yield "SessionTracker dump:"
     yield f"Global Sessions({len(sessions)}):"
-    yield from (f"0x{name.hex()}\t{each.timeout_ms}ms" for name, each in sessions.items())
+    yield from (
+        f"{int.from_bytes(name):#x}\t{each.timeout_ms}ms" for name, each in sessions.items()
+    )
     yield "ephemeral nodes dump:"
     yield f"Sessions with Ephemerals ({len(ephemerals)}):"
     for name, paths in ephemerals.items():
-        yield f"0x{name.hex()}:"
+        yield f"{int.from_bytes(name):#x}:"
         yield from (f"\t{_text(path)}" for path in paths)
 
 
@@ -175,7 +177,7 @@ def _wchs(door: Door) -> Iterator[str]:
 
 def _wchc(door: Door) -> Iterator[str]:
     for client, held in door.watches.held.items():
-        yield f"0x{client.session.hex()}"
+        yield f"{int.from_bytes(client.session):#x}"
         yield from (f"\t{_text(path)}" for path in sorted({path for _, path in held}))
 
 
@@ -186,7 +188,7 @@ def _wchp(door: Door) -> Iterator[str]:
             watchers.setdefault(path, set()).add(client.session)
     for path, sessions in sorted(watchers.items()):
         yield _text(path)
-        yield from (f"\t0x{session.hex()}" for session in sorted(sessions))
+        yield from (f"\t{int.from_bytes(session):#x}" for session in sorted(sessions))
 
 
 _PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {

@@ -1,0 +1,97 @@
+"""The stored replies of feature level 2, for replaying its logs and running beside its members.
+
+At that level a session kept its latest writes.  A member could mark a write after a reconnection as
+a possible repetition, and the machine then returned the stored reply and executed nothing.  That
+loses a write which the client means as a second one, so members no longer mark any.  The machine
+must still execute marked writes as before, until the command UPGRADE ends all this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Final
+
+import msgspec
+
+from comitia.machines.zookeeper.records import CZXID, MZXID, STAT
+from comitia.machines.zookeeper.sessions import Session
+from comitia.machines.zookeeper.tree import (
+    ACL_CHANGED,
+    CHILDREN_CHANGED,
+    CREATED,
+    DELETED,
+    Change,
+    Tree,
+    acl_of,
+    stat_of,
+)
+
+KEPT: Final = 16 << 10
+"""The most bytes of a session's newest writes."""
+SHORT: Final = 160
+"""A longer request is remembered by its digest."""
+
+
+class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A write that changed the tree."""
+
+    zxid: int
+    word: bytes
+    request: bytes
+    reply: bytes
+    changes: Sequence[Change]
+
+    def stands(self, tree: Tree) -> bool:
+        """Return whether the nodes are still as this write left them."""
+        last = {each[2]: each for each in self.changes if each[1] != CHILDREN_CHANGED}
+        for _, kind, path, acl in last.values():
+            if (node := tree.get(path)) is None:
+                stands = kind == DELETED
+            elif kind == ACL_CHANGED:
+                stands = acl_of(node) == acl
+            else:
+                stands = (
+                    STAT.unpack(stat_of(node))[CZXID if kind == CREATED else MZXID] == self.zxid
+                )
+            if not stands:
+                return False
+        return True
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Write).decode
+
+
+def _mark(request: bytes) -> bytes:
+    return request if len(request) <= SHORT else blake2b(request, digest_size=16).digest()
+
+
+def reopen(session: Session, seen: int) -> None:
+    """A new connection may repeat the writes above the zxid `seen`; none if that is 0."""
+    writes = session.writes
+    session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
+
+
+def remember(
+    session: Session, zxid: int, word: bytes, request: bytes, reply: bytes, changes: list[Change]
+) -> None:
+    """Keep a write, and forget the oldest ones if there is no room."""
+    write = _encode((zxid, word, _mark(request), reply, changes))
+    if len(write) <= KEPT:
+        session.writes.append(write)
+        session.size += len(write)
+        while session.size > KEPT:
+            session.size -= len(session.writes.pop(0))
+
+
+def repeated(session: Session, tree: Tree, word: bytes, request: bytes) -> bytes | None:
+    """Return the reply to the write that `request` repeats, if there is one."""
+    mark = _mark(request)
+    for write in map(_decode, session.writes):
+        if write.zxid > session.seen and (write.word, write.request) == (word, mark):
+            if not write.stands(tree):
+                return None
+            session.seen = write.zxid
+            return write.reply
+    return None
