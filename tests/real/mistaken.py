@@ -6,20 +6,29 @@ python mistaken.py MISTAKE serve ...
 from __future__ import annotations
 
 import sys
+from typing import Any
 
 from comitia.cli import main
 from comitia.machines.etcd import transactions
-from comitia.machines.zookeeper.sessions import Session
+from comitia.machines.zookeeper.tree import Tree
 from comitia.protocols.raft.configuration import Configuration
 from comitia.serve.etcd.watches import Index
 from comitia.serve.zookeeper.connection import Client
 from comitia.service.leases import Deadlines
 
-find = Index.find
+find, create = Index.find, Tree.create
+
+
+def create_twice(tree: Tree, path: bytes, *more: Any) -> bytes:
+    if path.endswith(b"/"):
+        create(tree, path, *more)
+    return create(tree, path, *more)
+
+
 MISTAKES = {
     "one-copy-commits": (Configuration, "reached", lambda self, of: max(map(of, self.voters))),
     "sessions-end-early": (Deadlines, "_end", lambda self, ttl_ms: self._running_ms + ttl_ms // 50),
-    "repetitions-count": (Session, "repeated", lambda *_: None),
+    "writes-count-twice": (Tree, "create", create_twice),
     "watches-are-silent": (Client, "notify", lambda *_: None),
     "guards-always-hold": (transactions, "_holds", lambda *_: True),
     "watches-miss-a-key": (

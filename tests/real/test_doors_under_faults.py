@@ -82,7 +82,7 @@ def test_an_impossible_run_is_refused(words: str, said: str) -> None:
     ("door", "mistake", "finding"),
     [
         ("zookeeper", "sessions-end-early", "before the time of"),
-        ("zookeeper", "repetitions-count", "unknown increments"),
+        ("zookeeper", "writes-count-twice", "unknown increments"),
         ("zookeeper", "watches-are-silent", "the watch on it has not fired"),
         ("etcd", "sessions-end-early", "before the time of"),
         ("etcd", "guards-always-hold", "although its guard was false"),
@@ -105,9 +105,6 @@ def test_the_judges_find_a_mistake(
             while not any(finding in line for line in audience.findings.wrong):
                 for _ in range(20):
                     await asyncio.sleep(0.05)
-                    if mistake == "repetitions-count":
-                        with audience.curtain.closed():  # replies that are under way get lost
-                            pass
                 audience.judge()
         for task, client in zip(asking, audience.clients, strict=True):
             assert task.cancel() or task.exception() is None

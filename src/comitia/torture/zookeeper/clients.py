@@ -43,7 +43,6 @@ class Nodes:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._parents: set[bytes] = set()
-        self._increments = 0
 
     async def read(self, key: bytes) -> object:
         """Read without `sync`: the front door promises that this is linearizable."""
@@ -56,7 +55,7 @@ class Nodes:
             continue  # another client has created the node in between
 
     async def increment(self, key: bytes) -> int:
-        """Create one sequential child: the front door promises that repetitions make no second."""
+        """Create one sequential child; after a lost connection, the outcome is unknown."""
         path, session = b"/" + key, self._session
         if path not in self._parents:
             try:
@@ -66,9 +65,7 @@ class Nodes:
             except Unknown as error:
                 raise Refused("the counter has no node yet") from error
             self._parents.add(path)
-        self._increments += 1
-        data = b"%d" % self._increments
-        child = await repeated(lambda: session.create(path + b"/", data, SEQUENTIAL))
+        child = await session.create(path + b"/", b"", SEQUENTIAL)
         if child is None:
             raise Unexpected(f"the next sequential child of {path.decode()} exists already")
         return int(child[-DIGITS:]) + 1
