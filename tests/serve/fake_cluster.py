@@ -35,6 +35,7 @@ class FakeHost:
     """What `Hosting` promises, one turn at a time."""
 
     cluster_name = "demo"
+    memories = ()
 
     def __init__(
         self, id: NodeId, cluster: Cluster, machine: Callable[[], Machine], **options: Any

@@ -164,9 +164,9 @@ def make(
     from comitia.machines.together import resumed
     from comitia.net.clocks import wall_ms
     from comitia.net.operators.founding import Founding
-    from comitia.serve.fronts import FURTHER
+    from comitia.serve.fronts import further_machines
 
-    others, now_ms = {door.encode(): each.machine for door, each in FURTHER.items()}, wall_ms()
+    others, now_ms = further_machines(), wall_ms()
 
     def state() -> Iterator[bytes]:
         return resumed(backup.chunks(), others, now_ms)

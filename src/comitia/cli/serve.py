@@ -46,6 +46,8 @@ from comitia.net.protection import Unprotected, check_protected
 @click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
 @click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
 @click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
+@click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
+@click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
 @click.option(
     "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."
 )

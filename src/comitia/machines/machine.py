@@ -93,6 +93,18 @@ class Changing(Protocol):
 
 
 @runtime_checkable
+class Sized(Protocol):
+    """The further property of a machine whose data have a quota: see `comitia.service.quota`."""
+
+    @property
+    def footprint(self) -> int:
+        """The approximate bytes of memory that the state takes here; it is asked after each turn.
+
+        Members may differ in it, so no command may depend on it.
+        """
+
+
+@runtime_checkable
 class Resuming(Protocol):
     """The further method of a machine whose clients remember numbers that it gave them."""
 

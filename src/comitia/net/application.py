@@ -9,12 +9,13 @@ turn, or on slow disks between turns.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Protocol
 
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.net.intake import Intake
 from comitia.net.peers.book import Address
+from comitia.net.peers.report import Memory
 
 
 class Application:
@@ -24,6 +25,9 @@ class Application:
     An application with a state of its own, besides the node's, has `apply`, `snapshot` and
     `restore`.
     """
+
+    memory: Memory | None = None
+    """What peers are told about this node's memory."""
 
     def __init__(self, intake: Intake | None = None) -> None:
         self.intake = intake or Intake()
@@ -114,6 +118,10 @@ class Hosting(Protocol):
     @property
     def known(self) -> int:
         """Return the feature level that all members know, according to their latest reports."""
+
+    @property
+    def memories(self) -> Sequence[Memory]:
+        """Return what the other members have last reported about their memory."""
 
     @property
     def cluster_name(self) -> str:

@@ -23,7 +23,7 @@ from comitia.net.peers.book import Address
 from comitia.net.peers.certificates import Certificates
 from comitia.net.peers.keyring import Keyring
 from comitia.net.peers.links import Links
-from comitia.net.peers.report import Report
+from comitia.net.peers.report import Memory, Report
 
 SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
@@ -127,6 +127,7 @@ class Condition:
             self._came_to,
             self._ahead_of,
             self._held_up,
+            self.application.memory,
         )
 
     def at_work(self) -> None:
@@ -158,6 +159,13 @@ class Condition:
         others = {*view.voters, *view.learners} - {self.id}
         told = [reports[id].knows if id in reports else 0 for id in others]
         return min([self.application.knows, *told])
+
+    @property
+    def memories(self) -> list[Memory]:
+        """Return what the other members have last reported about their memory."""
+        view, reports = self.view, self.links.reports
+        told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
+        return [each for each in told if each is not None]
 
     @property
     def cluster_name(self) -> str:

@@ -66,6 +66,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The most bytes of a request of an etcd client, as etcd's --max-request-bytes."""
     etcd_max_txn_ops: int = 128
     """The most operations of an etcd client's transaction, as etcd's --max-txn-ops."""
+    etcd_quota_bytes: int = 0
+    """The most memory for etcd's keys, history and leases; 0 chooses it by the members' memory."""
+    zookeeper_quota_bytes: int = 0
+    """The most memory for ZooKeeper's nodes and sessions; 0 chooses it by the members' memory."""
     doors: dict[str, str] = {}
     """The addresses of front doors, by name; an entry takes the place of the setting `redis`,
     `zookeeper` or `etcd`.
@@ -226,6 +230,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             raise ConfigError(f"etcd_max_request_bytes: want 1 to {LONGEST_ETCD_REQUEST}")
         if self.etcd_max_txn_ops < 1:
             raise ConfigError("etcd_max_txn_ops: want 1 or more")
+        for setting in ("etcd_quota_bytes", "zookeeper_quota_bytes"):
+            if not 0 <= getattr(self, setting) < 1 << 63:
+                raise ConfigError(f"{setting}: want a number of bytes, or 0 for the default")
         for setting in ("redis", "peer", "http"):
             self.address(setting, getattr(self, setting))
         for door in self.advertise_doors:

@@ -71,14 +71,22 @@ class Intake:
         """This many commands have their replies."""
         self.commands -= commands
         self.total += commands
-        self.size -= size
         self.awaited = max(self.awaited, self.waiting) + commands
+        self.release(size)
+
+    # Flow control.
+
+    def hold(self, size: int) -> None:
+        """A front door keeps commands of this many bytes back, until it calls `release`."""
+        self.came(0, size)
+
+    def release(self, size: int) -> None:
+        """This many bytes are no longer under way."""
+        self.size -= size
         if self.full and self.size <= MAX_UNDER_WAY:
             self.full = False
             for resume in self._resume:
                 resume()
-
-    # Flow control.
 
     def on_room(self, resume: Callable[[], None]) -> None:
         """Call `resume` whenever `full` has become False again."""

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 from comitia import protocols
 from comitia.kernel import Protocol, Replica
+from comitia.machines import inherited
 from comitia.machines.machine import Machine
 from comitia.machines.redis import Redis
 from comitia.machines.together import Together
@@ -65,6 +66,12 @@ FURTHER: dict[str, Further] = {
 """By name, as in the configuration and the log."""
 
 
+def further_machines() -> dict[bytes, Callable[[], Machine]]:
+    """Return what makes each machine that shares a log with the databases, by its name there."""
+    doors = {name.encode(): each.machine for name, each in FURTHER.items()}
+    return doors | {inherited.NAME: inherited.Inherited}
+
+
 def front_of(
     protocol: Protocol, reads: Reads = "lease", timeout_ms: int = TIMEOUT_MS
 ) -> tuple[Protocol, Callable[[], RedisFront]]:
@@ -106,12 +113,13 @@ def _of_log(reads: Reads, timeout_ms: int) -> RedisFront:
     """Return the front of a log with the databases, and a machine for each further door."""
     if not FURTHER:
         return RedisFront.of_log(reads, timeout_ms)
-    machine = Together(Redis(), {name.encode(): each.machine for name, each in FURTHER.items()})
+    machine = Together(Redis(), further_machines())
     service = Service(machine, reads, timeout_ms)
     front = RedisFront(service)
     service.measures.vocabulary = Several(service.measures.vocabulary, machine.others)
     for name, each in FURTHER.items():
-        behind = Beside(service, name.encode(), each.needs, front)
+        quota = front.quotas.by_name.get(name) if front.quotas else None
+        behind = Beside(service, name.encode(), each.needs, front, quota)
         front.doors[name] = each.door(behind, machine.others[name.encode()])
     return front
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from comitia.extension import USED, native
@@ -12,6 +12,7 @@ from comitia.machines.reply import Reply
 from comitia.net.config import Config
 from comitia.net.intake import Intake
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
+from comitia.service.quota import Quota
 from comitia.service.replicated import Service
 
 OUTDATED = NotExecuted(
@@ -35,7 +36,9 @@ class Guard(Protocol):
 class Beside:
     """A `Backend` for one machine of `comitia.machines.together`."""
 
-    def __init__(self, service: Service, name: bytes, needs: int, guard: Guard) -> None:
+    def __init__(
+        self, service: Service, name: bytes, needs: int, guard: Guard, quota: Quota | None = None
+    ) -> None:
         """The log knows the machine by `name`; only members with the features `needs` have it.
 
         Until all members have them, as during an upgrade, commands are refused: reads too, because
@@ -45,9 +48,22 @@ class Beside:
         self._known = False  # the log says that all members have the machine
         self.guard = guard
         """Decides which clients the front door lets in."""
+        self.quota = quota or Quota(name.decode())
+        """The size of the machine's data, and its limit."""
+        self.when_full: Callable[[Sequence[Command], int, Done], None] = self.write_anyway
+        """Takes all writes while the quota is full: the front door refuses those that need
+        memory, in its own words, and passes the others to `write_anyway`.
+        """
 
     def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
         """Execute `commands` through the log."""
+        if self.quota.full:
+            self.when_full(commands, size, done)
+        elif self._known or self._admits(commands, done):
+            self._service.write(self._named(commands), size, done)
+
+    def write_anyway(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Execute `commands` through the log, even if the quota is full."""
         if self._known or self._admits(commands, done):
             self._service.write(self._named(commands), size, done)
 

@@ -21,6 +21,7 @@ from comitia.service.backend import Served
 from comitia.service.budget import Budget
 from comitia.service.leases import Leases
 from comitia.service.outcome import GivenUp
+from comitia.service.quota import Quotas
 from comitia.service.recall import Recall
 from comitia.service.replicated import Service
 
@@ -65,6 +66,8 @@ class Front:
         """Ends the leases that the machine keeps, if it keeps any."""
         if isinstance(application, Service) and isinstance(application.machine, Leasing):
             self.leases = Leases(application, application.machine)
+        self.quotas = Quotas(application) if isinstance(application, Service) else None
+        """Bounds the data of the services that share the log, if there is one."""
         self._passwords: list[bytes] = []
         self._guesses = Guesses()
         self._recall: Recall | None = None
@@ -110,12 +113,16 @@ class Front:
     async def wait(self, listen: Listening) -> None:
         """The host does not run yet: let clients on `listen` wait until `open`."""
         self._waited = True
+        if self.quotas is not None:
+            self.quotas.announce()
         for door, at in self._each(listen):
             await door.wait(at)
 
     async def open(self, host: Hosting, listen: Listening) -> None:
         """The host runs: serve clients on `listen`, including those that have waited."""
         self.application.attach(host)
+        if self.quotas is not None:
+            self.quotas.start()
         if self.leases is not None:
             self.leases.start()
         if self._waited:
@@ -145,6 +152,8 @@ class Front:
         """Disconnect every client."""
         if self._recall is not None:
             self._recall.stop()
+        if self.quotas is not None:
+            self.quotas.stop()
         if self.leases is not None:
             self.leases.stop()
         await asyncio.gather(*(door.close() for door in self.doors.values()))  # opened or not

@@ -13,7 +13,7 @@ outcome unknown.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
@@ -87,6 +87,8 @@ class Service(Served):
         """Questions about the time that leases have left: see `comitia.service.recall`."""
         self.leases: Remaining | None = None
         """Times the leases of the machine, if it keeps any."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called after each turn that has changed the machine."""
         self._expiry = Expiry(machine, self._move_time)
         self._changed = True  # changes of the machine since the last look of `_expiry`
         self._timed: Timed | None = None  # our batch that is being executed
@@ -362,6 +364,7 @@ class Service(Served):
         if self._changed:
             self._changed = False
             self._expiry.watch()
+            self.on_change()
             if self.leases is not None:
                 self.leases.changed()
         if not self.member:

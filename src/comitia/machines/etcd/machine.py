@@ -40,6 +40,8 @@ also grow when the same backup is restored twice.  They still fit into a JavaScr
 """
 REMEMBERED, SHORT = 4096, 512
 """The number of credentials whose rights are kept at hand, and the most bytes of each."""
+LEASE_BYTES = 900
+"""The memory of a lease, with its deadline and the set of its keys."""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
 _KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
@@ -306,8 +308,13 @@ class Etcd:
             self.alarms.discard(alarm)
         return _alarmed(before - self.alarms)
 
+    @property
+    def out_of_space(self) -> bool:
+        """Whether the alarm NOSPACE is raised."""
+        return bool(self.alarms) and any(kind == NOSPACE for _, kind in self.alarms)
+
     def _require_space(self) -> None:
-        if any(kind == NOSPACE for _, kind in self.alarms):
+        if self.out_of_space:
             raise Refused(errors.NO_SPACE)
 
     def _root(self, credentials: bytes, request: requests.Request) -> bytes:
@@ -341,6 +348,12 @@ class Etcd:
     def due(self, now_ms: Millis) -> bool:
         """Return False: only leases end, and the members time them."""
         return False
+
+    @property
+    def footprint(self) -> int:
+        """The memory of the keys, their history, the leases, and an unfinished import."""
+        loaded = 0 if self._loading is None else self._loading.store.footprint
+        return self.store.footprint + loaded + LEASE_BYTES * len(self.leases.held)
 
     def facts(self) -> Mapping[str, str]:
         """Return the numbers of keys and leases, and the revision."""
@@ -410,7 +423,8 @@ class Etcd:
             store.commit()
         if (head.format, head.revision) != (FORMAT, store.revision):
             raise DecodeError(f"no complete snapshot of {FORMAT}")
-        store.compacted, store.written = head.compacted, head.written
+        store.compacted = head.compacted
+        store.restored(head.written)
         self.store = store
         self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention

@@ -8,7 +8,7 @@ a time.  A snapshot needs no copy: it reads an old revision, and the store frees
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from heapq import merge
 from itertools import islice, repeat
 from operator import itemgetter
@@ -34,6 +34,8 @@ PAGE = 1000
 """The number of records that take about a millisecond."""
 OVERHEAD = 250
 """The bytes of memory that a record needs besides its own."""
+KEY_COPIES = 2
+"""Besides its records, the tables of live keys and of histories may each hold a copy of a key."""
 
 Event = tuple[bytes, Record, Record | None]
 """A key, its new record, and its record before, if it existed."""
@@ -43,6 +45,10 @@ _new = itemgetter(1)
 def within(key: bytes, begin: bytes, end: bytes) -> bool:
     """Return whether `key` is in a range; a range without an end is one key."""
     return begin <= key and (key < end or end == EVERYTHING) if end else key == begin
+
+
+def _footprint(records: list[Record]) -> int:
+    return sum(map(len, records)) + OVERHEAD * len(records)
 
 
 def _between(keys: Order, begin: bytes, end: bytes) -> Iterator[bytes]:
@@ -65,6 +71,7 @@ class Store:
         """The bytes of all records that exist now."""
         self.written = 0
         """The memory that all records ever written have needed."""
+        self._offset = 0  # `footprint` less `written`: keys and loaded records, less freed ones
         self.pending: list[Event] = []
         """The events of the coming revision."""
         self._order = Order()  # the keys of `live`
@@ -86,6 +93,11 @@ class Store:
     def first_event(self) -> int:
         """Return the earliest revision at which a watch may begin."""
         return self.floor + 1 if self.floor > 1 else self.compacted
+
+    @property
+    def footprint(self) -> int:
+        """Return the memory of all records that are not freed yet, and of their keys."""
+        return self.written + self._offset
 
     def check(self, revision: int) -> None:
         """Raise Refused unless `revision` can be read; zero and less mean the newest."""
@@ -169,7 +181,7 @@ class Store:
             marks = deletions(page, self.revision + 1)
             records = self._remove(page, marks)
             self.pending += zip(page, marks, records, strict=True)
-            self.written += sum(map(len, marks)) + OVERHEAD * len(marks)
+            self.written += _footprint(marks)
             deleted += records
         return deleted
 
@@ -186,6 +198,8 @@ class Store:
         self._order.add(key)
         if key in self._older:
             self._gone.remove(key)
+        else:
+            self._offset += KEY_COPIES * len(key)
         if lease:
             self.attached.setdefault(lease, set()).add(key)
 
@@ -231,6 +245,11 @@ class Store:
         self.compacted = revision
         self.floor = max(self.floor, revision - 1)
 
+    @property
+    def unfreed(self) -> bool:
+        """Return whether compacted records are still in memory."""
+        return len(self._log) > self.revision - self.floor
+
     def free(self, most: int = PAGE) -> bool:
         """Free the records of `most` compacted events; return whether there are more."""
         unwanted = len(self._log) - (self.revision - self.floor)
@@ -256,11 +275,14 @@ class Store:
         if older is None:
             return
         if mod_of(self.live.get(key) or older[-1]) <= self.floor:
-            del self._older[key]
+            self._offset -= _footprint(self._older.pop(key))
             if key not in self.live:
                 self._gone.remove(key)
+                self._offset -= KEY_COPIES * len(key)
         elif place := bisect_right(older, self.floor, key=mod_of):
-            del older[: place if is_deletion(older[place - 1]) else place - 1]
+            count = place if is_deletion(older[place - 1]) else place - 1
+            self._offset -= _footprint(older[:count])
+            del older[:count]
             if not older:
                 del self._older[key]
 
@@ -277,13 +299,15 @@ class Store:
         live, gone = (_between(keys, begin, EVERYTHING) for keys in (self._order, self._gone))
         return sorted([*islice(live, PAGE), *islice(gone, PAGE)])[:PAGE]
 
-    def load(self, records: Iterable[Record]) -> None:
+    def load(self, records: list[Record]) -> None:
         """Add keys that existed at `floor`."""
+        self._offset += _footprint(records)
         for each in records:
             self._add(key_of(each), each, lease_of(each))
 
-    def replay(self, records: Iterable[Record]) -> None:
+    def replay(self, records: list[Record]) -> None:
         """Add records of the history in their order; `commit` the last revision afterwards."""
+        self._offset += _footprint(records)
         for each in records:
             key = key_of(each)
             if self.pending and mod_of(each) > self.revision + 1:
@@ -295,6 +319,10 @@ class Store:
             else:
                 self._replace(key, before, each, lease_of(each))
             self.pending.append((key, each, None))
+
+    def restored(self, written: int) -> None:
+        """The store has the records of a snapshot, for which this much had been `written`."""
+        self.written, self._offset = written, self.footprint - written
 
 
 class Copy:

@@ -73,6 +73,8 @@ ATTACHED: Final = struct.Struct(">8sq?")
 """The session, the number of its attachment, and a flag that only old logs set."""
 REMOVALS: Final = 1000
 """The most containers and nodes with a time to live that one batch removes."""
+SESSION_BYTES: Final = 900
+"""The memory of a session, with its deadline and the table of its nodes."""
 SESSIONS_A_CHUNK: Final = 32
 
 
@@ -309,6 +311,11 @@ class ZooKeeper:
     def due(self, now_ms: Millis) -> bool:
         """Is the time of a container, or of a node with a time to live, over by `now_ms`?"""
         return self.tree.overdue(now_ms) is not None
+
+    @property
+    def footprint(self) -> int:
+        """The memory of the nodes and the sessions."""
+        return self.tree.footprint + SESSION_BYTES * len(self.sessions)
 
     def facts(self) -> Mapping[str, str]:
         """Return the numbers of nodes and sessions."""

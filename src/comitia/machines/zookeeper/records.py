@@ -60,6 +60,7 @@ MOVED: Final = -118
 NO_WATCHER: Final = -121
 NO_RECONFIG: Final = -123
 AUTH_REQUIRED: Final = -124
+QUOTA_EXCEEDED: Final = -125
 
 INT: Final = struct.Struct(">i")
 LONG: Final = struct.Struct(">q")

@@ -57,6 +57,8 @@ a backup is restored, and a double holds it exactly until the year 2109.
 """
 OLD_TIME_BITS: Final = 20
 """The shift in a tree that was used before feature level 3: its zxids must never go back."""
+NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 190, 280, 200, 90
+"""The memory of a node besides its path and data, and what some kinds of nodes need on top."""
 CONTAINER: Final = -1
 CONTAINER_MS: Final = 10_000
 """A container is removed this long after its last child."""
@@ -187,6 +189,7 @@ class Tree:
         self.size = 0
         """The bytes of all paths and data."""
         self._count = 0
+        self._extra = 0  # the memory that some nodes need beyond `NODE_BYTES`, path and data
         # By the path before the last slash: the root lies beside its children, with an empty name.
         self._directories: dict[bytes, Directory] = {}
         self._frozen: dict[bytes, Directory] = {}  # those that a snapshot has yet to read
@@ -206,6 +209,12 @@ class Tree:
 
     def __len__(self) -> int:
         return self._count
+
+    @property
+    def footprint(self) -> int:
+        """Return the approximate memory of all nodes."""
+        tables = NODE_BYTES * self._count + DIRECTORY_BYTES * len(self._directories)
+        return self.size + self._extra + tables
 
     def get(self, path: bytes) -> Node | None:
         """Return the node at `path`, if there is one."""
@@ -432,6 +441,7 @@ class Tree:
         """Count a node in or out; unless that is `for_good`, another one has its place."""
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]
+            self._extra += more * (SPECIAL_BYTES * (2 if node.life else 1) + len(node.acl))
         elif node[0] == _SHORT:
             size, owner = len(node) - 9, NO_OWNER
         else:
@@ -440,6 +450,7 @@ class Tree:
         self._count += more
         if owner == NO_OWNER or not for_good:
             return
+        self._extra += more * (EPHEMERAL_BYTES + len(path))
         paths = self.ephemerals.setdefault(owner, {})
         if more > 0:
             paths[path] = None

@@ -42,7 +42,7 @@ Execute = Callable[[Tree, bytes, Fields], bytes]
 """Executes a request for the session of this name; returns the reply or raises Refused."""
 
 MAX_TTL_MS: Final = (1 << 40) - 1
-_EPHEMERAL, _SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
+_EPHEMERAL, SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
 _int: Final = INT.unpack_from
 
 
@@ -94,7 +94,7 @@ def _create(tree: Tree, session: bytes, fields: Fields) -> bytes:
         raise Refused(BAD_ARGUMENTS)
     life = CONTAINER if flags == _CONTAINER else ttl_ms if flags in _TIMED else 0
     owner = session if flags in _EPHEMERAL else NO_OWNER
-    return string(tree.create(path, data, acl, flags in _SEQUENTIAL, owner, life))
+    return string(tree.create(path, data, acl, flags in SEQUENTIAL, owner, life))
 
 
 def _create2(tree: Tree, session: bytes, fields: Fields) -> bytes:
@@ -133,10 +133,15 @@ def _multi(tree: Tree, session: bytes, fields: Fields) -> bytes:
             results.append(STEP.pack(operation, False, 0) + execute(tree, session, step))
     except Refused as refused:
         tree.roll_back(mark)
-        before, after = len(results), len(steps) - len(results) - 1
-        results = [failed_step(0) * before, failed_step(refused.code), failed_step(NOT_RUN) * after]
+        return failed_multi(len(steps), len(results), refused.code)
     tree.commit()
     return b"".join(results) + NO_MORE_STEPS
+
+
+def failed_multi(steps: int, place: int, code: int) -> bytes:
+    """Return the reply to a multi whose step at `place` has failed."""
+    after = failed_step(NOT_RUN) * (steps - place - 1)
+    return failed_step(0) * place + failed_step(code) + after + NO_MORE_STEPS
 
 
 _STEPS: Final[dict[int, tuple[Decode, Execute]]] = {

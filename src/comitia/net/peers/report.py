@@ -10,6 +10,17 @@ from comitia.kernel.message import Record
 from comitia.net.peers.book import Address
 
 
+class Memory(Record):
+    """What decides the quotas of a node's services: see `comitia.service.quota`."""
+
+    limit: int
+    """The bytes that its process may use."""
+    quotas: dict[str, int]
+    """The quotas that its settings give, by service."""
+    served: tuple[str, ...]
+    """The services with a quota for which it has a port."""
+
+
 class Report(Record):
     """A node at one moment.  New fields go last, with defaults: versions differ in an upgrade."""
 
@@ -50,6 +61,8 @@ class Report(Record):
     """A majority whose disks are older copies than its own: see `comitia.net.moments`."""
     held_up: bool = False
     """Whether its application holds up its event loop; it reports again when that is over."""
+    memory: Memory | None = None
+    """None from a version without quotas."""
 
 
 class ReportError(ValueError):

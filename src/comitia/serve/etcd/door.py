@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from comitia.machines.etcd.machine import Etcd
 from comitia.net.application import Hosting
 from comitia.net.host import Host
+from comitia.serve.etcd.quota import NoSpace
 from comitia.service.beside import Beside
 from comitia.service.port import Port
 
@@ -26,6 +27,8 @@ class EtcdDoor(Port["Client"]):
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         self._services: Services | None = None
+        backend.quota.alarmed = lambda: machine.out_of_space
+        backend.when_full = NoSpace(backend, machine).write
 
     async def open(self, host: Hosting, listen: socket.socket) -> None:
         assert isinstance(host, Host), (

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Sequence
+from functools import partial
 from hashlib import blake2b
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -18,6 +19,7 @@ from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
 from comitia.serve.zookeeper.ensemble import Ensemble
 from comitia.serve.zookeeper.missed import History
+from comitia.serve.zookeeper.quota import write_when_full
 from comitia.serve.zookeeper.renewals import Renewals
 from comitia.serve.zookeeper.watches import Watches
 from comitia.serve.zookeeper.words import Latency
@@ -41,6 +43,7 @@ class Door(Port["Client"]):
     def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
+        backend.when_full = partial(write_when_full, backend, machine)
         self.host: Hosting | None = None
         self.mark = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""

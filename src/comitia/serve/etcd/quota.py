@@ -1,0 +1,103 @@
+"""Writes to a store that is out of quota: as in etcd, the first one raises the alarm NOSPACE.
+
+Until an operator disarms it, puts, transactions with puts, and new leases are refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from comitia.machines.etcd import errors, requests, transactions
+from comitia.machines.etcd.machine import ACTIVATE, NOSPACE, Etcd, encode
+from comitia.machines.etcd.users import OPERATOR
+from comitia.machines.machine import Command
+from comitia.machines.reply import Reply
+from comitia.service.beside import Beside
+from comitia.service.outcome import Done, GivenUp
+
+PINNED_S, LOOK_S = 5.0, 0.05
+"""How long writes wait for compacted records that a snapshot or a list still reads."""
+
+_NO_SPACE: Final = errors.NO_SPACE.failure()
+_decode: Final = msgspec.msgpack.Decoder(requests.Txn).decode
+
+
+def needs_space(command: Command) -> bool:
+    """Return whether a command may add to the store."""
+    if command[0] != b"TXN":
+        return command[0] in (b"PUT", b"GRANT", b"LOAD")
+    try:
+        return any(type(part) is requests.Put for part in transactions.parts(_decode(command[2])))
+    except (msgspec.MsgspecError, RecursionError):
+        return True
+
+
+class NoSpace:
+    """Takes the writes of one member's clients while the quota is full."""
+
+    def __init__(self, backend: Beside, machine: Etcd) -> None:
+        self._backend, self._machine = backend, machine
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._raising = asyncio.Lock()
+
+    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Refuse the commands that need space, and execute the others."""
+        needy = [needs_space(command) for command in commands]
+        if not any(needy):
+            self._backend.write_anyway(commands, size, done)
+            return
+        self._backend.intake.hold(size)
+        task = asyncio.create_task(self._judge(commands, needy, size, done))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _judge(
+        self, commands: Sequence[Command], needy: list[bool], size: int, done: Done
+    ) -> None:
+        try:
+            # The operator may just have made room, through a member that is ahead of this one.
+            synced: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+            self._backend.sync(synced.put_nowait)
+            if isinstance(outcome := await synced.get(), GivenUp):
+                done(GivenUp([outcome.behind] * len(commands), outcome.behind))
+                return
+            async with self._raising:
+                full = await self._is_full()
+        finally:
+            self._backend.intake.release(size)
+        if not full:
+            self._backend.write_anyway(commands, size, done)
+            return
+        others = [each for each, needs in zip(commands, needy, strict=True) if not needs]
+        replies = await self._execute(others) if others else []
+        rest = iter(replies)
+        outcomes: list[Any] = [_NO_SPACE if needs else next(rest) for needs in needy]
+        done(GivenUp(outcomes, replies.behind) if isinstance(replies, GivenUp) else outcomes)
+
+    async def _is_full(self) -> bool:
+        """Return whether there is no space; if so, raise the alarm."""
+        machine, quota = self._machine, self._backend.quota
+        if machine.out_of_space:
+            return True
+        waited_s = 0.0
+        while quota.exceeded and machine.store.unfreed and waited_s < PINNED_S:
+            pause_s = 0 if machine.store.free() else LOOK_S
+            waited_s += pause_s
+            await asyncio.sleep(pause_s)
+        quota.check()
+        if not quota.exceeded:
+            return False
+        member = self._backend.facts()["member"]
+        alarm = {"action": ACTIVATE, "memberID": member, "alarm": NOSPACE}
+        await self._execute([[b"ALARM", OPERATOR, encode(alarm)]])  # if it fails, the next tries
+        return True
+
+    async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | GivenUp:
+        answers: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+        size = sum(len(command[2]) for command in commands)
+        self._backend.write_anyway(commands, size, answers.put_nowait)
+        return await answers.get()

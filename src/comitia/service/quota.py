@@ -1,0 +1,176 @@
+"""Quotas: how much memory the data of each service may take.
+
+A member checks its own clients' writes before they reach the log, so no machine knows of a quota,
+and members with different settings or versions stay equal.  Writes that are under way when a quota
+is reached still take effect.
+
+A quota is the least that any member has set.  Without a setting, the services in use get equal
+shares of what the member with the least memory can hold.  That default is at least `GROWTH` times
+what the service held when all members first knew of quotas, which the log records once
+(`comitia.machines.inherited`); until then there is no default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from comitia.machines import inherited
+from comitia.machines.inherited import Inherited
+from comitia.machines.machine import Sized
+from comitia.machines.reply import Reply
+from comitia.machines.together import Together, part_of
+from comitia.net.journal import Journal
+from comitia.net.memory import memory_limit
+from comitia.net.pauses import Regularly
+from comitia.net.peers.report import Memory
+from comitia.service.outcome import GivenUp
+from comitia.service.replicated import Service
+
+RESERVE: Final = 160 << 20
+"""The memory that a member needs without any data: for its code, and for requests under way."""
+DATA_PART, LEAST_PART = 3, 16
+"""Data get one in `DATA_PART` bytes of the rest, because the log, messages to other members and
+snapshots hold copies; but at least one in `LEAST_PART` of all.
+"""
+GROWTH: Final = 2
+LOOK_S: Final = 1.0
+
+log = Journal("comitia")
+
+
+def capacity(memory: int) -> int:
+    """Return the bytes of data that a member with this much memory holds safely."""
+    return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
+
+
+class Quota:
+    """The quota of one service, as this member sees it."""
+
+    def __init__(self, name: str, machine: Sized | None = None) -> None:
+        self.name, self._machine = name, machine
+        self.limit = 0
+        """The most bytes; 0 while there is no limit."""
+        self.inherited = False
+        """Whether the limit is above the default, because the data are older than the quota."""
+        self.full = False
+        """Whether writes that need memory are refused, as of the end of the last turn."""
+        self.alarmed: Callable[[], bool] = lambda: False
+        """Returns whether the service refuses such writes until an operator has acted."""
+
+    @property
+    def size(self) -> int:
+        """Return the bytes of memory that the service's data take."""
+        return 0 if self._machine is None else self._machine.footprint
+
+    @property
+    def exceeded(self) -> bool:
+        """Return whether the data are beyond the limit."""
+        return 0 < self.limit < self.size
+
+    def use_default(self, share: int, held: int) -> None:
+        """No member sets the limit; the service `held` this much when quotas came."""
+        self.limit = max(share, GROWTH * held)
+        if self.limit > share and not self.inherited:
+            log.warning(
+                "the data are older than their quota, and may outgrow the members' memory",
+                service=self.name,
+                quota=self.limit,
+                default=share,
+                advice=f"add memory, or delete data and set {self.name}_quota_bytes",
+            )
+        self.inherited = self.limit > share
+
+    def check(self) -> None:
+        """The data or the limit may have changed."""
+        if (full := self.exceeded or self.alarmed()) == self.full:
+            return
+        self.full, figures = full, {"service": self.name, "bytes": self.size, "quota": self.limit}
+        if full:
+            log.error("out of quota: writes that need memory are refused", **figures)
+        else:
+            log.info("within the quota again", **figures)
+
+
+class Quotas:
+    """The quotas of all services that share the log of one member."""
+
+    def __init__(self, service: Service) -> None:
+        self._service, machine = service, service.machine
+        self._together = machine if isinstance(machine, Together) else Together(machine, {})
+        self._quotas = {
+            name: Quota(name.decode(), each)
+            for name, each in self._together.others.items()
+            if isinstance(each, Sized)
+        }
+        self.by_name = {quota.name: quota for quota in self._quotas.values()}
+        """The quota of each service whose machine knows its size."""
+        self.memory = 0
+        """The least memory of any member."""
+        self._record = part_of(machine, Inherited) or Inherited()
+        self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
+        self._recording = False
+        self._looking = Regularly(lambda: LOOK_S, self.look)
+
+    def announce(self) -> Memory:
+        """Tell the other members, with each report, about this one's memory and settings."""
+        settings = self._service.settings
+        given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
+        served = tuple(name for name in settings.listens() if name in self.by_name)
+        own = Memory(memory_limit(), {name: most for name, most in given.items() if most}, served)
+        self._service.memory = own
+        return own
+
+    def start(self) -> None:
+        """The member serves clients."""
+        self._service.on_change = self._changed
+        self._looking.start()
+        self.look()
+
+    def stop(self) -> None:
+        """The member serves no more clients."""
+        self._looking.stop()
+
+    def look(self) -> None:
+        """Work out the limits anew: members come and go, and so do their limits."""
+        used, held = self._together.used, self._record.held
+        self._seen = len(used), len(held)
+        members = [self.announce(), *self._service.host.memories]
+        self.memory = min(member.limit for member in members)
+        served = {name.encode() for member in members for name in member.served}
+        share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)
+        for name, quota in self._quotas.items():
+            given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
+            if given or (name in used and name not in held):
+                quota.limit, quota.inherited = min(given, default=0), False
+            else:
+                quota.use_default(share, held.get(name, 0))
+            quota.check()
+
+    def _changed(self) -> None:
+        used, held = self._together.used, self._record.held
+        if self._seen != (len(used), len(held)):
+            self.look()
+        for name in used:
+            if (quota := self._quotas.get(name)) is not None:
+                quota.check()
+                if name not in held:
+                    self._begin_record(quota)
+
+    def _begin_record(self, quota: Quota) -> None:
+        """Let the log record what a service holds, once all members can."""
+        service = self._service
+        if service.leads and service.level >= inherited.NEEDS and not self._recording:
+            self._recording = True
+            service.sync(partial(self._record_size, quota))  # a new leader may be behind
+
+    def _record_size(self, quota: Quota, synced: Sequence[Reply] | GivenUp) -> None:
+        if type(synced) is GivenUp:
+            self._recorded(synced)
+        else:
+            command = [inherited.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
+            self._service.write([command], 64, self._recorded)
+
+    def _recorded(self, replies: Sequence[Reply] | GivenUp) -> None:
+        self._recording = False  # after a failure, the next change tries again
