@@ -14,7 +14,7 @@ from comitia.machines.zookeeper.tree import Tree
 from comitia.protocols.raft.configuration import Configuration
 from comitia.serve.etcd.watches import Index
 from comitia.serve.zookeeper.connection import Client
-from comitia.service.leases import Deadlines
+from comitia.service.deadlines import Deadlines
 
 find, create = Index.find, Tree.create
 

@@ -36,6 +36,7 @@ class FakeHost:
 
     cluster_name = "demo"
     memories = ()
+    has_reserve = True
 
     def __init__(
         self, id: NodeId, cluster: Cluster, machine: Callable[[], Machine], **options: Any

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator
+from itertools import count
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -13,7 +14,8 @@ import pytest
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.machine import Command
 from comitia.machines.redis import Redis
-from comitia.service.leases import GAP_MS, Deadlines, Leases
+from comitia.service.deadlines import GRACE_MS, Deadlines
+from comitia.service.leases import GAP_MS, Leases
 from redis_peer import Peer
 
 
@@ -25,7 +27,7 @@ def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
         assert deadlines.over() == over, now_ms
 
 
-def test_an_expired_lease_gets_no_new_time_while_no_leader_ends_it() -> None:
+def test_an_expired_lease_is_reported_again_until_its_end_is_decided() -> None:
     deadlines = Deadlines(0)
     deadlines.renew([(b"a", 1, 8000)], 0)
     found = []
@@ -81,6 +83,74 @@ def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() ->
     assert deadlines.over() == [(b"a", 1)]
 
 
+def ends_after_ms(deadlines: Deadlines, now_ms: int) -> int:
+    """Let time pass in which clients are served; return how much it takes to end a lease."""
+    for passed_ms in count(100, 100):
+        deadlines.renew((), now_ms + passed_ms)
+        if deadlines.over():
+            return passed_ms
+    raise AssertionError
+
+
+def timed(ttl_ms: int, used_ms: int, gap_ms: int) -> Deadlines:
+    """Return the deadlines of one lease after some of its time, and then a gap."""
+    deadlines = Deadlines(0)
+    deadlines.renew([(b"a", 1, ttl_ms)], 0)
+    for now_ms in range(100, used_ms + gap_ms + 1, 100):
+        deadlines.renew((), now_ms, served=now_ms <= used_ms)
+        assert deadlines.over() == []
+    return deadlines
+
+
+@pytest.mark.parametrize(
+    ("ttl_ms", "used_ms", "gap_ms", "left_ms"),
+    [
+        (8000, 7000, 60_000, 9000),  # after an outage, the whole time, as in etcd and ZooKeeper
+        (8000, 8500, 500, 4000),  # after an election, a few seconds
+        (8000, 1000, 500, 8000),  # or what was left before it
+        (800, 700, 500, 900),  # but never more than a renewal gives
+        (600_000, 590_000, 20_000, 43_000),
+    ],
+)
+def test_time_without_service_does_not_count_and_clients_get_time_to_come_back(
+    ttl_ms: int, used_ms: int, gap_ms: int, left_ms: int
+) -> None:
+    deadlines = timed(ttl_ms, used_ms, gap_ms)
+    assert ends_after_ms(deadlines, used_ms + gap_ms) == left_ms + 100
+
+
+@pytest.mark.parametrize("gap_ms", [100, 60_000])
+def test_frequent_elections_do_not_keep_a_dead_clients_lease_for_ever(gap_ms: int) -> None:
+    deadlines, now_ms, served_ms = timed(8000, 0, 0), 0, 0
+    while not deadlines.over():
+        deadlines.renew((), now_ms := now_ms + gap_ms, served=False)
+        deadlines.disturbed()
+        deadlines.renew((), now_ms := now_ms + 500)
+        served_ms += 500
+    assert served_ms == 2 * 8000 + 1000 + 500
+
+
+def test_a_member_that_started_during_an_outage_learns_of_the_grace_period_too() -> None:
+    survivor, started = timed(8000, 7000, 60_000), timed(8000, 0, 0)
+    started.shorten(survivor.left(10), started.known())
+    assert ends_after_ms(started, 0) == ends_after_ms(survivor, 67_000) == 9100
+
+
+def test_a_long_lease_ends_seconds_late_except_while_older_members_count_on_an_eighth() -> None:
+    month_ms = 30 * 86_400_000
+    for upgrading, late_ms in (False, 3000), (True, month_ms // 8):
+        deadlines = Deadlines(0)
+        deadlines.upgrading = upgrading
+        deadlines.renew([(b"a", 1, month_ms)], 0)
+        assert deadlines.rest_ms(2 * month_ms) == month_ms + late_ms + 1
+        assert deadlines.left_ms(b"a") == month_ms
+
+
+def service(**more: object) -> SimpleNamespace:
+    """Return as much of a leader's service as `Leases` looks at."""
+    return SimpleNamespace(leads=True, takes_writes=True, disturbances=0, level=1, knows=1, **more)
+
+
 class Loop:
     """A clock and timers that a test moves, in milliseconds."""
 
@@ -123,7 +193,7 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
         ended_ms.append(loop.now_ms)
         machine.apply(commands)
 
-    leases = Leases(cast(Any, SimpleNamespace(leads=True, write=write)), machine)
+    leases = Leases(cast(Any, service(write=write)), machine)
     leases.start()
     loop.run(after_ms)
     assert loop.woken == 0
@@ -136,9 +206,28 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
     assert loop.woken <= 26  # four times a second, until the lease is forgotten
 
 
+@pytest.mark.parametrize("trouble", ["outage", "election"])
+def test_a_leader_ends_no_lease_during_trouble_or_right_after_it(trouble: str, loop: Loop) -> None:
+    machine, ended = Redis(1), []
+    member = service(write=lambda commands, *_: ended.append(machine.apply(commands)))
+    machine.apply([[b"COORDINATION.DO", b"OPEN", b"a", b"4000", b"-"]])
+    Leases(cast(Any, member), machine).start()
+    loop.run(4000)
+    if trouble == "outage":
+        member.takes_writes = False
+        loop.run(30_000)
+        member.takes_writes = True
+    else:
+        member.disturbances += 1
+    loop.run(GRACE_MS)
+    assert ended == []
+    loop.run(2000)
+    assert ended == [[1]]
+
+
 def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> None:
     machine = Etcd()
-    leases = Leases(cast(Any, SimpleNamespace()), machine)
+    leases = Leases(cast(Any, service()), machine)
     for id in range(1, 2001):
         machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 86_400})]])
         deadlines = leases.present()

@@ -11,7 +11,7 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.redis import Redis
-from comitia.service.leases import Deadlines
+from comitia.service.deadlines import Deadlines
 from comitia.service.recall import Recall
 
 OPEN, CLOSE = "COORDINATION.DO OPEN a 8000 -", "COORDINATION.DO CLOSE a"

@@ -14,14 +14,14 @@ from zookeeper_raw import SEQUENTIAL, create, fields
 from comitia.check import System, SystemSpace, breadth_first
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
-from comitia.serve.zookeeper.renewals import RENEW_AFTER, SPEAK_FOR
-from comitia.service.leases import SPARE
+from comitia.serve.zookeeper.renewals import renew_after_s, speak_for_s
+from comitia.service.deadlines import spare_ms
 
 pytestmark = pytest.mark.slow
 
 T = 24
 """The session's timeout, in ticks."""
-BELIEVES, LASTS = 2 * T // 3, T + T // SPARE
+BELIEVES, LASTS = 2 * T // 3, T + spare_ms(1000 * T) // 1000
 
 
 class Times(NamedTuple):
@@ -42,7 +42,7 @@ class Times(NamedTuple):
 
 def times(mutant: str = "") -> System:
     """The rules of `comitia.serve.zookeeper.renewals`, with its constants."""
-    old = round(T * SPEAK_FOR)  # greater ages make no difference
+    old = round(speak_for_s(T))  # greater ages make no difference
 
     def steps(s: Times) -> Iterator[tuple[str, Times]]:
         older = s._replace(told=min(s.told + 1, BELIEVES), timed=min(s.timed + 1, LASTS))
@@ -50,7 +50,7 @@ def times(mutant: str = "") -> System:
         yield "tick", older._replace(renewed=min(s.renewed + 1, old), asked=asked)
         if s.told < BELIEVES and (s.renewed < old or mutant == "answers every ping"):
             yield "the member speaks", s._replace(told=0)
-        if s.asked is None and s.renewed >= T * RENEW_AFTER:
+        if s.asked is None and s.renewed >= renew_after_s(T):
             yield "the member asks for a renewal", s._replace(asked=0)
         if s.asked is not None and not s.decided and not s.ended:
             yield "the log renews", s._replace(decided=True, timed=0)

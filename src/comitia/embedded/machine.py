@@ -392,6 +392,10 @@ class ObjectMachine:
         """Return the sessions beside the object that began or were renewed since the last call."""
         return self.coordination.renewed()
 
+    def renews(self, command: Sequence[bytes]) -> bool:
+        """Return whether `command` only keeps a session alive: see `Renewing`."""
+        return tuple(command[:2]) == (b"DO", b"RENEW")
+
     def expire(self, name: bytes, renewal: int) -> Words | None:
         """Return the command that ends a session if it was not renewed again."""
         words = self.coordination.expire(name, renewal)

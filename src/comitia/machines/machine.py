@@ -129,3 +129,14 @@ class Leasing(Protocol):
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that ends a lease unless it was renewed again; None if it was, or has
         ended."""
+
+
+@runtime_checkable
+class Renewing(Protocol):
+    """The further method of a `Leasing` machine whose renewals go ahead of other commands."""
+
+    def renews(self, command: Command) -> bool:
+        """Return whether `command` only keeps a session or lease alive.
+
+        Such a command may overtake others, and is logged even while the disk takes no other writes.
+        """

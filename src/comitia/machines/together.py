@@ -157,6 +157,15 @@ class Together:
         command = machine.expire(lease, renewal)
         return [of, *command] if of and command else command
 
+    def renews(self, command: Command) -> bool:
+        """Return whether `command` only keeps a lease alive: see `Renewing`."""
+        machine = self.first
+        if command[0] in self._names:
+            machine, command = self.others[command[0]], command[1:]
+        # Not `isinstance`, which takes microseconds for a protocol.
+        renews = getattr(machine, "renews", None)
+        return bool(command and renews and renews(command))
+
     # -- the whole --
 
     def digest(self) -> bytes:

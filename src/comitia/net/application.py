@@ -99,6 +99,10 @@ class Application:
         While this lasts, refuse new writes of clients with `reason`; reads go on.
         """
 
+    def may_use_reserve(self, value: bytes) -> bool:
+        """Return whether `value` is small and vital enough for the last room of a full disk."""
+        return False
+
 
 class Hosting(Protocol):
     """The host's methods for its service."""
@@ -141,6 +145,10 @@ class Hosting(Protocol):
         """Return the addresses at which clients reach the front door of this name: at this node,
         and at each one that it can send to; None for a node that only serves its own machine there.
         """
+
+    @property
+    def has_reserve(self) -> bool:
+        """Return whether the log has room for the values that `may_use_reserve`."""
 
     def wake(self) -> None:
         """There are `Application.requests`: take them once the present input has been read."""

@@ -29,6 +29,8 @@ SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
 SETTLED_S, LOOK_S = 5.0, 0.002
 """How long tentatively executed values may take to be decided, and how often to check."""
+ELECTION_BYTES = 512 << 10
+"""The last room of a log on a full disk, which only the protocol itself may use."""
 AT_WORK_S = 0.05
 """How often a node whose application holds up the loop gives its peers a sign of life."""
 
@@ -216,10 +218,21 @@ class Condition:
     def no_writes(self) -> str | None:
         """Return why clients cannot write through this member; None when they can.
 
-        A follower passes writes on even if it has no room for a further segment.
+        A follower without room for a further segment passes writes on, unless the leader has none
+        either.
         """
-        leads = not isinstance(self.node, Replica) or self.node.leader == self.id
-        return self.storage.stuck or (self.storage.low if leads else None)
+        storage = self.storage
+        if storage.stuck or not storage.low:
+            return storage.stuck
+        if not isinstance(self.node, Replica) or self.node.leader == self.id:
+            return storage.low
+        report = self.links.reports.get(self.node.leader or 0)
+        return storage.low if report is not None and report.disk else None
+
+    @property
+    def has_reserve(self) -> bool:
+        """Return whether the log's present segment has room beyond what elections need."""
+        return self.storage.stuck is None and self.storage.wal.free_bytes > ELECTION_BYTES
 
     @property
     def snapshot_slot(self) -> Slot:

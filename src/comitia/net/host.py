@@ -193,6 +193,8 @@ class Host(Delivery):
 
     def _on_report(self, peer: NodeId, report: Report) -> None:
         self.clocks.heard(peer, report)
+        if self._begun:
+            self._refuse_writes()
         if self._moments is not None and not self.failure.done():
             self._compare_moments(self._moments, peer, report)
         self.compaction.laggards.heard(
@@ -270,11 +272,13 @@ class Host(Delivery):
     def request(self, request: Request) -> None:
         """Hand `request` to the node: in the present turn, if there is one, or in the next."""
         reason = self.storage.low
-        if reason is not None and isinstance(request, Propose):
-            # The remaining room in the log is for elections, heartbeats and reads.
-            self._enter(self._refuse, request, reason)
-        else:
+        if reason is None or not isinstance(request, Propose) or self._may_use_reserve(request):
             self._enter(self.node.on_request, request)
+        else:  # the remaining room in the log is for elections, heartbeats, reads and renewals
+            self._enter(self._refuse, request, reason)
+
+    def _may_use_reserve(self, request: Propose) -> bool:
+        return self.has_reserve and self.application.may_use_reserve(request.value)
 
     def _refuse(self, request: Request, reason: str, turn: Turn) -> None:
         turn.refuse(request, reason)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 
 from comitia.extension import Packed
 from comitia.kernel import BYTES_A_MS
@@ -32,6 +32,7 @@ class Gathered:
         "before",
         "commands",
         "level",
+        "sifted",
         "since_ms",
         "size",
         "syncs",
@@ -47,6 +48,8 @@ class Gathered:
         """The number of clients that wait for it without any command."""
         self._told = 0  # how many of them have their replies
         self._replies: Sequence[Reply] = ()  # the first replies for the client whose turn it is
+        self.sifted = 0
+        """The number of calls that `move_to` has looked at, and left here."""
         self.size = 0
         """Its approximate size in bytes."""
         self.since_ms = since_ms
@@ -77,6 +80,27 @@ class Gathered:
         self._waiting.append((0, done))
         self.syncs += 1
         self.awaited = True
+
+    def move_to(self, other: Gathered, goes: Callable[[Command], bool]) -> None:
+        """Move to `other` the calls of which every command `goes`; they keep their order."""
+        if self.sifted == len(self._waiting) or self.level:  # the level precedes its commands
+            return
+        commands, waiting, size = [*self.commands], self._waiting, self.size
+        kept: list[Command] = []
+        self._waiting, at = [], 0
+        for place, (count, done) in enumerate(waiting):
+            call, at = commands[at : at + count], at + count
+            wanted = call and place >= self.sifted and all(map(goes, call))
+            if wanted and other.has_room(moved := min(sum(map(len, chain(*call))), size)):
+                other.since_ms = min(other.since_ms, self.since_ms)
+                other.add(call, moved, done)
+                size -= moved
+            else:
+                kept += call
+                self._waiting.append((count, done))
+        if len(kept) < len(commands):
+            self.commands, self.size, self.awaited = kept, size, bool(self._waiting)
+        self.sifted = len(self._waiting)
 
     def tell_by(self, tell: Callable[[Done, Sequence[Reply] | GivenUp], None]) -> None:
         """Pass all replies to the clients through `tell`."""

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from comitia.service.leases import Deadlines, Known, Left
+from comitia.service.deadlines import Deadlines, Known, Left
 from comitia.service.replicated import Service
 
 TRIES, AGAIN_S = 10, 0.5

@@ -8,6 +8,9 @@ when it applies the batch itself.
 A batch without an answer is sent again (`comitia.service.outbox`).  A command that cannot be served
 in `deadline_ms` is given up with an error that distinguishes two cases: certainly not executed, or
 outcome unknown.
+
+Renewals of sessions and leases go ahead of the writes that wait for room, and go on while the disk
+takes no other writes.
 """
 
 from __future__ import annotations
@@ -17,14 +20,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
-from comitia.machines.machine import Command, Machine, OnReplies
+from comitia.machines.machine import Command, Machine, OnReplies, Renewing
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import Batch, Fate, Sessions
+from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch
 from comitia.net.application import Hosting
 from comitia.net.config import TIMEOUT_MS
 from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
 from comitia.service.expiry import Expiry
-from comitia.service.gathering import RESEND_MS, Gathered
+from comitia.service.gathering import MAX_BATCH, RESEND_MS, Gathered
 from comitia.service.inquiries import Inquiries
 from comitia.service.measures import Timed
 from comitia.service.outbox import Outbox
@@ -89,6 +92,10 @@ class Service(Served):
         """Times the leases of the machine, if it keeps any."""
         self.on_change: Callable[[], None] = lambda: None
         """Called after each turn that has changed the machine."""
+        self.disturbances = 0
+        """Counts the changes of leader and the timeouts: each may have cost a client a renewal."""
+        self._leader: NodeId | None = None
+        self._renews = machine.renews if isinstance(machine, Renewing) else None
         self._expiry = Expiry(machine, self._move_time)
         self._changed = True  # changes of the machine since the last look of `_expiry`
         self._timed: Timed | None = None  # our batch that is being executed
@@ -177,6 +184,11 @@ class Service(Served):
         """Return whether this member leads, as far as it knows."""
         return self._node.leader == self.member
 
+    @property
+    def takes_writes(self) -> bool:
+        """Return whether this member knows a leader, and of no full disk that stops writes."""
+        return bool(self.member) and self._node.leader is not None and self.no_writes is None
+
     def _begin(self) -> int:
         """The first of several commands has arrived: return the time."""
         self.host.wake()
@@ -247,16 +259,34 @@ class Service(Served):
         # members almost the same whatever its size, and answered clients send new commands, which
         # then share the next batch.
         if len(self._writes) != 1 or not self._outbox.answers_soon():
-            while self._writes and (self._outbox.has_room or self.no_writes):
-                gathered = self._writes.popleft()
-                if self.no_writes is None:
-                    self._outbox.send(gathered)
-                else:
-                    self._fail(gathered, self.no_writes)
+            while self._writes and self._outbox.has_room and self.no_writes is None:
+                self._outbox.send(self._writes.popleft())
+            if self._writes:
+                self._hold_back()
             self._stopped = bool(self._writes)
         self._count()
         asked, self._asked = self._asked, []
         return asked + self._outbox.proposals() if self._outbox.held else asked
+
+    def _hold_back(self) -> None:
+        """Send only the renewals; the other writes wait for room, or fail if the disk is full."""
+        refusal = self.no_writes
+        allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
+        if allowed and self._renews is not None:
+            renewals = Gathered(self.host.now_ms())
+            for gathered in self._writes:
+                gathered.move_to(renewals, self._renews)
+            if renewals.awaited:
+                self._writes = deque(each for each in self._writes if each.awaited)
+                self._outbox.send(renewals)
+        while self._writes and self.no_writes is not None:
+            self._fail(self._writes.popleft(), self.no_writes)
+
+    def may_use_reserve(self, value: bytes) -> bool:
+        """Return whether `value` is a batch of renewals, of any member."""
+        if self._renews is None or len(value) > MAX_BATCH or not (batch := decode_batch(value)):
+            return False
+        return bool(batch.commands) and all(map(self._renews, batch.commands))
 
     def _count(self) -> None:
         """Count the commands that wait for the next turn."""
@@ -352,8 +382,9 @@ class Service(Served):
     def after_turn(self) -> None:
         """Execute the reads whose slot has been applied."""
         self.idle()
-        while self._writes and self.no_writes is not None:  # a full disk may stop `requests`
-            self._fail(self._writes.popleft(), self.no_writes)
+        if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
+            self._hold_back()
+            self.host.wake()
         if self._answered:
             answered, self._answered = self._answered, []
             for slot, reads in answered:
@@ -361,6 +392,9 @@ class Service(Served):
                     self._execute(reads)
                 else:
                     self._answered.append((slot, reads))
+        if self.member and self._node.leader != self._leader:
+            self._leader = self._node.leader
+            self.disturbances += 1
         if self._changed:
             self._changed = False
             self._expiry.watch()
@@ -410,11 +444,12 @@ class Service(Served):
         batches = self._outbox.batches
         while batches and batches[0].gathered.since_ms < too_old and batches[0].copies:
             self._fail(self._outbox.pop().gathered, UNKNOWN)
+            self.disturbances += 1
         self._outside = self._is_outside()
         if self._outside:
             too_old, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
         while batches and batches[0].gathered.since_ms < too_old and not batches[0].copies:
-            self._fail(self._outbox.pop().gathered, refusal)
+            self._fail(self._outbox.pop().gathered, self.no_writes or refusal)
         while self._writes and self._writes[0].since_ms < too_old:
             self._fail(self._writes.popleft(), refusal)
         if self._reads.awaited and self._reads.since_ms < too_old:

@@ -286,6 +286,10 @@ class Etcd:
         """Return each lease that began or was renewed since the last call."""
         return self.leases.renewed()
 
+    def renews(self, command: Command) -> bool:
+        """Return whether `command` only keeps a lease alive: see `Renewing`."""
+        return command[0] == b"KEEPALIVE"
+
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that ends a lease which was not renewed again."""
         id = int(name.split()[0])

@@ -249,6 +249,10 @@ class Redis:
         """Return each session that began or was renewed since the last call."""
         return self._databases.coordination.renewed()
 
+    def renews(self, command: Sequence[bytes]) -> bool:
+        """Return whether `command` only keeps a session alive: see `Renewing`."""
+        return tuple(command[:2]) == (b"COORDINATION.DO", b"RENEW")
+
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
         """Return the command that ends a session which was not renewed again."""
         words = self._databases.coordination.expire(name, renewal)

@@ -280,6 +280,10 @@ class ZooKeeper:
         found = ((name, self.sessions.get(name)) for name in names)
         return [(name, each.renewal, each.timeout_ms) for name, each in found if each is not None]
 
+    def renews(self, command: Command) -> bool:
+        """Return whether `command` only keeps a session alive, or opens one for reading."""
+        return command[0] in (b"ALIVE", b"ATTACH", b"OPEN")
+
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that ends a session, unless it was renewed again or has ended."""
         session = self.sessions.get(name)

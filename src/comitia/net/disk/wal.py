@@ -251,6 +251,11 @@ class Wal:
         return self.segment << 40 | self.end
 
     @property
+    def free_bytes(self) -> int:
+        """Return the room that is left in the present segment."""
+        return self._size - self.end
+
+    @property
     def used_bytes(self) -> int:
         """Return the approximate size of all frames on disk."""
         return sum([*self._sizes.values()]) - self._size + self.end

@@ -45,7 +45,7 @@ from comitia.machines.zookeeper.records import (
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.net.journal import Journal
 from comitia.serve.zookeeper import watches, words
-from comitia.serve.zookeeper.renewals import PATIENCE, RENEW_AFTER, SPEAK_FOR
+from comitia.serve.zookeeper.renewals import PATIENCE, renew_after_s, speak_for_s
 from comitia.serve.zookeeper.requests import LOCAL, unknown
 from comitia.service.backend import nobody
 from comitia.service.connection import NOTED, UNREAD, Connection
@@ -85,9 +85,9 @@ class Client(Connection):
     # With all these in its dictionary, each object would need a table of their names.
     __slots__ = (
         "_asked_s", "_attachment", "_awaited", "_confirmed", "_first", "_frames", "_leaving",
-        "_out", "_owed", "_renewed_s", "_requests", "_serial", "_size", "_speaks_until_s",
-        "_timer", "admitted", "credentials", "door", "identities", "received", "sent", "session",
-        "timeout_s", "told",
+        "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
+        "_speaks_until_s", "_timer", "admitted", "credentials", "door", "identities", "received",
+        "sent", "session", "timeout_s", "told",
     )  # fmt: skip
 
     def __init__(self, door: Door) -> None:
@@ -114,7 +114,7 @@ class Client(Connection):
         self._size = 0  # of `_out`
         self._owed = False  # `_out` contains a reply
         self._attachment = self._serial = 0  # see `SENDER`
-        self._renewed_s = self._speaks_until_s = 0.0  # see `renewals`
+        self._renewed_s = self._renew_s = self._speaks_until_s = 0.0  # see `renewals`
         self._leaving = False  # the client has asked to close its session
         self._timer: asyncio.TimerHandle | None = None
 
@@ -214,8 +214,8 @@ class Client(Connection):
 
     def renewed(self, asked_s: float) -> None:
         """The cluster has decided a renewal for which this member asked at `asked_s`."""
-        self._renewed_s = asked_s
-        self._speaks_until_s = max(self._speaks_until_s, asked_s + self.timeout_s * SPEAK_FOR)
+        self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
+        self._speaks_until_s = max(self._speaks_until_s, asked_s + speak_for_s(self.timeout_s))
         if self._out:
             self._settle()
             self.proceed()
@@ -236,7 +236,7 @@ class Client(Connection):
         if not self.session:
             self._begin(data)
             return
-        if self.last_s > self._renewed_s + self.timeout_s * RENEW_AFTER and self.admitted:
+        if self.last_s > self._renew_s and self.admitted:
             self.door.renewals.want(self, urgent=False)
         requests = self._frames.cut(data)
         if len(data) > NOTED or not requests:

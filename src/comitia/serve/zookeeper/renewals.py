@@ -1,15 +1,15 @@
 """Keeps the sessions of this member's clients alive, with one command for many of them.
 
-Let T be a session's timeout.  The cluster ends a session 9/8 T after its last renewal at the
-earliest (`comitia.service.leases`).  A client believes in its session until it has heard nothing
-for 2/3 T.  Two rules connect these times:
+Let T be a session's timeout, and S the spare time of `comitia.service.deadlines`: T/8, but a few
+seconds at most.  The cluster ends a session T + S after its last renewal at the earliest.  A client
+believes in its session until it has heard nothing for 2/3 T.  Two rules connect these times:
 
-- A member renews a session when it hears from the client and the last renewal is T/8 old.  So the
+- A member renews a session when it hears from the client and the last renewal is S old.  So the
   session lasts for T after the client's last word.
-- A member sends a client nothing unless it asked for a renewal less than 3/8 T ago, and the cluster
-  has decided that renewal.  So the client stops believing T/12 before another can take its locks,
-  even if the member is cut off and knows of nothing.  Idle clients send a ping every T/3, which
-  therefore waits for no renewal.
+- A member sends a client nothing unless it asked for a renewal less than (T + S)/3 ago, and the
+  cluster has decided that renewal.  So the client stops believing 2/3 S before another can take its
+  locks, even if the member is cut off and knows of nothing.  Idle clients send a ping every T/3,
+  which therefore waits for no renewal.
 """
 
 from __future__ import annotations
@@ -22,15 +22,23 @@ from typing import Final, Protocol
 
 from comitia.machines.reply import Reply
 from comitia.service.backend import Backend
-from comitia.service.leases import SPARE
+from comitia.service.deadlines import spare_ms
 from comitia.service.outcome import GivenUp
 
-RENEW_AFTER: Final = 1 / SPARE
-SPEAK_FOR: Final = 3 / 8
-GATHER: Final = 1 / 32
-"""A renewal that nothing waits for may wait for others, for this part of the timeout."""
+GATHER: Final = 1 / 4
+"""A renewal that nothing waits for may wait for others, for this part of the spare time."""
 PATIENCE, LEAST_PATIENCE_S = 1 / 4, 2.0
 """If a renewal takes longer, the member disconnects the client, which can still try another."""
+
+
+def renew_after_s(timeout_s: float) -> float:
+    """Return the age of the last renewal from which a word of the client causes another."""
+    return spare_ms(round(1000 * timeout_s)) / 1000
+
+
+def speak_for_s(timeout_s: float) -> float:
+    """Return how long a member may send a client anything after it has asked for a renewal."""
+    return (timeout_s + renew_after_s(timeout_s)) / 3
 
 
 class Renewed(Protocol):
@@ -61,7 +69,7 @@ class Renewals:
         if connection in self._under_way:
             return
         self._wanted[connection] = None
-        wait_s = 0.0 if urgent else connection.timeout_s * GATHER
+        wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * GATHER
         due_s = monotonic() + wait_s
         if self._timer is None or due_s < self._due_s:
             self.stop()
