@@ -42,10 +42,11 @@ def test_a_member_imports_the_protocol_only_when_a_client_comes():
     code = (
         "import sys; from comitia.protocols.raft import PROTOCOL;"
         "from comitia.serve.fronts import front_of; front_of(PROTOCOL)[1]();"
-        "print([m for m in sys.modules if m.startswith(('comitia.serve.etcd.', 'comitia.wire.h'))])"
+        "ours = ('comitia.serve.etcd.', 'comitia.wire.h');"
+        "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert said.stdout == "['comitia.serve.etcd.door']\n"
+    assert said.stdout == f"{[f'comitia.serve.etcd.{m}' for m in ('door', 'quota', 'report')]}\n"
 
 
 def test_a_malformed_call_gets_an_error_and_the_connection_goes_on(client):

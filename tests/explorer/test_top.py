@@ -8,6 +8,7 @@ from rich.console import Console
 
 from comitia.cli.top import shown, spark
 from comitia.explorer.watch import Change, Member, Picture
+from comitia.net.operators.services import Service
 
 
 def text_of(picture: Picture) -> str:
@@ -32,9 +33,14 @@ def test_a_cluster_is_shown_with_load_members_and_what_has_changed() -> None:
             notes=["n2: does not answer"],
             changes=[Change(at_ms=0, kind="leads", who=1, epoch=7)],
             rates=[(1, 0.0), (2, 1234.0)],
+            services=[
+                Service(name="etcd", addresses=[], figures={"keys": 1200}, totals={}, alarms={})
+            ],
+            service_rates={"etcd": {"requests": 40.0, "errors": 0.0}},
         )
     )
     assert "cluster demo · raft · DEGRADED · 0 may fail · 1,234 commands/s  " in text
+    assert "etcd  keys 1,200 · requests 40/s" in text
     assert "n2    down" in text
     assert "n2 does not answer [refused]" in text
     assert "! n2: does not answer" in text

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from comitia.explorer.watch import Change, Watch
 from comitia.net.operators.status import Peer, Status
 from comitia.net.operators.survey import Survey
+from comitia.net.reporting import Summary, Usage
 
 
 def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status:
@@ -123,3 +126,38 @@ def test_when_nobody_answers_the_last_picture_stays_and_says_so() -> None:
     watch.look(2000)
     assert "127.0.0.1:1" in watch.picture.unreachable
     assert len(watch.picture.members) == 3
+
+
+def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate() -> None:
+    def member(id: int, requests: int) -> Status:
+        totals = {"requests": requests}
+        summary = Summary(local={"clients": id}, stored={"keys": 10 - id}, totals=totals)
+        return said(id, services={"redis": summary, "closed": summary})
+
+    watch = Watch([])
+    watch.note(0, told(member(1, 100), member(2, 100), said(3)))
+    watch.note(2000, told(member(1, 160), member(2, 20), said(3)))
+    [service] = watch.picture.services
+    assert service.figures == {"clients": 3, "keys": 9}
+    assert service.addresses == [f"127.0.0.1:700{id}" for id in (1, 2, 3)]
+    assert watch.picture.service_rates["redis"] == {"requests": 40}
+
+
+def test_a_member_that_tells_its_feature_level_only_to_its_peers_is_named() -> None:
+    peers = [replace(peer(2), level=2), replace(peer(3), level=3)]
+    watch = Watch([])
+    watch.note(0, told(said(1, level=3, peers=peers), said(2), said(3, level=3)))
+    assert watch.picture.verdict == "HEALTHY"
+    [note] = watch.picture.notes
+    assert note.startswith("some members are below feature level 3 (n2: 2)")
+
+
+def test_a_quota_and_a_budget_are_named_before_they_refuse_anybody() -> None:
+    services = {"redis": Summary(stored={"size_bytes": 90, "quota_bytes": 100})}
+    budget = {"unread_replies_bytes": Usage(used=85, limit=100, refused=0)}
+    watch = Watch([])
+    watch.note(0, told(said(1, services=services), said(2, budget=budget), said(3)))
+    assert watch.picture.notes == [
+        "redis uses 90% of its quota: delete data, or raise it",
+        "n2: clients use 85% of its budget for unread replies",
+    ]

@@ -14,6 +14,8 @@ from comitia.explorer.lessons import LESSONS
 from comitia.explorer.page import FOLDER
 from comitia.explorer.session import Scenario, Session
 from comitia.net.operators.outlook import judge
+from comitia.net.reporting import Summary, Usage
+from comitia.serve.etcd.report import ADVICE
 
 
 def words(name: str) -> dict[str, str]:
@@ -51,7 +53,13 @@ def test_what_is_wrong_with_a_cluster_is_said_in_chinese() -> None:
         if key.startswith("trouble.")
     }
     late = {f"n{id}": 0 for id in (1, 2)} | {"n3": 7100}
-    found = [said(id, clocks=late, syncs={"n2": 900.0}, version=f"{id}") for id in (1, 2)]
+    services = {
+        "redis": Summary(stored={"size_bytes": 9, "quota_bytes": 10}),
+        "etcd": Summary(alarms=ADVICE),
+    }
+    budget = {"connections": Usage(used=9, limit=10, refused=0)}
+    more: dict[str, Any] = {"clocks": late, "services": services, "budget": budget}
+    found = [said(id, syncs={"n2": 900.0}, version=f"{id}", level=id, **more) for id in (1, 2)]
     notes = judge(told(*found).found, {3: "refused"}).notes
     assert len(notes) >= 3
     for note in notes:

@@ -9,6 +9,7 @@ import click
 
 from comitia.cli._nodes import node_option, output_option, statuses
 from comitia.net.operators.outlook import Outlook, extensions, judge
+from comitia.net.operators.services import Service, described
 from comitia.net.operators.status import Status
 
 
@@ -16,10 +17,10 @@ from comitia.net.operators.status import Status
 @node_option
 @output_option
 def command(nodes: tuple[str, ...], output: str) -> None:
-    """Show every node, and how many more may fail.
+    """Show every node and service, and how many nodes more may fail.
 
-    Exit code 0 when the cluster serves, and every member is up, admitted by the others, caught up
-    and has room on its disk; 1 otherwise.
+    Exit code 0 when the cluster serves, no service has an alarm, and every member is up, admitted
+    by the others, caught up and has room on its disk; 1 otherwise.
     """
     import msgspec
 
@@ -31,6 +32,7 @@ def command(nodes: tuple[str, ...], output: str) -> None:
             "verdict": outlook.verdict,
             "tolerates": max(0, outlook.tolerates),
             "nodes": [found[id] for id in sorted(found)],
+            "services": outlook.services,
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
             "troubles": {f"n{id}": reason for id, reason in sorted(outlook.troubles.items())},
         }
@@ -81,10 +83,21 @@ def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -
             ]
         )
     _print_aligned(rows)
+    _print_aligned([_service_row(service) for service in outlook.services])
     for line in extensions(found):
         click.echo(line)
     for note in outlook.notes:
         click.echo(f"! {note}")
+
+
+def _service_row(service: Service) -> list[str]:
+    counted = {name: count for name, count in service.totals.items() if count}
+    return [
+        _coloured("!", "yellow") if service.alarms else "",
+        service.name,
+        service.addresses[0] if service.addresses else "-",
+        " · ".join(described(service.figures | counted)),
+    ]
 
 
 def _print_aligned(rows: list[list[str]]) -> None:

@@ -22,7 +22,7 @@ BARS = " ▁▂▃▄▅▆▇█"
 @node_option
 @click.option("--once", is_flag=True, help="Show it for a second, and end: for scripts.")
 def command(nodes: tuple[str, ...], once: bool) -> None:
-    """Show the load, leader and members of a cluster, live.
+    """Show the load, leader, members and services of a cluster, live.
 
     `comitia dashboard` shows the same, and more, on a page.
     """
@@ -55,6 +55,8 @@ def shown(picture: Picture, height: int = 40) -> RenderableType:
     from rich.table import Table
     from rich.text import Text
 
+    from comitia.net.operators.services import described
+
     verdict = "NOBODY ANSWERS" if picture.unreachable else picture.verdict
     rates = [rate for _, rate in picture.rates]
     head = Text.assemble(
@@ -83,11 +85,19 @@ def shown(picture: Picture, height: int = 40) -> RenderableType:
             member.version,
             Text(member.trouble, "yellow"),
         )
-    room = max(height - len(picture.members) - len(picture.notes) - 5, 3)
+    services = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), show_header=False)
+    for service in picture.services:
+        growing = {k: v for k, v in picture.service_rates.get(service.name, {}).items() if v}
+        figures = [*described(service.figures), *described(growing, "/s")]
+        style = "yellow" if service.alarms else "bold"
+        services.add_row(Text(service.name, style), Text(" · ".join(figures)))
+    room = max(height - len(picture.members) - len(picture.services) - len(picture.notes) - 6, 3)
     return Group(
         head,
         Text(),
         table,
+        Text(),
+        services,
         *(Text(f"! {note}", "yellow") for note in picture.notes),
         Text(),
         *(Text(told(change), "dim") for change in reversed(picture.changes[-room:])),

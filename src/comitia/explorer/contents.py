@@ -1,25 +1,26 @@
-"""The contents of a cluster, read like any client: some of its keys, and holders of locks."""
+"""The contents of a cluster: some of its keys, and holders of locks.
+
+Redis is read like any client, with the user's permissions.  The other services give operators an
+excerpt: see `comitia.net.reporting`.
+"""
 
 from __future__ import annotations
 
 import re
-from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import hiredis
 import msgspec
 
+from comitia.net.operators.remote import call
 from comitia.net.peers.book import Address
+from comitia.net.reporting import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
 from comitia.serve.port_client import PortClient
 
 PATIENCE_S: Final = 3.0
-MOST: Final = 50
-"""The number of keys shown at a time."""
 LOOKS: Final = 20
 """How often another thousand keys are searched for some with the wanted prefix."""
-LENGTH: Final = 200
-"""The number of bytes shown of a string."""
 SIZES: Final = {
     b"string": b"STRLEN",
     b"list": b"LLEN",
@@ -30,36 +31,11 @@ SIZES: Final = {
 }
 
 
-class Key(msgspec.Struct, kw_only=True):
-    """A key in the form that the page shows."""
+class Contents(Excerpt, kw_only=True):
+    """The result of a search in Redis."""
 
-    name: str
-    type: str
-    size: int
-    """The bytes of a string, or the number of elements."""
-    ttl_ms: int = -1
-    text: str = ""
-    """The beginning of a string."""
-
-
-class Held(msgspec.Struct, kw_only=True):
-    """A lock, a leadership or a semaphore."""
-
-    name: str
-    size: int
-    waiters: int
-    holders: list[str]
-    tokens: list[int]
-
-
-class Contents(msgspec.Struct, kw_only=True):
-    """The result of a search."""
-
-    keys: list[Key] = []
-    more: bool = False
-    """Whether there are more keys than these, or may be."""
-    held: list[Held] = []
-    error: str = ""
+    services: dict[str, Excerpt] = msgspec.field(default_factory=dict)
+    """The results of the other services, by name."""
 
 
 class Asking:
@@ -98,6 +74,24 @@ async def contents(
     return Contents(error=error)
 
 
+def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
+    """Return the excerpts of `services` from the first of the HTTP addresses that gives them."""
+    error = "no node answers"
+    for at in nodes:
+        try:
+            code, said = call("POST", at, "/excerpts", {"prefix": prefix}, PATIENCE_S)
+            if code == 200:
+                found = msgspec.convert(said, dict[str, Excerpt])
+                return {name: found[name] for name in services if name in found}
+        except (OSError, msgspec.ValidationError) as failure:
+            error = f"{at}: {failure}"
+            continue
+        error = said.get("error", str(code))
+        if code != 404:  # a node of an earlier version; all others refuse alike
+            break
+    return {name: Excerpt(error=error) for name in services}
+
+
 async def _looked(client: Asking, prefix: bytes) -> Contents:
     pattern = re.sub(rb"([*?\[\]\\])", rb"\\\1", prefix) + b"*"
     names: list[bytes] = []
@@ -129,11 +123,11 @@ async def _keys(client: Asking, names: Sequence[bytes]) -> list[Key]:
     starts = dict(zip(strings, found, strict=True))
     return [
         Key(
-            name=_text(name),
+            name=text_of(name),
             type=kind.decode(),
             size=size if isinstance(size, int) else 0,
             ttl_ms=ttl if isinstance(ttl, int) else -1,
-            text=_beginning(start) if isinstance(start := starts.get(name), bytes) else "",
+            text=beginning(start) if isinstance(start := starts.get(name), bytes) else "",
         )
         for name, kind, ttl, size in zip(names, types, ttls, sizes, strict=True)
         if isinstance(kind, bytes) and kind != b"none"  # its time came meanwhile
@@ -150,23 +144,12 @@ async def _held(client: Asking) -> list[Held]:
         return []  # no log, or some member does not know of locks yet
     return [
         Held(
-            name=_text(name),
+            name=text_of(name),
             size=size,
             waiters=waiters,
-            holders=[_text(title) for _, _, title in holders],
+            holders=[text_of(title) for _, _, title in holders],
             tokens=[number for number, _, _ in holders],
         )
         for name, size, waiters, holders in places
         if holders or waiters
     ]
-
-
-def _beginning(data: bytes) -> str:
-    """Return a text without an incomplete character at its end."""
-    if len(data) < LENGTH:
-        return _text(data)
-    return getincrementaldecoder("utf-8")("backslashreplace").decode(data)
-
-
-def _text(data: bytes) -> str:
-    return data.decode("utf-8", "backslashreplace")

@@ -19,10 +19,10 @@ from starlette.responses import HTMLResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from comitia import __version__, protocols
-from comitia.explorer.contents import contents
+from comitia.explorer.contents import contents, excerpts
 from comitia.explorer.page import described, page
 from comitia.explorer.server import LOOPBACK, body, server
-from comitia.explorer.watch import WATCHED_S, Watch, redis_of
+from comitia.explorer.watch import WATCHED_S, Watch, http_of, redis_of
 from comitia.net.operators.answers import answer, deny
 from comitia.net.operators.remote import entry
 
@@ -112,8 +112,14 @@ class Dashboard:
         asked = await body(request, Wanted)
         if isinstance(asked, Response):
             return asked
-        addresses = [self._redis] if self._redis else redis_of(self.watch.picture)
-        return answer(await contents(addresses, asked.prefix, self.watch.asks))
+        picture = self.watch.picture
+        addresses = [self._redis] if self._redis else redis_of(picture)
+        found = await contents(addresses, asked.prefix, self.watch.asks)
+        stores = [each.name for each in picture.services if "keys" in each.figures]
+        if others := [name for name in stores if name != "redis"]:
+            nodes = http_of(picture)
+            found.services = await run_in_threadpool(excerpts, nodes, others, asked.prefix)
+        return answer(found)
 
     async def act(self, request: Request) -> Response:
         """Break a node, if that is allowed."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from threading import Event, Thread
 from typing import Final
@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from comitia.net.operators.outlook import Outlook, judge
+from comitia.net.operators.services import Service
 from comitia.net.operators.status import Status
 from comitia.net.operators.survey import Survey, survey
 
@@ -44,6 +45,7 @@ class Member(msgspec.Struct, kw_only=True):
     log_bytes: int = 0
     version: str = ""
     redis: str = ""
+    http: str = ""
     trouble: str = ""
 
 
@@ -78,6 +80,9 @@ class Picture(msgspec.Struct, kw_only=True):
     """The newest last."""
     rates: list[tuple[int, float]] = []
     """Commands of clients per second, by time in ms."""
+    services: list[Service] = []
+    service_rates: dict[str, dict[str, float]] = {}
+    """By service: how fast each of its totals has grown since the look before, per second."""
 
 
 class Watch:
@@ -139,12 +144,14 @@ class Watch:
     def note(self, now_ms: int, told: Survey) -> None:
         """Make the next picture from the statuses `told` by the nodes."""
         outlook = judge(told.found, told.failed)
+        service_rates = {}
         if self._before is not None:
             before_ms, before, was = self._before
             self._changes += _changes(now_ms, was, outlook)
             if now_ms > before_ms:
                 answered = self._of_clients(_answered(before.found, told.found))
                 self._rates.append((now_ms, round(1000 * answered / (now_ms - before_ms), 1)))
+                service_rates = _rates(before.found, told.found, now_ms - before_ms)
         else:
             self._changes += _leads(now_ms, outlook)
         self._before = now_ms, told, outlook
@@ -162,6 +169,8 @@ class Watch:
             notes=outlook.notes,
             changes=list(self._changes),
             rates=list(self._rates),
+            services=outlook.services,
+            service_rates=service_rates,
         )
 
 
@@ -173,6 +182,22 @@ def _answered(before: dict[int, Status], now: dict[int, Status]) -> int:
         for id, status in now.items()
         if (was := before.get(id)) is not None
     )
+
+
+def _rates(
+    before: dict[int, Status], now: dict[int, Status], span_ms: int
+) -> dict[str, dict[str, float]]:
+    """Return the growth per second of each service's totals, on the nodes that told both."""
+    grown: dict[str, Counter[str]] = {}
+    for id in before.keys() & now.keys():
+        for service in before[id].services.keys() & now[id].services.keys():
+            was, counts = before[id].services[service].totals, grown.setdefault(service, Counter())
+            for name, total in now[id].services[service].totals.items():
+                counts[name] += total - earlier if (earlier := was.get(name, 0)) <= total else total
+    return {
+        service: {name: round(1000 * count / span_ms, 1) for name, count in counts.items()}
+        for service, counts in grown.items()
+    }
 
 
 def _leads(now_ms: int, outlook: Outlook) -> list[Change]:
@@ -241,6 +266,7 @@ def _members(told: Survey, outlook: Outlook) -> list[Member]:
                 log_bytes=status.log_bytes,
                 version=status.version,
                 redis=status.doors.get("redis", ""),
+                http=told.where.get(id, ""),
                 trouble=trouble or status.outside or "",
             )
         )
@@ -262,3 +288,10 @@ def redis_of(picture: Picture) -> Sequence[str]:
     up = [member for member in picture.members if member.redis]
     up.sort(key=lambda member: member.id != picture.leader)
     return [member.redis for member in up]
+
+
+def http_of(picture: Picture) -> Sequence[str]:
+    """Return the HTTP addresses of the members that answer, the leader's first."""
+    up = [member for member in picture.members if member.http]
+    up.sort(key=lambda member: member.id != picture.leader)
+    return [member.http for member in up]

@@ -9,13 +9,15 @@ turn, or on slow disks between turns.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Protocol
 
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.net.intake import Intake
 from comitia.net.peers.book import Address
 from comitia.net.peers.report import Memory
+from comitia.net.reporting import Reporter, Usage
 
 
 class Application:
@@ -28,10 +30,14 @@ class Application:
 
     memory: Memory | None = None
     """What peers are told about this node's memory."""
+    reporters: Mapping[str, Reporter] = MappingProxyType({})
+    """The services that operators see, by name, while clients are served."""
 
     def __init__(self, intake: Intake | None = None) -> None:
         self.intake = intake or Intake()
         """The commands that clients have under way: they tell the host when a turn should wait."""
+        self.budget_usage: Callable[[], Mapping[str, Usage]] = dict
+        """Returns what clients hold of each resource that they share, for operators."""
 
     @property
     def knows(self) -> int:

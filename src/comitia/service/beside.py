@@ -11,6 +11,7 @@ from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
 from comitia.net.config import Config
 from comitia.net.intake import Intake
+from comitia.net.reporting import Summary
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
 from comitia.service.quota import Quota
 from comitia.service.replicated import Service
@@ -89,6 +90,19 @@ class Beside:
     def outdated(self) -> bool:
         """Return whether commands are refused because some member lacks the machine."""
         return self._service.usable < self._needs
+
+    def report(self, summary: Summary, listens: bool) -> None:
+        """Add to `summary` what all such machines have: size, quota, and the wait for an upgrade.
+
+        That wait concerns nobody unless the front door `listens`.
+        """
+        summary.stored["size_bytes"] = self.quota.size
+        if self.quota.limit:
+            summary.stored["quota_bytes"] = self.quota.limit
+        if listens and self.outdated:
+            summary.alarms["OUTDATED"] = (
+                "its clients are refused until every member has a version that knows the service"
+            )
 
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, at once, however old it is.

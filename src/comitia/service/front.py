@@ -17,10 +17,12 @@ from typing import Protocol, TypeAlias
 from comitia.machines.machine import Leasing
 from comitia.net.application import Hosting
 from comitia.net.operators.guesses import Guesses
+from comitia.net.reporting import Reporter, Usage
 from comitia.service.backend import Served
 from comitia.service.budget import Budget
 from comitia.service.leases import Leases
 from comitia.service.outcome import GivenUp
+from comitia.service.port import Port
 from comitia.service.quota import Quotas
 from comitia.service.recall import Recall
 from comitia.service.replicated import Service
@@ -134,6 +136,21 @@ class Front:
             door.attend(host)
         for door, at in self._each(listen):
             await door.open(host, at)
+        self.application.reporters = self.reporters()
+        self.application.budget_usage = self._budget_usage
+
+    def reporters(self) -> dict[str, Reporter]:
+        """Return the services that operators see: all doors, since closed ones may have data."""
+        return {name: door for name, door in self.doors.items() if isinstance(door, Reporter)}
+
+    def _budget_usage(self) -> dict[str, Usage]:
+        files = self.budget.files
+        rejected = sum(door.rejected for door in self.doors.values() if isinstance(door, Port))
+        found = {"connections": Usage(used=files.used, limit=files.limit, refused=rejected)}
+        for pool in (self.budget.unfinished, self.budget.unread):
+            name = f"{pool.what.replace(' ', '_')}_bytes"
+            found[name] = Usage(used=pool.size, limit=pool.limit, refused=pool.disconnected)
+        return found
 
     async def _catch_up(self) -> None:
         """Wait until this member has applied everything that was decided before it started.
@@ -150,6 +167,7 @@ class Front:
 
     async def close(self) -> None:
         """Disconnect every client."""
+        self.application.reporters, self.application.budget_usage = {}, dict
         if self._recall is not None:
             self._recall.stop()
         if self.quotas is not None:

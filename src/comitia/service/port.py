@@ -14,6 +14,7 @@ from comitia.net.application import Hosting
 from comitia.net.entrance import Entrance
 from comitia.net.intake import Intake
 from comitia.net.journal import Journal
+from comitia.net.reporting import Reporter, Summary
 from comitia.service.budget import Budget
 from comitia.service.connection import LINGER_S, Connection
 
@@ -32,7 +33,7 @@ ANSWER_S = 5.0
 log = Journal("comitia")
 
 
-class Port(Generic[C]):
+class Port(Reporter, Generic[C]):
     """Accepts clients; each front door derives its own, with connections of its kind."""
 
     full = b""
@@ -52,6 +53,8 @@ class Port(Generic[C]):
         self.strangers: dict[int, C] = {}
         """Clients that have yet to authenticate: they go first when others need the room."""
         self.accepted = self.rejected = 0
+        self.failures = 0
+        """The number of requests that the cluster could not serve; each front door counts them."""
         self.port = 0
         self.since_s = time.monotonic()
         self._stalled: dict[int, C] = {}
@@ -63,6 +66,10 @@ class Port(Generic[C]):
     def connection(self) -> C:
         """Return the connection object for a newly connected client."""
         raise NotImplementedError
+
+    def summary(self) -> Summary:
+        totals = {"failures": self.failures, "rejected_clients": self.rejected}
+        return Summary(local={"clients": len(self.connections)}, totals=totals)
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Clients speak TLS from the start; if it is `optional`, they may also connect without."""

@@ -69,7 +69,7 @@ async function act(node, what) {
 
 const count = number => new Intl.NumberFormat(language(), { maximumFractionDigits: number < 10 ? 1 : 0 }).format(number)
 const ms = value => (value === null || value === undefined ? '–' : `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`)
-const bytes = value => (value < 1 << 20 ? `${Math.round(value / 1024)} kB` : `${count(value / (1 << 20))} MB`)
+const bytes = value => (value < 1 << 20 ? `${count(value / 1024)} kB` : value < 1 << 30 ? `${count(value / (1 << 20))} MB` : `${count(value / (1 << 30))} GB`)
 const clock = at => new Date(at).toLocaleTimeString(language(), { hour12: false })
 const left = at => (at < 0 ? '' : at < 120_000 ? `${Math.ceil(at / 1000)} s` : at < 7_200_000 ? `${Math.round(at / 60_000)} min` : `${Math.round(at / 3_600_000)} h`)
 
@@ -120,7 +120,7 @@ const told = change => (['note', 'over'].includes(change.kind) ? trouble(change.
 
 function Members() {
   const { members, leader, led } = it.now
-  const heads = ['node', 'role', ...(led ? ['lag', 'network'] : []), 'disk', 'log', 'clients', 'version']
+  const heads = ['node', 'role', ...(led ? ['lag', 'network'] : []), 'disk', 'log', 'version']
   return html`<${Card} name="members" title=${say('cluster.members')}><div class="scroll"><table>
     <thead><tr>${heads.map(head => html`<th scope="col" title=${say(`cluster.${head}.long`)}>${say(`cluster.${head}`)}</th>`)}</tr></thead>
     <tbody>${members.map(member => html`<tr class=${member.trouble ? 'care' : ''}>
@@ -128,8 +128,24 @@ function Members() {
       ${!member.up ? html`<td colspan=${heads.length - 1}>${member.trouble ? trouble(member.trouble) : say('down')}</td>` : html`
         <td><span class="role" style=${member.id === leader ? `background:${era(member.epoch)};color:${ink(member.epoch)}` : ''}>${role(member.role)}</span></td>
         ${led && html`<td>${member.lag ? count(member.lag) : '–'}</td><td>${ms(member.rtt_ms)}</td>`}
-        <td>${ms(member.sync_ms)}</td><td>${bytes(member.log_bytes)}</td><td>${member.redis || '–'}</td><td>${member.version}</td>`}
+        <td>${ms(member.sync_ms)}</td><td>${bytes(member.log_bytes)}</td><td>${member.version}</td>`}
     </tr>`)}</tbody></table></div><//>`
+}
+
+/** A service or a figure that this page has no word for is shown by the name that its node gives. */
+const named = (kind, name) => (known(`cluster.${kind}.${name}`) ? say(`cluster.${kind}.${name}`) : name.replace(/_bytes$/, '').replaceAll('_', ' '))
+
+function Services() {
+  const { services, service_rates: rates } = it.now
+  const figure = (name, text) => html`<div><dt>${named('figure', name)}</dt><dd>${text}</dd></div>`
+  const amount = (name, value) => (name.endsWith('_bytes') ? bytes(value) : count(value))
+  return services.length > 0 && html`<section class="cards services">${services.map(service => html`
+    <${Card} name="service" title=${named('service', service.name)} aside=${Object.keys(service.alarms).map(alarm => html`<b class="alarm">${alarm}</b>`)}>
+      <p class="quiet addresses" title=${say('cluster.addresses')}>${service.addresses.map(at => html`<span>${at} </span>`)}</p>
+      <dl>${Object.entries(service.figures).map(([name, value]) => figure(name, amount(name, value)))}
+        ${Object.entries(service.totals).filter(([name, total]) => total > 0 || name === 'requests')
+          .map(([name]) => figure(name, `${amount(name, rates[service.name]?.[name] ?? 0)}/s`))}</dl>
+    <//>`)}</section>`
 }
 
 function Happened() {
@@ -138,23 +154,33 @@ function Happened() {
     <ol>${changes.map(change => html`<li class=${change.kind}><time>${clock(change.at_ms)}</time><span>${change.kind === 'over' ? html`${icon('ok')}<del>${told(change)}</del>` : told(change)}</span></li>`)}</ol><//>`
 }
 
+/** What each service has shown, by its name. */
+const excerpts = () => (it.contents ? Object.entries({ redis: it.contents, ...it.contents.services }) : [])
+
 function Keys() {
-  const found = it.contents
+  const all = excerpts()
+  const keys = all.flatMap(([service, found]) => found.keys.map(key => ({ ...key, service })))
+  const failed = all.filter(([, found]) => found.error)
   const type = event => { it.prefix = event.target.value; lookInside() }
   return html`<${Card} name="keys" title=${say('cluster.keys')} aside=${html`<input type="search" placeholder=${say('cluster.prefix')} aria-label=${say('cluster.prefix')} value=${it.prefix} onInput=${type} />`}>
-    ${found?.error ? html`<p class="quiet">${found.error}</p>` : !found ? '' : found.keys.length === 0 ? html`<p class="quiet">${say('cluster.no.keys')}</p>` : html`
-      <div class="scroll"><table><tbody>${found.keys.map(key => html`<tr>
+    ${keys.length === 0 ? failed.length < all.length && html`<p class="quiet">${say('cluster.no.keys')}</p>` : html`
+      <div class="scroll"><table><tbody>${keys.map(key => html`<tr>
+        ${all.length > 1 && html`<td class="quiet">${named('service', key.service)}</td>`}
         <th scope="row">${key.name}</th>
         <td class="value">${key.type === 'string' ? key.text : html`<i>${say(`cluster.type.${key.type}`, { size: count(key.size) })}</i>`}</td>
-        <td class="quiet">${left(key.ttl_ms)}</td></tr>`)}</tbody></table></div>
-      ${found.more && html`<p class="quiet">${say('cluster.more')}</p>`}`}
+        <td class="quiet">${left(key.ttl_ms)}</td></tr>`)}</tbody></table></div>`}
+    ${all.some(([, found]) => found.more) && html`<p class="quiet">${say('cluster.more')}</p>`}
+    ${failed.map(([service, found]) => html`<p class="quiet">${named('service', service)}: ${trouble(found.error)}</p>`)}
   <//>`
 }
 
 function Held() {
-  const held = it.contents?.held ?? []
+  const all = excerpts()
+  const held = all.flatMap(([service, found]) => found.held.map(place => ({ ...place, service })))
+  const hidden = all.some(([, found]) => found.error)
   return html`<${Card} name="held" title=${say('cluster.locks')}>
-    ${held.length === 0 ? html`<p class="quiet">${say('cluster.no.locks')}</p>` : html`<div class="scroll"><table><tbody>${held.map(place => html`<tr>
+    ${held.length === 0 ? html`<p class="quiet">${say(hidden ? 'cluster.no.visible.locks' : 'cluster.no.locks')}</p>` : html`<div class="scroll"><table><tbody>${held.map(place => html`<tr>
+      ${all.length > 1 && html`<td class="quiet">${place.service === 'redis' ? 'Comitia' : named('service', place.service)}</td>`}
       <th scope="row">${place.name}</th><td>${place.holders.map((holder, n) => html`<div>${holder} <small title=${say('cluster.token')}>${place.tokens[n]}</small></div>`)}</td>
       <td class="quiet">${place.waiters > 0 && say('cluster.waiting', { count: place.waiters })}</td></tr>`)}</tbody></table></div>`}
   <//>`
@@ -200,6 +226,7 @@ function App() {
         ${it.menu && html`<${Deeds} />`}
       </section>
       <${Curve} />
+      <${Services} />
       <section class="cards cluster"><${Members} /><${Happened} /><${Keys} /><${Held} /></section>
     </main>`}
     ${it.notice && html`<p class="notice" role="alert">${it.notice}</p>`}`

@@ -189,6 +189,11 @@ class Coordination:
         return self._state.time_ms
 
     @property
+    def counts(self) -> tuple[int, int]:
+        """The numbers of sessions and of places."""
+        return len(self._state.sessions), len(self._state.places)
+
+    @property
     def used(self) -> bool:
         """Does this machine differ from a new one?"""
         return bool(self._state.last or self.facts())

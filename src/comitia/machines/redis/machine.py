@@ -7,6 +7,7 @@ from functools import partial
 from operator import itemgetter
 
 from comitia.extension import Packed
+from comitia.machines.coordination import Coordination
 from comitia.machines.machine import OnReplies
 from comitia.machines.redis.arguments import Refusal
 from comitia.machines.redis.command import LEVEL, Command, Function
@@ -244,6 +245,11 @@ class Redis:
         }
 
     # -- sessions of `comitia.machines.coordination`: see `Leasing` --
+
+    @property
+    def coordination(self) -> Coordination:
+        """Return the machine of the sessions and locks, which the caller may only read."""
+        return self._databases.coordination
 
     def renewed(self) -> Sequence[tuple[bytes, int, int]]:
         """Return each session that began or was renewed since the last call."""

@@ -86,6 +86,12 @@ class Profiling(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     seconds: Annotated[float, msgspec.Meta(gt=0, le=60)] = 5
 
 
+class Search(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /excerpts`."""
+
+    prefix: str = ""
+
+
 class Api:
     """The routes of one node."""
 
@@ -116,6 +122,7 @@ class Api:
                 Route("/status", self.status),
                 Route("/events", self.happened),
                 Route("/digest", self.digest),
+                Route("/excerpts", self.excerpts, methods=["POST"]),
                 Route("/log", self.log, methods=["POST"]),
                 Route("/profile", self.profile, methods=["POST"]),
                 Route("/members", self.members, methods=["POST"]),
@@ -183,6 +190,21 @@ class Api:
             return answer({"stacks": await asyncio.to_thread(profiled, asked.seconds)})
         finally:
             self._profiling = False
+
+    async def excerpts(self, request: Request) -> Response:
+        """Return some keys and locks of each service, from this member's copy."""
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        body = await sent(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        try:
+            prefix = msgspec.json.decode(body, type=Search).prefix.encode()
+        except msgspec.MsgspecError as error:
+            return deny(400, str(error))
+        reporters = self._host.application.reporters
+        found = {name: reporter.excerpt(prefix) for name, reporter in reporters.items()}
+        return answer({name: excerpt for name, excerpt in found.items() if excerpt is not None})
 
     async def digest(self, request: Request) -> Response:
         """Return a digest that replicas share when they have applied up to the same slot.

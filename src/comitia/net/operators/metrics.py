@@ -1,6 +1,7 @@
 """Metrics for Prometheus, read from a host on request: nothing is counted twice.
 
 Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
+Each service adds its figures, and its original's names: see `comitia.net.reporting`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from prometheus_client.core import (
 from comitia import __version__
 from comitia.net.durations import BOUNDS_S, Durations
 from comitia.net.host import Host
+from comitia.net.memory import memory_limit
 from comitia.net.operators.health import health
 from comitia.net.operators.status import unready
 
@@ -41,6 +43,7 @@ class Metrics:
         """Yield the present metrics."""
         host = self._host
         view, storage, links, snapshots = host.view, host.storage, host.links, host.compaction
+        intake = host.application.intake
         led = float(view.leader is not None)
         leads = float(view.leader == host.id)
         for name, text, value in (
@@ -66,6 +69,9 @@ class Metrics:
             ("comitia_wal_used_bytes", "Size of the write-ahead log", storage.wal.used_bytes),
             ("comitia_sync_in_thread", "Whether a thread does the syncs", float(storage.slow)),
             ("comitia_peers_connected", "Peers that can be sent to", len(links.connected)),
+            ("comitia_feature_level", "Feature level of this version", host.application.knows),
+            ("comitia_memory_limit_bytes", "Memory that the process may use", memory_limit()),
+            ("comitia_commands_in_flight", "Commands that await replies", intake.commands),
             ("etcd_server_has_leader", "As comitia_has_leader", led),
             ("etcd_server_is_leader", "As comitia_is_leader", leads),
         ):
@@ -73,11 +79,7 @@ class Metrics:
         for name, text, value in (
             ("comitia_turns", "Turns of the event loop with input", host.turns),
             ("comitia_leader_changes", "Leaders seen", host.leader_changes),
-            (
-                "comitia_commands",
-                "Commands of clients that were answered",
-                host.application.intake.total,
-            ),
+            ("comitia_commands", "Commands of clients that were answered", intake.total),
             (
                 "comitia_hand_overs",
                 "Times this node led and handed over because of its disk",
@@ -104,8 +106,46 @@ class Metrics:
         version.add_metric([__version__], 1.0)
         yield version
         yield from self._by_peer()
+        yield from self._by_service()
+        yield from self._by_resource()
         for name in ("comitia_wal_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"):
             yield histogram(name, "Time to make a record durable", storage.syncs)
+
+    def _by_service(self) -> Iterator[Metric]:
+        families: dict[str, GaugeMetricFamily | CounterMetricFamily] = {}
+        alarms = GaugeMetricFamily(
+            "comitia_service_alarm", "1 for each alarm that is raised", labels=["service", "alarm"]
+        )
+        for service, reporter in self._host.application.reporters.items():
+            summary = reporter.summary()
+            for figures, kind, scope in (
+                (summary.local, GaugeMetricFamily, "at this member"),
+                (summary.stored, GaugeMetricFamily, "in the cluster"),
+                (summary.totals, CounterMetricFamily, "since this member started"),
+            ):
+                for name, value in figures.items():
+                    if name not in families:
+                        text = f"{name.replace('_', ' ').capitalize()} {scope}"
+                        families[name] = kind(f"comitia_service_{name}", text, labels=["service"])
+                    families[name].add_metric([service], value)
+            for name in summary.alarms:
+                alarms.add_metric([service, name], 1)
+            yield from reporter.metrics()
+        yield from families.values()
+        yield alarms
+
+    def _by_resource(self) -> Iterator[Metric]:
+        labels = ["resource"]
+        used = GaugeMetricFamily("comitia_budget_used", "What clients hold", labels=labels)
+        limit = GaugeMetricFamily("comitia_budget_limit", "What clients may hold", labels=labels)
+        refused = CounterMetricFamily(
+            "comitia_budget_refused", "Clients refused or disconnected at the limit", labels=labels
+        )
+        for name, usage in self._host.application.budget_usage().items():
+            used.add_metric([name], usage.used)
+            limit.add_metric([name], usage.limit)
+            refused.add_metric([name], usage.refused)
+        yield from (used, limit, refused)
 
     def _by_peer(self) -> Iterator[Metric]:
         links = self._host.links

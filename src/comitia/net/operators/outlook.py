@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from comitia.kernel.clock import AGREE_MS, agreement
 from comitia.net.operators.health import silent, spare
+from comitia.net.operators.services import Service, services
 from comitia.net.operators.status import Status
 
 SLOW_MS = 50.0
 """A disk is slow if at least one in ten syncs takes longer."""
+NEARLY = 0.8
+"""Operators are warned when this part of a limit is used."""
 
 
 @dataclass(frozen=True)
@@ -30,22 +33,28 @@ class Outlook:
     """Advice about nodes that run beside this cluster on the data from which it was made."""
     notes: list[str]
     """One line for each node that needs attention."""
+    services: list[Service] = field(default_factory=list)
+
+    @property
+    def alarmed(self) -> bool:
+        """Return whether some service has an alarm."""
+        return any(service.alarms for service in self.services)
 
     @property
     def verdict(self) -> str:
         """Return the verdict in capitals; HEALTHY only if one more member may fail."""
         if not self.serves:
             return "NOT SERVING"
-        if self.troubles:
+        if self.troubles or self.alarmed:
             return "DEGRADED"
         return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
 
     @property
     def fine(self) -> bool:
         """Return whether the cluster serves, every member is up, admitted, caught up and has room,
-        and no other cluster serves the same data.
+        no service has an alarm, and no other cluster serves the same data.
         """
-        return self.serves and not self.troubles and not self.revenants
+        return self.serves and not (self.troubles or self.alarmed or self.revenants)
 
 
 def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
@@ -59,18 +68,32 @@ def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
     if lookout.tolerates is not None:
         tolerates = min(tolerates, lookout.tolerates)
     revenants = sorted({each for status in found.values() for each in status.revenants})
+    served = services(found, lookout)
     notes = [
+        *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),
         *_strangers(members, troubles, found),
         *_warnings(lookout, troubles, found),
+        *_budgets(found),
         *revenants,
         *different_versions(found),
+        *different_levels(found, members),
         *slow_disks(lookout.syncs),
         *wrong_clocks(lookout.clocks, lookout.voters),
         *_unreached(members, troubles, failed),
     ]
     serves = _serves(lookout, found)
-    return Outlook(lookout, members, troubles, tolerates, serves, revenants, notes)
+    return Outlook(lookout, members, troubles, tolerates, serves, revenants, notes, served)
+
+
+def _alarms(served: Iterable[Service]) -> Iterator[str]:
+    """Yield the alarms of the services, and the quotas that will soon raise one."""
+    for service in served:
+        for name, advice in service.alarms.items():
+            yield f"{service.name} has the alarm {name}: {advice}"
+        size, quota = (service.figures.get(name, 0) for name in ("size_bytes", "quota_bytes"))
+        if not service.alarms and 0 < NEARLY * quota < size:
+            yield f"{service.name} uses {size / quota:.0%} of its quota: delete data, or raise it"
 
 
 def _serves(lookout: Status, found: Mapping[int, Status]) -> bool:
@@ -163,6 +186,15 @@ def _warnings(
             yield peer.passwords
 
 
+def _budgets(found: Mapping[int, Status]) -> Iterator[str]:
+    """Yield the resources of which clients hold nearly as much as they may."""
+    for id, status in sorted(found.items()):
+        for name, usage in status.budget.items():
+            if usage.used > NEARLY * usage.limit:
+                what = name.removesuffix("_bytes").replace("_", " ")
+                yield f"n{id}: clients use {usage.used / usage.limit:.0%} of its budget for {what}"
+
+
 def extensions(found: Mapping[int, Status]) -> list[str]:
     """Return which nodes use the extension in C, and why the others do not."""
     nodes: dict[str, list[str]] = {}
@@ -181,6 +213,21 @@ def different_versions(found: Mapping[int, Status]) -> list[str]:
         return []
     who = "; ".join(f"{', '.join(ids)}: {version}" for version, ids in running.items())
     return [f"versions differ ({who}): upgrade all to the newest, one after the other"]
+
+
+def different_levels(found: Mapping[int, Status], members: Collection[int]) -> list[str]:
+    """Report the members with a lower feature level: their versions may have the same name."""
+    # A member of an earlier version tells only its peers.
+    levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}
+    levels |= {id: status.level for id, status in found.items() if status.level is not None}
+    highest = max(levels.values(), default=0)
+    lower = [f"n{id}: {levels[id]}" for id in members if levels.get(id, highest) < highest]
+    if not lower:
+        return []
+    return [
+        f"some members are below feature level {highest} ({', '.join(lower)}): "
+        "new features wait until they are upgraded"
+    ]
 
 
 def slow_disks(syncs: Mapping[str, float]) -> list[str]:

@@ -13,6 +13,7 @@ from comitia.kernel import Replica
 from comitia.net.operators.health import health, outside
 from comitia.net.operators.passwords import difference
 from comitia.net.peers.certificates import ending
+from comitia.net.reporting import Summary, Usage
 
 if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
     from comitia.net.host import Host
@@ -40,6 +41,8 @@ class Peer(msgspec.Struct, kw_only=True):
     """Advice about its certificate, if that has expired or soon will."""
     passwords: str | None = None
     """Advice if its clients need another password than those of this node."""
+    level: int | None = None
+    """The feature level of its version, if it has reported one."""
 
 
 class Status(msgspec.Struct, kw_only=True):
@@ -101,6 +104,12 @@ class Status(msgspec.Struct, kw_only=True):
     """Advice about nodes that run on the data from which this cluster was made."""
     extension: str = ""
     """Whether the node uses the extension in C, or why not; empty from an earlier version."""
+    level: int | None = None
+    """The feature level of its version; None from an earlier version."""
+    services: dict[str, Summary] = {}
+    """The figures and alarms of each service, by name."""
+    budget: dict[str, Usage] = {}
+    """What clients hold of each resource that they share."""
 
 
 def status(host: Host, doors: dict[str, str]) -> Status:
@@ -139,6 +148,7 @@ def status(host: Host, doors: dict[str, str]) -> Status:
                 committed=said.committed if (said := links.reports.get(place.id)) else None,
                 certificate=ending(said.certified_s) if said and said.certified_s else None,
                 passwords=_passwords(host, place.id),
+                level=said.knows if said else None,
             )
             for place in links.book.places
             if place.id != host.id and not place.gone
@@ -157,6 +167,9 @@ def status(host: Host, doors: dict[str, str]) -> Status:
         free=1 + max(host.id, *_numbers(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
+        budget=dict(host.application.budget_usage()),
+        level=host.application.knows,
+        services={name: each.summary() for name, each in host.application.reporters.items()},
         tolerates=members.tolerates,
         commands=host.application.intake.total,
         revenants=tuple(reason for reason, at_s in links.revenants.items() if at_s > heard_s),

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.machine import Etcd
 from comitia.net.application import Hosting
 from comitia.net.host import Host
+from comitia.net.reporting import Excerpt, Summary
+from comitia.serve.etcd import report
 from comitia.serve.etcd.quota import NoSpace
 from comitia.service.beside import Beside
 from comitia.service.port import Port
 
 if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
     from comitia.serve.etcd.connection import Client
     from comitia.serve.etcd.services import Services
 
@@ -46,6 +51,20 @@ class EtcdDoor(Port["Client"]):
         if self._services is None:
             self._services = Services(self)
         return Client(self._services)
+
+    @property
+    def watches(self) -> int:
+        """Return the number of watches of this member's clients."""
+        return 0 if self._services is None else self._services.watches.count
+
+    def summary(self) -> Summary:
+        return report.complete(super().summary(), self)
+
+    def metrics(self) -> Iterable[Metric]:
+        return report.metrics(self) if self.port else ()
+
+    def excerpt(self, prefix: bytes) -> Excerpt:
+        return report.excerpt(self, prefix)
 
     async def close(self) -> None:
         await super().close()

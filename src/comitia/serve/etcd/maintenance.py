@@ -79,8 +79,8 @@ class Maintenance:
         return self._response("MemberListResponse", {"members": members})
 
     async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
-        view, machine = self._host.view, self._services.machine
-        size = machine.store.size + 1  # tools divide by it
+        view = self._host.view
+        size = self._services.backend.quota.size + 1  # tools divide by it
         raised = alarms(self._services.door)
         troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
         status = {

@@ -176,12 +176,14 @@ class Stream:
                 self._next_id += 1
             watch.id, self._next_id = self._next_id, self._next_id + 1
         self.watches[watch.id] = watch
+        self._watches.count += 1
         self.send(watch.id, _CREATED)
         self._watches.add(watch)
 
     def cancel(self, watch: Watch, fields: bytes = b"") -> None:
         """End one watch, and tell the client."""
         del self.watches[watch.id]
+        self._watches.count -= 1
         self._watches.discard(watch)
         self.send(watch.id, _CANCELED + fields)
         self._watches.tell_progress()
@@ -195,6 +197,7 @@ class Stream:
     def _close(self) -> None:
         for watch in self.watches.values():
             self._watches.discard(watch)
+        self._watches.count -= len(self.watches)
         self.watches.clear()
         self._watches.asking.pop(self, None)
 
@@ -206,6 +209,8 @@ class Watches:
         self.services = services
         self.asking: dict[Stream, None] = {}
         """The streams whose request for progress waits until their watches are current."""
+        self.count = 0
+        """The number of watches, for operators."""
         self.current = Index()
         self._behind: dict[Watch, None] = {}  # except those whose calls are congested
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`

@@ -328,6 +328,7 @@ class Connection(connection.Connection):
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
         """Some of `replies` report abandoned commands: send them once the client waits."""
+        self.door.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
             self._refusing = Refusing(behind)
             self.intake = self._refusing.intake

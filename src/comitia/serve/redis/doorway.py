@@ -11,6 +11,8 @@ from comitia import extension
 from comitia.machines.redis.command import CommandTable
 from comitia.machines.redis.databases import COUNT
 from comitia.net.application import Hosting
+from comitia.net.reporting import Summary
+from comitia.serve.redis import report
 from comitia.serve.redis.access import Access, plain
 from comitia.serve.redis.bounds import Bounds
 from comitia.serve.redis.copies import Tracking
@@ -96,6 +98,9 @@ class Doorway(Port["Connection"]):
             self.bounds.stop()
         await super().close()
 
+    def summary(self) -> Summary:
+        return report.complete(super().summary(), self)
+
     def refuse_more(self, tight: bool) -> None:
         """Begin or stop refusing the commands that need memory."""
         if tight != self.tight:
@@ -150,6 +155,6 @@ class Doorway(Port["Connection"]):
 
     @property
     def keys(self) -> int:
-        """Return how many keys this member stores."""
-        told = self.backend.stored().values()
+        """Return how many keys this member stores in the databases of Redis."""
+        told = [each for name, each in self.backend.stored().items() if name.startswith("db")]
         return sum(int(each.split(",")[0].removeprefix("keys=")) for each in told)

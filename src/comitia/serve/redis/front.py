@@ -7,8 +7,10 @@ from typing import Literal
 from comitia.machines.redis import Redis, graves
 from comitia.machines.redis.databases import COUNT
 from comitia.net.config import TIMEOUT_MS
+from comitia.net.reporting import Reporter
 from comitia.serve.redis.bounds import Bounds
 from comitia.serve.redis.door import Door
+from comitia.serve.redis.report import Locks
 from comitia.serve.redis.telling import databases_of
 from comitia.service.front import Front
 from comitia.service.leaderless import Leaderless, Registers
@@ -41,6 +43,12 @@ class RedisFront(Front):
     def of_registers(cls, registers: Registers, timeout_ms: int = TIMEOUT_MS) -> RedisFront:
         """Return the front of registers without leader and log."""
         return cls(Leaderless(registers, timeout_ms))
+
+    def reporters(self) -> dict[str, Reporter]:
+        found, service = super().reporters(), self.application
+        if isinstance(service, Service) and databases_of(service).coordination.timed:
+            found["locks"] = Locks(databases_of(service), service.measures)
+        return found
 
     def protect(self, *passwords: str) -> None:
         """Clients need one of these passwords, until ACL changes it."""

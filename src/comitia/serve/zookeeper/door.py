@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from hashlib import blake2b
 from time import monotonic
@@ -17,6 +17,8 @@ from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, Ch
 from comitia.net.application import Hosting
 from comitia.net.journal import Journal
 from comitia.net.operators.guesses import Guessing
+from comitia.net.reporting import Excerpt, Summary
+from comitia.serve.zookeeper import report
 from comitia.serve.zookeeper.ensemble import Ensemble
 from comitia.serve.zookeeper.missed import History
 from comitia.serve.zookeeper.quota import write_when_full
@@ -29,6 +31,8 @@ from comitia.service.port import Port
 from comitia.wire import jute
 
 if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
     from comitia.serve.zookeeper.connection import Client
 
 COMPLAIN_S: Final = 10.0
@@ -127,6 +131,7 @@ class Door(Port["Client"]):
 
     def refused(self, why: NotExecuted) -> None:
         """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
+        self.failures += 1
         if not why.reason.passes:
             self._complain(why.text)
 
@@ -134,6 +139,17 @@ class Door(Port["Client"]):
         if monotonic() > self._complained_s + COMPLAIN_S:
             self._complained_s = monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
+
+    # -- for operators --
+
+    def summary(self) -> Summary:
+        return report.complete(super().summary(), self)
+
+    def metrics(self) -> Iterable[Metric]:
+        return report.metrics(self) if self.port else ()
+
+    def excerpt(self, prefix: bytes) -> Excerpt:
+        return report.excerpt(self.machine.tree, prefix)
 
     # -- changes --
 

@@ -60,7 +60,8 @@ def _mode(door: Door) -> str:
     return "leader" if door.backend.leads else "follower"
 
 
-def _figures(door: Door) -> dict[str, object]:
+def figures(door: Door) -> dict[str, object]:
+    """Return the figures of `mntr`, without the prefix of their names."""
     assert door.host is not None
     tree, clients = door.machine.tree, door.connections.values()
     least_ms, mean_ms, most_ms = door.latency.in_ms()
@@ -103,21 +104,21 @@ def _followers(host: Host) -> dict[str, int]:
 
 
 def _mntr(door: Door) -> Iterator[str]:
-    return (f"zk_{name}\t{value}" for name, value in _figures(door).items())
+    return (f"zk_{name}\t{value}" for name, value in figures(door).items())
 
 
 def _srvr(door: Door, clients: Iterable[str] = ()) -> Iterator[str]:
-    figures = _figures(door)
+    found = figures(door)
     yield f"Zookeeper version: {VERSION}"
     yield from clients
     yield "Latency min/avg/max: {}/{}/{}".format(*door.latency.in_ms())
-    yield f"Received: {figures['packets_received']}"
-    yield f"Sent: {figures['packets_sent']}"
-    yield f"Connections: {figures['num_alive_connections']}"
-    yield f"Outstanding: {figures['outstanding_requests']}"
+    yield f"Received: {found['packets_received']}"
+    yield f"Sent: {found['packets_sent']}"
+    yield f"Connections: {found['num_alive_connections']}"
+    yield f"Outstanding: {found['outstanding_requests']}"
     yield f"Zxid: {door.machine.tree.zxid:#x}"
-    yield f"Mode: {figures['server_state']}"
-    yield f"Node count: {figures['znode_count']}"
+    yield f"Mode: {found['server_state']}"
+    yield f"Node count: {found['znode_count']}"
 
 
 def _client(client: Client, brief: bool) -> str:

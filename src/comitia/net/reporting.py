@@ -1,0 +1,127 @@
+"""How a service tells operators about itself.
+
+Status, top, the dashboard, the metrics and the alerts know no service by name: they show whatever
+a `Reporter` returns.  It is asked between two turns of the member, at any rate, so it must answer
+in a time that does not grow with the stored data.
+"""
+
+from __future__ import annotations
+
+from codecs import getincrementaldecoder
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+MOST: Final = 50
+"""The number of keys, and of locks, in an excerpt."""
+LENGTH: Final = 200
+"""The number of bytes shown of a value."""
+EXAMINED: Final = 5000
+"""The most entries that a service examines for the keys of an excerpt, and for its locks."""
+
+
+class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """The figures of one service on one member.
+
+    A figure may have any name that suits a metric; one that ends in `_bytes` is a size.  The alerts
+    watch `size_bytes` against `quota_bytes`, and `failures` against `requests`.
+    """
+
+    port: str = ""
+    """The name of the port at which its clients connect, if that is not the service's own."""
+    local: dict[str, int] = {}
+    """What this member's clients have now, such as `clients` and `watches`."""
+    stored: dict[str, int] = {}
+    """What all members keep alike, such as `keys`, `sessions` and `leases`."""
+    totals: dict[str, int] = {}
+    """Counts since this member started.  `errors` are requests that were wrong or whose condition
+    did not hold; `failures` are those that the cluster could not serve.
+    """
+    alarms: dict[str, str] = {}
+    """The conditions that make the service refuse requests, by name, with advice."""
+
+
+class Usage(msgspec.Struct, kw_only=True):
+    """One resource that the clients of all services on a member share."""
+
+    used: int
+    limit: int
+    refused: int
+    """How many clients were refused or disconnected at the limit, since the member started."""
+
+
+class Key(msgspec.Struct, kw_only=True):
+    """A key in the form that the dashboard shows."""
+
+    name: str
+    type: str
+    """string, a type of Redis, or private for a value that the operator may not read."""
+    size: int
+    """The bytes of a string, or the number of elements."""
+    ttl_ms: int = -1
+    text: str = ""
+    """The beginning of a string."""
+
+
+class Held(msgspec.Struct, kw_only=True):
+    """A lock, a leadership or a semaphore."""
+
+    name: str
+    size: int
+    waiters: int
+    holders: list[str]
+    tokens: list[int]
+
+
+class Excerpt(msgspec.Struct, kw_only=True):
+    """Some of the data of a service."""
+
+    keys: list[Key] = []
+    more: bool = False
+    """Whether there are more keys than these, or may be."""
+    held: list[Held] = []
+    error: str = ""
+    """Why nothing is shown."""
+
+
+class Reporter:
+    """A service as operators see it; a subclass overrides the methods that it needs."""
+
+    def summary(self) -> Summary:
+        """Return the present figures and alarms; anybody may see them."""
+        return Summary()
+
+    def metrics(self) -> Iterable[Metric]:
+        """Return metrics under the names of the system that the service replaces."""
+        return ()
+
+    def excerpt(self, prefix: bytes) -> Excerpt | None:
+        """Return keys that begin with `prefix`, and locks, for an operator; None to show nothing.
+
+        In a cluster without a password everybody is an operator, so the service must leave out
+        what its own access control hides.
+        """
+        return None
+
+
+def string_key(name: bytes, value: bytes, ttl_ms: int = -1) -> Key:
+    """Return a key whose value is a string."""
+    return Key(
+        name=text_of(name), type="string", size=len(value), ttl_ms=ttl_ms, text=beginning(value)
+    )
+
+
+def beginning(data: bytes) -> str:
+    """Return the first `LENGTH` bytes as a text, without an incomplete character at its end."""
+    if len(data) < LENGTH:
+        return text_of(data)
+    return getincrementaldecoder("utf-8")("backslashreplace").decode(data[:LENGTH])
+
+
+def text_of(data: bytes) -> str:
+    """Return any bytes as a text."""
+    return data.decode("utf-8", "backslashreplace")

@@ -1,0 +1,203 @@
+"""What status, metrics and the dashboard learn of every service of a member."""
+
+from __future__ import annotations
+
+import pytest
+import redis
+from click.testing import CliRunner
+from etcd_stage import PATIENCE_S, Stage, until
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
+from kazoo.security import make_digest_acl
+from prometheus_client.parser import text_string_to_metric_families
+
+from comitia.cli.status import command as status_command
+from comitia.explorer.contents import excerpts
+from comitia.net.operators.metrics import Metrics
+from comitia.net.operators.remote import entry, status_of
+from comitia.net.ports import free_ports
+from comitia.net.reporting import MOST, Reporter, Summary
+from comitia.service.beside import Beside
+
+
+def staged(folder, **settings):
+    zookeeper = f"127.0.0.1:{free_ports(1)[0]}"
+    return Stage(folder, zookeeper=zookeeper, options={"election_timeout_ms": 50}, **settings)
+
+
+@pytest.fixture(autouse=True)
+def patient_looks(monkeypatch):
+    monkeypatch.setattr("comitia.explorer.contents.PATIENCE_S", PATIENCE_S)
+
+
+@pytest.fixture
+def stage(tmp_path):
+    """A cluster of one with every port."""
+    with staged(tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def kazoo(stage):
+    client = KazooClient(stage.members[1].config.zookeeper, timeout=PATIENCE_S)
+    client.start(PATIENCE_S)
+    yield client
+    client.stop()
+    client.close()
+
+
+def summary(stage, service):
+    return status_of(stage.members[1].config.http, PATIENCE_S).services[service]
+
+
+def shown(stage, service, prefix=""):
+    return excerpts([stage.members[1].config.http], [service], prefix)[service]
+
+
+def status(stage):
+    return CliRunner().invoke(status_command, ["--node", stage.members[1].config.http])
+
+
+def metrics(stage):
+    """Return the samples by their names followed by the values of their labels."""
+    text = stage.inside(Metrics(stage.members[1].host).text).decode()
+    families = list(text_string_to_metric_families(text))
+    assert len({family.name for family in families}) == len(families)
+    samples = [sample for family in families for sample in family.samples]
+    return {" ".join((s.name, *map(s.labels.get, sorted(s.labels)))): s.value for s in samples}
+
+
+def test_each_service_reports_its_own_clients_data_and_requests(stage, client, kazoo):
+    client.call("LeaseGrant", ID=1, TTL=600)
+    client.put(b"a", lease=1)
+    watch = client.watch(b"a")
+    kazoo.create("/a", ephemeral=True)
+    kazoo.get("/a", watch=print)
+    with pytest.raises(NoNodeError):
+        kazoo.get("/none")
+    with redis.Redis.from_url(f"redis://{stage.members[1].config.redis}") as other:
+        other.mset({"a": "x", "b": "y"})
+        with pytest.raises(redis.ResponseError):
+            other.incr("a")
+        other.execute_command("COORDINATION.DO", "OPEN", "session", 600_000, "title")
+        found = metrics(stage)
+    expected = {
+        "clients": {"redis": 1, "zookeeper": 1, "etcd": 1},
+        "keys": {"redis": 2, "zookeeper": 5, "etcd": 1},
+        "watches": {"zookeeper": 1, "etcd": 1},
+        "sessions": {"zookeeper": 1, "locks": 1},
+        "leases": {"etcd": 1},
+        "requests_total": {"locks": 1},
+        "failures_total": {"redis": 0, "zookeeper": 0, "etcd": 0},
+    }
+    for figure, values in expected.items():
+        assert {name: found[f"comitia_service_{figure} {name}"] for name in values} == values
+    assert found["comitia_service_errors_total redis"] >= 1
+    assert found["etcd_debugging_mvcc_keys_total"] == found["watch_count"] == 1
+    assert found["comitia_budget_used connections"] == 3
+    watch.cancel()
+    until(lambda: summary(stage, "etcd").local["watches"] == 0)
+
+
+def test_a_service_that_no_tool_knows_is_shown_by_all(stage):
+    class Tables(Reporter):
+        def summary(self):
+            alarms = {"STUCK": "end the transaction"}
+            stored, totals = {"tables": 1200, "index_bytes": 3 << 20}, {"rollbacks": 7}
+            return Summary(port="redis", stored=stored, totals=totals, alarms=alarms)
+
+    stage.members[1].host.application.reporters["sql"] = Tables()
+    assert "tables 1,200 · index 3.0 MiB · rollbacks 7" in status(stage).output
+    found = metrics(stage)
+    assert found["comitia_service_tables sql"] == 1200
+    assert found["comitia_service_rollbacks_total sql"] == 7
+    assert found["comitia_service_alarm STUCK sql"] == 1
+
+
+def test_status_names_an_alarm_and_fails_until_it_is_disarmed(stage, client):
+    client.call("Alarm", action=1, memberID=1, alarm=1)
+    result = status(stage)
+    assert result.exit_code == 1 and "DEGRADED" in result.output
+    assert "! etcd has the alarm NOSPACE: puts are refused" in result.output
+    client.call("Alarm", action=2, memberID=1, alarm=1)
+    assert status(stage).exit_code == 0
+
+
+def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
+    tmp_path, monkeypatch
+):
+    with Stage(tmp_path, options={"election_timeout_ms": 50}) as stage:
+        monkeypatch.setattr(Beside, "outdated", True)
+        output = status(stage).output
+    assert "etcd has the alarm OUTDATED" in output and "zookeeper" not in output
+
+
+def test_an_excerpt_of_etcd_has_the_keys_with_a_prefix_and_the_holders_of_locks(stage, client):
+    for lease in (0x2A, 0x1B):
+        client.call("LeaseGrant", ID=lease, TTL=600)
+        client.put(b"jobs/%x" % lease, lease=lease)
+    for number in range(MOST + 1):
+        client.put(b"many/%d" % number, b"\xff" + "长".encode() * 100)
+    found = shown(stage, "etcd", "jobs/")
+    assert ([key.name for key in found.keys], found.more) == (["jobs/1b", "jobs/2a"], False)
+    [lock] = found.held
+    assert (lock.name, lock.holders, lock.tokens, lock.waiters) == ("jobs", ["2a"], [2], 1)
+    found = shown(stage, "etcd", "many")
+    assert (len(found.keys), found.more) == (MOST, True)
+    assert (found.keys[0].size, found.keys[0].text) == (301, "\\xff" + "长" * 66)
+
+
+def test_the_users_of_etcd_hide_its_data_in_a_cluster_without_a_password(stage, client):
+    client.put(b"secret")
+    client.call("UserAdd", name="root", password="word")
+    client.call("UserGrantRole", user="root", role="root")
+    client.call("AuthEnable")
+    found = shown(stage, "etcd")
+    assert found.keys == [] and "authentication is enabled" in found.error
+
+
+def test_only_an_operator_gets_excerpts_of_a_cluster_with_a_password(tmp_path, monkeypatch):
+    (tmp_path / "password").write_text("correct-horse")
+    with staged(tmp_path, password_file=str(tmp_path / "password")) as stage:
+        assert "needs the password" in shown(stage, "zookeeper", "/zoo").error
+        monkeypatch.setattr(entry, "password", "correct-horse")
+        assert shown(stage, "zookeeper", "/zoo").keys[0].name == "/zookeeper"
+        assert shown(stage, "etcd").error == ""
+
+
+def test_an_excerpt_of_zookeeper_shows_what_its_acls_let_anyone_read(stage, kazoo):
+    private = [make_digest_acl("app", "word", all=True)]
+    kazoo.add_auth("digest", "app:word")
+    kazoo.create("/open/child", b"value", makepath=True)
+    kazoo.create("/private", b"secret", acl=private)
+    kazoo.create("/private/child", b"secret")
+    assert kazoo.Lock("/private/lock", "secret").acquire()
+    kazoo.set_acls("/private/lock", private)
+    assert kazoo.Lock("/open/lock", "first").acquire()
+    kazoo.create("/open/lock/a__lock__", b"second", ephemeral=True, sequence=True)
+    found = shown(stage, "zookeeper")
+    assert "secret" not in repr(found)
+    assert [(key.name, key.type) for key in found.keys if "lock" not in key.name] == [
+        ("/open", "string"),
+        ("/open/child", "string"),
+        ("/private", "private"),
+    ]
+    assert [(lock.name, lock.holders, lock.waiters) for lock in found.held] == [
+        ("/open/lock", ["first"], 1)
+    ]
+    assert [key.text for key in shown(stage, "zookeeper", "/open/ch").keys] == ["value"]
+    assert shown(stage, "zookeeper", "/private/").keys == []
+
+
+def test_a_full_quota_is_an_alarm_of_its_service_alone(tmp_path):
+    with staged(tmp_path, etcd_quota_bytes=1 << 20) as stage:
+        client = stage.client()
+        client.put(b"a", bytes(900_000))
+        assert "! etcd uses 8" in status(stage).output
+        client.put(b"a", bytes(900_000))  # the history counts
+        client.refusal("Put", key=b"b")
+        assert [*summary(stage, "etcd").alarms, *summary(stage, "zookeeper").alarms] == ["NOSPACE"]
+        found = metrics(stage)
+        assert found["etcd_server_quota_backend_bytes"] == 1 << 20
+        assert found["etcd_mvcc_db_total_size_in_bytes"] > 1_800_000
+        assert client.call("Status")["dbSize"] > 1_800_000
