@@ -65,6 +65,9 @@ TOO_LARGE = _etcd(Code.INVALID_ARGUMENT, "request is too large")
 COMPACTED = _etcd(Code.OUT_OF_RANGE, "mvcc: required revision has been compacted")
 FUTURE_REVISION = _etcd(Code.OUT_OF_RANGE, "mvcc: required revision is a future revision")
 NO_SPACE = _etcd(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
+RESPONSE_TOO_LARGE = Status(
+    Code.RESOURCE_EXHAUSTED, "grpc: the response exceeds 2 GiB: set a limit"
+)
 TOO_MANY_REQUESTS = _etcd(Code.RESOURCE_EXHAUSTED, "too many requests")
 
 LEASE_NOT_FOUND = _etcd(Code.NOT_FOUND, "requested lease not found")

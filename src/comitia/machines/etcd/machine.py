@@ -2,8 +2,8 @@
 
 A command has three words: its name, the client's credentials (`users.py`), and the request as a
 MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
-its header.  The reply to a long RANGE also has its first records and the number of missing ones,
-which the door fetches page by page.
+its header.  The reply to a long RANGE also has its first records and the number of missing ones;
+the door serves such reads in slices (`reads.py`).
 """
 
 from __future__ import annotations
@@ -18,12 +18,13 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
-from comitia.machines.etcd import errors, ranges, requests, transactions
+from comitia.machines.etcd import errors, ranges, reads, requests, transactions
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.leases import Lease, Leases
 from comitia.machines.etcd.loading import NOT_EMPTY, Loading
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.etcd.retention import Retention
+from comitia.machines.etcd.slices import finish
 from comitia.machines.etcd.store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
 from comitia.machines.machine import Command, Millis, OnReplies
@@ -140,8 +141,10 @@ class Etcd:
             if store.pending:
                 events = store.commit()
                 self._changes.append((store.revision, events))
-                if len(events) > 1:  # `apply` frees only enough for commands with one event
-                    store.free(2 * min(len(events), PAGE))
+                # `apply` frees only enough for commands with one event.  Each put pays for its
+                # record and for its deletion, and a command has fewer puts than bytes.
+                if len(events) > 1:
+                    store.free(3 * min(len(events), len(encoded)))
             if type(response) is bytes:
                 replies.append((store.revision, response))
             else:
@@ -179,7 +182,7 @@ class Etcd:
             store.check(request.revision)
         elif len(found := store.live.get(key, b"")) < LONG:
             return found and b"\x12%b%b\x20\x01" % (varint(len(found)), found)  # kvs and count
-        records, missing, last = ranges.select(store, request, PAGE)
+        records, missing, last = finish(ranges.select(store, request, store.revision, PAGE))
         if missing or sum(map(len, records)) > LONG:
             return last, records, missing
         return listed(2, records) + last
@@ -188,6 +191,7 @@ class Etcd:
         transactions.validate_put(request)
         if rights := self.rights(credentials):
             self._permit(rights, request)
+            self._permit_lease(rights, request.lease)
         if self.alarms:
             self._require_space()
         if request.lease or request.ignore_value or request.ignore_lease:
@@ -201,11 +205,20 @@ class Etcd:
             self._permit(rights, request)
         return transactions.delete(self.store, request)
 
-    def _txn(self, credentials: bytes, request: requests.Txn) -> bytes:
+    def admit(self, credentials: bytes, request: requests.Txn) -> None:
+        """Raise Refused if a transaction is wrong, or needs a right that its client lacks."""
         transactions.validate(request)
         if rights := self.rights(credentials):
+            leases = set()
             for part in transactions.parts(request):
                 self._permit(rights, part)
+                if type(part) is requests.Put:
+                    leases.add(part.lease)
+            for lease in leases:
+                self._permit_lease(rights, lease)
+
+    def _txn(self, credentials: bytes, request: requests.Txn) -> bytes:
+        self.admit(credentials, request)
         if self.alarms and any(type(p) is requests.Put for p in transactions.parts(request)):
             self._require_space()
         plan = transactions.plan(self.store, self.leases.held, request)
@@ -222,13 +235,10 @@ class Etcd:
             rights.require(READ, part.key, end)
         if isinstance(part, requests.Put | requests.Delete):
             rights.require(WRITE, part.key, end)
-        if isinstance(part, requests.Put):
-            self._permit_lease(rights, WRITE, part.lease)
 
-    def _permit_lease(self, rights: Rights | None, access: int, lease: int) -> None:
+    def _permit_lease(self, rights: Rights | None, lease: int) -> None:
         if rights is not None:
-            for key in self.store.attached.get(lease, ()):
-                rights.require(access, key)
+            rights.require_each(WRITE, self.store.attached.get(lease, ()))
 
     def _compact(self, credentials: bytes, request: requests.Compact) -> bytes:
         self.rights(credentials)
@@ -255,7 +265,7 @@ class Etcd:
         return number(2, request.ID) + number(3, self.leases.renew(request.ID))
 
     def _revoke(self, credentials: bytes, request: requests.Lease) -> bytes:
-        self._permit_lease(self.rights(credentials), WRITE, request.ID)
+        self._permit_lease(self.rights(credentials), request.ID)
         if request.ID not in self.leases.held:
             raise Refused(errors.LEASE_NOT_FOUND)
         self.leases.end(request.ID)
@@ -268,19 +278,10 @@ class Etcd:
         return self._revoke(credentials, request) if unrenewed else b""
 
     def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
-        """Return the response without the remaining time, and the name and time of the lease."""
-        rights, lease = self.rights(credentials), self.leases.held.get(request.ID)
-        if lease is None:
-            return number(2, request.ID) + number(3, -1)
-        response = number(2, request.ID) + number(4, lease.ttl_s)
-        if request.keys:
-            self._permit_lease(rights, READ, request.ID)
-            response += listed(5, sorted(self.store.attached.get(request.ID, ())))
-        return response, self.leases.name(request.ID), lease.ttl_s
+        return finish(reads.time_to_live(self, credentials, request))[1:]
 
     def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
-        self.rights(credentials)
-        return listed(2, [number(1, id) for id in sorted(self.leases.held)])
+        return finish(reads.leases(self, credentials))[1]
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
         """Return each lease that began or was renewed since the last call."""
@@ -473,7 +474,7 @@ def _change_users(how: Any, machine: Etcd, credentials: bytes, request: requests
 @cache
 def _commands(writing: bool = True) -> _Commands:
     """Return for each command the decoder of its request, and its function."""
-    reads: dict[bytes, tuple[type, _Execute]] = {
+    reading: dict[bytes, tuple[type, _Execute]] = {
         b"RANGE": (requests.Range, Etcd._range),
         b"READINGTXN": (requests.Txn, Etcd._reading_txn),
         b"TIMETOLIVE": (requests.Lease, Etcd._time_to_live),
@@ -514,5 +515,5 @@ def _commands(writing: bool = True) -> _Commands:
         writes[name] = requests.Auth, partial(_change_users, how)
     return {
         name: (msgspec.msgpack.Decoder(kind).decode, execute)
-        for name, (kind, execute) in (reads | writes if writing else reads).items()
+        for name, (kind, execute) in (reading | writes if writing else reading).items()
     }

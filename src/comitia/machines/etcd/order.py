@@ -32,6 +32,13 @@ class Order:
             map(runs[last].__getitem__, range(taken)),
         )
 
+    def backwards(self, begin: bytes, end: bytes | None) -> Iterator[bytes]:
+        """Yield the keys of `between`, the last one first."""
+        first, skipped, last, taken = self._span(begin, end)
+        for at in range(last, first - 1, -1):
+            part = slice(skipped if at == first else 0, taken if at == last else None)
+            yield from reversed(self._runs[at][part])
+
     def count(self, begin: bytes, end: bytes | None) -> int:
         """Return the number of keys from `begin` on and before `end`."""
         first, skipped, last, taken = self._span(begin, end)

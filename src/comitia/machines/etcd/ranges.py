@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import islice
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 from comitia.machines.etcd import errors
@@ -17,6 +17,7 @@ from comitia.machines.etcd.records import (
     without_value,
 )
 from comitia.machines.etcd.requests import Range
+from comitia.machines.etcd.slices import Sliced, gathered, in_order, pages_of
 from comitia.machines.etcd.store import Store
 from comitia.machines.varints import number
 
@@ -40,37 +41,52 @@ def validate(request: Range) -> None:
         raise Refused(errors.INVALID_SORT)
 
 
-def select(store: Store, request: Range, page: int = _NEVER) -> tuple[list[Record], int, bytes]:
+def select(
+    store: Store, request: Range, newest: int, page: int = _NEVER
+) -> Sliced[tuple[list[Record], int, bytes]]:
     """Return the records, the number that are still missing, and the last fields of the response.
 
-    Records are only missing beyond `page`, and are those that follow by key.
+    A request without a revision reads `newest`.  Records are only missing beyond `page`, and are
+    those that follow by key.
     """
-    key, end, revision = request.key, request.range_end, request.revision
-    count = store.count(key, end, revision) if end else len([*store.records(key, end, revision)])
+    key, end = request.key, request.range_end
+    revision = request.revision if request.revision > 0 else newest
+    pages: Callable[..., Iterable[list[Record]]]
+    if end:
+        count = yield from store.count_at(key, end, revision)
+        pages = partial(store.pages, key, end, revision)
+    else:
+        one = [record] if (record := store.at(key, revision)) else []
+        count, pages = len(one), lambda *_: (one,)
     if request.count_only:
         return [], 0, number(4, count)
     limit = request.limit if request.limit > 0 else _NEVER
-    records = store.records(key, end, revision)
+    descending, missing = request.sort_order == DESCEND, 0
     filtered = (
         request.min_mod_revision
         or request.max_mod_revision
         or request.min_create_revision
         or request.max_create_revision
     )
-    if filtered or request.sort_target or request.sort_order == DESCEND:
-        # Without an order or a filter, etcd sorts only the first keys.
-        found = list(
-            islice(records, count if filtered or request.sort_order else min(limit + 1, count))
-        )
+    if filtered or request.sort_target or descending:
+        most = min(limit + 1, count)
+        source = pages(descending and not request.sort_target, most)
         if filtered:
-            found = [each for each in found if _passes(request, each)]
-        found.sort(key=_TARGETS[request.sort_target], reverse=request.sort_order == DESCEND)
-        found, missing, more = found[:limit], 0, len(found) > limit
+            source = ([each for each in some if _passes(request, each)] for some in source)
+        elif not request.sort_order:  # without an order or a filter, etcd sorts only the first keys
+            source = pages_of((yield from gathered(source, most)))
+        if request.sort_target:
+            found = yield from in_order(source, _TARGETS[request.sort_target], descending, most)
+        else:
+            found = yield from gathered(source, most)
+        more = len(found) > limit
+        del found[limit:]
     else:
-        found = list(islice(records, min(limit, page, count)))
+        most = min(limit, page, count)
+        found = yield from gathered(pages(False, most), most)
         missing, more = min(limit, count) - len(found), count > limit
     if request.keys_only:
-        found = list(map(without_value, found))
+        found = yield from gathered([*map(without_value, some)] for some in pages_of(found))
     return found, missing, number(3, more) + number(4, count)
 
 

@@ -2,15 +2,14 @@
 
 A record is kept once, and found in two ways: by its key, for reads, and by its revision, for
 watches.  A compaction only moves a number; each member then frees the records by itself, a few at
-a time.  A snapshot needs no copy: it reads an old revision, and the store frees nothing meanwhile.
+a time.  Snapshots and long reads need no copy: they read an old revision, which the store keeps.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
-from heapq import merge
-from itertools import islice, repeat
+from collections.abc import Generator, Iterator
+from itertools import chain, islice, repeat
 from operator import itemgetter
 from weakref import WeakSet
 
@@ -51,8 +50,16 @@ def _footprint(records: list[Record]) -> int:
     return sum(map(len, records)) + OVERHEAD * len(records)
 
 
-def _between(keys: Order, begin: bytes, end: bytes) -> Iterator[bytes]:
-    return keys.between(begin, None if end == EVERYTHING else end)
+def _stop(begin: bytes, end: bytes) -> bytes | None:
+    """Return the end of a range as an `Order` takes it."""
+    return None if end == EVERYTHING else end or begin + b"\0"
+
+
+def _check(revision: int, compacted: int, newest: int) -> None:
+    if revision > newest:
+        raise Refused(errors.FUTURE_REVISION)
+    if 0 < revision < compacted:
+        raise Refused(errors.COMPACTED)
 
 
 class Store:
@@ -101,10 +108,7 @@ class Store:
 
     def check(self, revision: int) -> None:
         """Raise Refused unless `revision` can be read; zero and less mean the newest."""
-        if revision > self.revision:
-            raise Refused(errors.FUTURE_REVISION)
-        if 0 < revision < self.compacted:
-            raise Refused(errors.COMPACTED)
+        _check(revision, self.compacted, self.revision)
 
     def at(self, key: bytes, revision: int) -> Record | None:
         """Return the record of `key` at `revision`, if it existed then."""
@@ -116,37 +120,78 @@ class Store:
         place = bisect_right(older, revision, key=mod_of)
         return older[place - 1] if place and not is_deletion(older[place - 1]) else None
 
-    def records(self, begin: bytes, end: bytes, revision: int = 0) -> Iterator[Record]:
-        """Yield the records of a range by key; the store must not change meanwhile."""
-        newest = revision <= 0 or revision == self.shown
-        if not end:
-            found = self.live.get(begin) if newest else self.at(begin, revision)
-            return iter((found,) if found else ())
-        keys = _between(self._order, begin, end)
-        if newest:
-            return map(self.live.__getitem__, keys)
-        if any(_between(self._gone, begin, end)):
-            keys = merge(keys, _between(self._gone, begin, end))
-        return filter(None, map(self.at, keys, repeat(revision)))
+    def after(self, key: bytes, revision: int) -> Record | None:
+        """Return the first record of `key` that is newer than `revision`, even of a deletion."""
+        older = self._older.get(key, ())
+        if (place := bisect_right(older, revision, key=mod_of)) < len(older):
+            return older[place]
+        found = self.live.get(key)
+        return found if found is not None and mod_of(found) > revision else None
+
+    def key_pages(
+        self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
+    ) -> Iterator[list[bytes]]:
+        """Yield the keys that a range may have had at `revision` or since, in their order.
+
+        The store may change between two pages.  The first has `size` keys, if that is given.
+        """
+        stop, size = _stop(begin, end), min(size or PAGE, PAGE)
+        walk = Order.backwards if backwards else Order.between
+        while True:
+            keys = list(islice(walk(self._order, begin, stop), size))
+            if revision != self.shown and (gone := [*islice(walk(self._gone, begin, stop), size)]):
+                keys = sorted(keys + gone, reverse=backwards)[:size]
+            if keys:
+                yield keys
+            if len(keys) < size:
+                return
+            begin, stop = (begin, keys[-1]) if backwards else (keys[-1] + b"\0", stop)
+            size = min(2 * size, PAGE)
+
+    def pages(
+        self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
+    ) -> Iterator[list[Record]]:
+        """Yield the records of `key_pages` at `revision`; some pages may be empty."""
+        for keys in self.key_pages(begin, end, revision, backwards, size):
+            if revision == self.shown:
+                yield list(map(self.live.__getitem__, keys))
+            else:
+                yield list(filter(None, map(self.at, keys, repeat(revision))))
 
     def keys(self, begin: bytes, end: bytes) -> list[bytes]:
         """Return the keys that a range has now, in order."""
         if end:
-            return list(_between(self._order, begin, end))
+            return list(self._order.between(begin, _stop(begin, end)))
         return [begin] if begin in self.live else []
 
-    def count(self, begin: bytes, end: bytes, revision: int = 0) -> int:
-        """Return the number of keys in a range that has an end."""
-        count = self._order.count(begin, None if end == EVERYTHING else end)
-        if revision <= 0 or revision == self.shown:
+    def span(self, begin: bytes, end: bytes) -> int:
+        """Return the most keys that a read of a range looks at; members differ in this."""
+        return self.count(begin, end) + self._gone.count(begin, _stop(begin, end))
+
+    def count(self, begin: bytes, end: bytes) -> int:
+        """Return the number of keys that a range has now."""
+        return self._order.count(begin, _stop(begin, end))
+
+    def count_at(self, begin: bytes, end: bytes, revision: int) -> Generator[None, None, int]:
+        """Return the number of keys that a range had at `revision`; yield after each page."""
+        count, newest = self.count(begin, end), self.shown
+        if revision == newest:
             return count
-        if self.pending or count < self.revision - revision:
-            return sum(1 for _ in self.records(begin, end, revision))
+        if self.pending or self.span(begin, end) <= max(PAGE, newest - revision):
+            count = 0
+            for page in self.pages(begin, end, revision):
+                count += len(page)
+                yield
+            return count
         # A client that lists a large range page by page asks for a recent revision.
-        since = range(revision + 1, self.revision + 1)
-        for key in {key_of(each) for number in since for each in self.written_at(number)}:
-            if within(key, begin, end):
-                count += (self.at(key, revision) is not None) - (key in self.live)
+        since = chain.from_iterable(map(self.written_at, range(revision + 1, newest + 1)))
+        seen: set[bytes] = set()
+        for number, key in enumerate(map(key_of, since), 1):
+            if within(key, begin, end) and key not in seen:
+                seen.add(key)
+                count += (self.at(key, revision) is not None) - (self.at(key, newest) is not None)
+            if not number % PAGE:
+                yield
         return count
 
     def written_at(self, revision: int) -> tuple[Record, ...]:
@@ -252,9 +297,10 @@ class Store:
 
     def free(self, most: int = PAGE) -> bool:
         """Free the records of `most` compacted events; return whether there are more."""
-        unwanted = len(self._log) - (self.revision - self.floor)
-        if not unwanted or self._copies:
+        if len(self._log) == self.revision - self.floor:
             return False
+        floor = min([self.floor, *(copy.floor for copy in self._copies)])
+        unwanted = len(self._log) - (self.revision - floor)
         for _ in range(most):
             if not self._freeing:
                 if self._freed == unwanted:
@@ -262,24 +308,24 @@ class Store:
                 entry, self._log[self._freed] = self._log[self._freed], ()
                 self._freeing = list(entry) if isinstance(entry, tuple) else [entry]
                 self._freed += 1
-            self._trim(key_of(self._freeing.pop()))
+            self._trim(key_of(self._freeing.pop()), floor)
         if self._freeing or self._freed < unwanted:
             return True
         del self._log[:unwanted]
         self._freed = 0
         return False
 
-    def _trim(self, key: bytes) -> None:
+    def _trim(self, key: bytes, floor: int) -> None:
         """Drop the records of `key` that no revision from `floor` on shows."""
         older = self._older.get(key)
         if older is None:
             return
-        if mod_of(self.live.get(key) or older[-1]) <= self.floor:
+        if mod_of(self.live.get(key) or older[-1]) <= floor:
             self._offset -= _footprint(self._older.pop(key))
             if key not in self.live:
                 self._gone.remove(key)
                 self._offset -= KEY_COPIES * len(key)
-        elif place := bisect_right(older, self.floor, key=mod_of):
+        elif place := bisect_right(older, floor, key=mod_of):
             count = place if is_deletion(older[place - 1]) else place - 1
             self._offset -= _footprint(older[:count])
             del older[:count]
@@ -289,15 +335,10 @@ class Store:
     # -- snapshots --
 
     def copy(self) -> Copy:
-        """Return the present keys and history; nothing is freed while the result is in use."""
+        """Return the present keys and history, which are not freed while the result is in use."""
         made = Copy(self)
         self._copies.add(made)
         return made
-
-    def page(self, begin: bytes) -> list[bytes]:
-        """Return the next keys from `begin` on that exist, or have a history."""
-        live, gone = (_between(keys, begin, EVERYTHING) for keys in (self._order, self._gone))
-        return sorted([*islice(live, PAGE), *islice(gone, PAGE)])[:PAGE]
 
     def load(self, records: list[Record]) -> None:
         """Add keys that existed at `floor`."""
@@ -326,22 +367,38 @@ class Store:
 
 
 class Copy:
-    """A store at one moment, which can be read while the store changes."""
+    """A store at one moment, which can be read while the store changes.
+
+    Its use ends with a `with` block, or else with the last reference to it.
+    """
 
     def __init__(self, store: Store) -> None:
-        self._store, self.floor, self.revision = store, store.floor, store.revision
+        self.store, self.revision = store, store.revision
+        self.floor, self.compacted = store.floor, store.compacted
+
+    def __enter__(self) -> Copy:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.store._copies.discard(self)
+
+    def check(self, revision: int) -> None:
+        """Raise Refused unless `revision` could be read at that moment."""
+        _check(revision, self.compacted, self.revision)
+
+    def pages(self, revision: int) -> Iterator[list[Record]]:
+        """Yield the records of all keys at `revision`, by key; some pages may be empty."""
+        yield from self.store.pages(b"", EVERYTHING, revision)
 
     def keys(self, revision: int) -> Iterator[Record]:
         """Yield the records of all keys at `revision`, by key.
 
         An empty record stands for a page of keys that did not exist then: the reader may pause.
         """
-        store, begin = self._store, b""
-        while keys := store.page(begin):
-            yield from list(filter(None, map(store.at, keys, repeat(revision)))) or (b"",)
-            begin = keys[-1] + b"\0"
+        for page in self.pages(revision):
+            yield from page or (b"",)
 
     def history(self) -> Iterator[Record]:
         """Yield the records of all events after `floor`, in order."""
         for revision in range(self.floor + 1, self.revision + 1):
-            yield from self._store.written_at(revision)
+            yield from self.store.written_at(revision)

@@ -10,6 +10,7 @@ from comitia.machines.etcd import errors, ranges
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.records import Record, lease_of, listed, mod_of, numbers_of, value_of
 from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
+from comitia.machines.etcd.slices import Sliced, finish
 from comitia.machines.etcd.store import Store, within
 from comitia.machines.varints import delimited, number, varint
 
@@ -136,26 +137,31 @@ def plan(store: Store, leases: Container[int], request: Txn) -> Plan:
 
 def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
     """Return the plan, and add its steps at any depth to `steps`."""
-    holds = True
+    held = True
     for compare in request.compare:
-        holds = holds and _holds(store, compare)
+        if compare.range_end:
+            held = held and finish(holds(store, compare, store.revision))
+        else:
+            held = held and _compares(compare, store.live.get(compare.key))
     taken: list[Step | Plan] = []
-    for operation in request.success if holds else request.failure:
+    for operation in request.success if held else request.failure:
         if isinstance(step := operation.request, Txn):
             taken.append(_plan(store, step, steps))
         elif step is not None:
             taken.append(step)
             steps.append(step)
-    return holds, taken
+    return held, taken
 
 
-def _holds(store: Store, compare: Compare) -> bool:
-    if not compare.range_end:
-        return _compares(compare, store.live.get(compare.key))
-    records = list(store.records(compare.key, compare.range_end))
-    return (
-        all(_compares(compare, each) for each in records) if records else _compares(compare, None)
-    )
+def holds(store: Store, compare: Compare, revision: int) -> Sliced[bool]:
+    """Return whether a comparison holds for all keys of its range at `revision`."""
+    empty = True
+    for page in store.pages(compare.key, compare.range_end, revision):
+        if not all(_compares(compare, each) for each in page):
+            return False
+        empty = empty and not page
+        yield
+    return not empty or _compares(compare, None)
 
 
 def _compares(compare: Compare, record: Record | None) -> bool:
@@ -222,13 +228,18 @@ def execute(store: Store, made: Plan) -> bytes:
         if isinstance(step, Put):
             field, body = 2, put(store, step)
         elif isinstance(step, Range):
-            records, _, last = ranges.select(store, step)
+            records, _, last = finish(ranges.select(store, step, store.shown))
             field, body = 1, listed(2, records) + last
         elif isinstance(step, Delete):
             field, body = 3, delete(store, step)
         else:
             field, body = 4, execute(store, step)
-        revision = b"" if field == 4 else b"\x18" + varint(store.shown)
-        body = b"\n%c%b%b" % (len(revision), revision, body)  # behind a header
+        body = header(0 if field == 4 else store.shown) + body
         response.append(delimited(3, delimited(field, body)))
     return b"".join(response)
+
+
+def header(revision: int) -> bytes:
+    """Return the header of the response to one step; that of a nested transaction has 0."""
+    field = b"\x18" + varint(revision) if revision else b""
+    return b"\n%c%b" % (len(field), field)

@@ -8,7 +8,7 @@ the user's password changes or authentication is disabled.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from hashlib import blake2b
 from hmac import compare_digest
 
@@ -65,6 +65,15 @@ class Rights:
                     return
                 begin = max(begin, last)
         raise Refused(errors.PERMISSION_DENIED)
+
+    def require_each(self, access: int, keys: Collection[bytes]) -> None:
+        """Raise Refused unless the grants cover all `keys`."""
+        try:
+            if keys:
+                self.require(access, min(keys), max(keys) + b"\0")
+        except Refused:
+            for key in keys:
+                self.require(access, key)
 
 
 class Users(msgspec.Struct, array_like=True):

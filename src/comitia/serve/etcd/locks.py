@@ -12,10 +12,10 @@ import contextlib
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any
 
-from comitia.machines.etcd import errors
+from comitia.machines.etcd import errors, reads
 from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.machines.etcd.ranges import ASCEND
-from comitia.machines.etcd.records import Record, key_of, mod_of, numbers_of
+from comitia.machines.etcd.ranges import ASCEND, DESCEND
+from comitia.machines.etcd.records import Record, is_deletion, key_of, mod_of, numbers_of
 from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
 from comitia.serve.etcd.call import Call, new_lease
@@ -72,7 +72,7 @@ class Locks:
             grant = {"ID": (lease := new_lease()), "TTL": SESSION_S}
             await services.ask(b"GRANT", call.credentials, grant, True)
         key = prefix + b"%x" % lease
-        put = {"key": key, "value": request.get("value", b""), "lease": lease, "prev_kv": True}
+        put = {"key": key, "value": request.get("value", b""), "lease": lease}
         queueing = services.spawn(self._enqueue(call, put))
         try:
             _, created = await asyncio.shield(queueing)
@@ -82,9 +82,19 @@ class Locks:
             raise
 
     async def _enqueue(self, call: Call, put: Values) -> tuple[int, int]:
-        """Put a contender's key; return its mod_revision and its create_revision."""
-        revision, response = await self._services.ask(b"PUT", call.credentials, put, True)
-        before = MESSAGES["PutResponse"].decode(response).get("prev_kv")
+        """Put a contender's key; return its mod_revision and its create_revision.
+
+        A lock that is taken again keeps its value, whereas a campaign brings a new one.
+        """
+        again = put | {"prev_kv": True, "ignore_value": call.method.name == "Lock"}
+        txn = {
+            "compare": [{"target": CREATE, "key": put["key"], "create_revision": 0}],
+            "success": [{"request_put": put}],
+            "failure": [{"request_put": again}],
+        }
+        revision, body = await self._services.ask(b"TXN", call.credentials, txn, True)
+        (response,) = MESSAGES["TxnResponse"].decode(body)["responses"]
+        before = response["response_put"].get("prev_kv")
         return revision, before["create_revision"] if before else revision
 
     async def _withdraw(self, call: Call, key: bytes, queueing: Awaitable[tuple[int, int]]) -> None:
@@ -100,30 +110,32 @@ class Locks:
 
     async def _wait(self, call: Call, prefix: bytes, key: bytes, created: int) -> int:
         """Return the revision of a read that has found `key` first below `prefix`."""
-        while True:
-            queue = self._queue(prefix)
-            if (created, key) not in queue:
-                raise Refused(EXPIRED)
-            if place := queue.index((created, key)):
-                await self._services.watches.changed([key, queue[place - 1][1]])
-                continue
-            revision, first = await self._first(call, prefix)
-            if first is not None and (first["key"], first["create_revision"]) == (key, created):
+        earlier = {"sort_order": DESCEND, "max_create_revision": created - 1 or -1}
+        while self._exists(key, created):
+            _, ahead = await self._first(call, prefix, serializable=True, **earlier)
+            if ahead is None:
+                revision, ahead = await self._first(call, prefix)
+            if ahead is None:
+                break
+            if (before := (key_of(ahead), numbers_of(ahead)[0])) == (key, created):
                 return revision
+            while self._exists(key, created) and self._exists(*before):
+                await self._services.watches.changed([key, before[0]])
+        raise Refused(EXPIRED)
 
-    def _queue(self, prefix: bytes) -> list[tuple[int, bytes]]:
-        """Return create_revision and key of all contenders in this member's copy, in order."""
-        records = self._services.machine.store.records(prefix, prefix_end(prefix))
-        return sorted((numbers_of(each)[0], key_of(each)) for each in records)
+    def _exists(self, key: bytes, created: int) -> bool:
+        """Return whether this member's copy has the key that was created at this revision."""
+        record = self._services.machine.store.live.get(key)
+        return record is not None and numbers_of(record)[0] == created
 
-    async def _first(self, call: Call, prefix: bytes) -> tuple[int, Values | None]:
-        """Return the revision and the oldest key below `prefix`, by a linearizable read."""
+    async def _first(self, call: Call, prefix: bytes, **how: int) -> tuple[int, Record | None]:
+        """Return the revision and the oldest key below `prefix`, by a linearizable read, unless
+        other fields of the request say `how`.
+        """
         span = {"key": prefix, "range_end": prefix_end(prefix)}
-        read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1}
-        txn = {"success": [{"request_range": read}]}
-        revision, body = await self._services.ask(b"READINGTXN", call.credentials, txn, False)
-        (response,) = MESSAGES["TxnResponse"].decode(body)["responses"]
-        return revision, response["response_range"].get("kvs", [None])[0]
+        read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1} | how
+        revision, records, _ = await self._services.reads.select(call.credentials, read)
+        return revision, records[0] if records else None
 
     async def _if(self, call: Call, compare: Values, step: Values) -> tuple[int, bool]:
         """Take `step` if the comparison holds; return the revision, and whether it did."""
@@ -148,21 +160,29 @@ class Locks:
         revision, first = await self._first(call, request.get("name", b"") + b"/")
         if first is None:
             raise Refused(NO_LEADER)
-        return revision, MESSAGES["LeaderResponse"].encode({"kv": first})
+        return revision, delimited(2, first)
 
     async def _observe(self, call: Call, request: Values) -> Any:
-        """Send the leader's key whenever it has changed; a slow client may miss some values."""
+        """Send every value of every leader, from the history: only a compaction drops some."""
         services, prefix = self._services, request.get("name", b"") + b"/"
-        await self._first(call, prefix)  # checks the permission, and brings the copy up to date
+        revision, leader = await self._first(call, prefix)
+        end = prefix_end(prefix)
         told: Record | None = None
-        while True:
-            queue = self._queue(prefix)
-            first = services.machine.store.live[queue[0][1]] if queue else None
-            if first is None or first == told:
-                await services.watches.changed(prefix=prefix)
-            else:
-                call.send(services.header(mod_of(told := first)) + delimited(2, first))
+        while True:  # `leader` is the first key at `revision`, if that is known
+            store = services.machine.store
+            if leader is not None and leader != told:
+                call.send(services.header(mod_of(told := leader)) + delimited(2, leader))
                 await call.free()
+            elif leader is None or revision < store.floor:
+                steps = reads.next_leader(services.machine, prefix, end, revision)
+                revision, leader = await services.reads.run(steps)
+                if leader is None and not services.machine.store.count(prefix, end):
+                    await services.watches.changed(prefix=prefix)
+            elif (record := store.after(key_of(leader), revision)) is None:
+                revision = store.revision
+                await services.watches.changed([key_of(leader)])
+            else:
+                revision, leader = mod_of(record), None if is_deletion(record) else record
 
 
 def _held(request: Values) -> Values:

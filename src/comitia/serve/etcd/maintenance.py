@@ -6,14 +6,12 @@ import asyncio
 import contextlib
 import os
 import tempfile
-import zlib
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from comitia.machines.etcd import errors
+from comitia.machines.etcd import errors, reads
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.machine import GET
-from comitia.machines.etcd.store import PAGE
 from comitia.machines.varints import delimited, number
 from comitia.net.forked import computed
 from comitia.net.operators import operations
@@ -120,14 +118,10 @@ class Maintenance:
     async def _hash(self, call: Call, request: Values) -> tuple[int, bytes]:
         """Hash the keys at a revision: the result compares members, but not with etcd's."""
         await self._as_root(call)
-        store, crc = self._services.machine.store, 0
-        store.check(revision := request.get("revision", 0))
-        newest, compacted = store.revision, store.compacted or -1
-        for count, record in enumerate(store.copy().keys(revision if revision > 0 else newest)):
-            crc = zlib.crc32(record, crc)
-            if not record or not count % PAGE:
-                await asyncio.sleep(0)
-        return newest, number(2, crc) + number(3, compacted if call.method.name == "HashKV" else 0)
+        steps = reads.checksum(self._services.machine, request.get("revision", 0))
+        newest, compacted, crc = await self._services.reads.run(steps)
+        last = number(3, compacted or -1) if call.method.name == "HashKV" else b""
+        return newest, number(2, crc) + last
 
     async def _snapshot(self, call: Call, request: Values) -> None:
         """Send the current keys and the leases as a file that etcd and `comitia import` read."""

@@ -94,7 +94,7 @@ def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:
     except Refused:
         return Excerpt(error=PRIVATE)
     store = door.machine.store
-    records = islice(store.records(prefix, EVERYTHING), MOST + 1)
+    records = next(store.pages(prefix, EVERYTHING, store.revision, size=MOST + 1), [])
     keys = [string_key(key_of(r), value_of(r)) for r in records if key_of(r).startswith(prefix)]
     return Excerpt(keys=keys[:MOST], more=len(keys) > MOST, held=_locks(store))
 

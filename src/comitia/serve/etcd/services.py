@@ -7,16 +7,11 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.machines.etcd.machine import LONG, encode
-from comitia.machines.etcd.records import Record, key_of, without_value
-from comitia.machines.etcd.store import PAGE
-from comitia.machines.machine import Command
-from comitia.machines.reply import Failure
+from comitia.machines.etcd.machine import encode
 from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
@@ -26,6 +21,7 @@ from comitia.serve.etcd.limits import Limits
 from comitia.serve.etcd.locks import Locks
 from comitia.serve.etcd.maintenance import Maintenance
 from comitia.serve.etcd.pages import Pages
+from comitia.serve.etcd.reads import Reads, only_reads
 from comitia.serve.etcd.watches import Watches
 from comitia.service.outcome import GivenUp
 from comitia.wire.protobuf import Values
@@ -41,9 +37,8 @@ LEADERLESS_S = 2.0
 _OPEN = ("Authenticate", "Status", "MemberList", "Watch")
 """The methods that need no credentials, or judge them by themselves."""
 _READS = {
-    "LeaseTimeToLive": b"TIMETOLIVE",
-    "LeaseLeases": b"LEASES",
-    **{n: n.upper().encode() for n in ("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList")},
+    name: name.upper().encode()
+    for name in ("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList")
 }
 _WRITES = {
     "Put": b"PUT",
@@ -75,12 +70,15 @@ class Services:
         """The clients that have responses to write."""
         self.limits = Limits(door.backend)
         self.access = Access(self)
+        self.reads = Reads(self)
         self.watches = Watches(self)
         self.maintenance = Maintenance(self)
         self.pages = Pages(self)
         self._work: dict[str, Work] = self.access.work | self.maintenance.work | Locks(self).work
+        self._work["LeaseLeases"] = self.reads.leases
         self._quick: dict[str, Callable[[Call, Values, int], None]] = {
-            "Range": self._range,
+            "Range": self.reads.range,
+            "LeaseTimeToLive": self.reads.time_to_live,
             "Txn": self._txn,
             "Watch": self.watches.handle,
             "LeaseGrant": self._grant,
@@ -110,7 +108,7 @@ class Services:
         elif (word := _READS.get(name)) is not None:
             call.client.submit(call, [word, call.credentials, encode(request)], size, False)
         else:
-            self._start(call, partial(self._work[name], call, request))
+            self.start(call, partial(self._work[name], call, request))
 
     def _reconsider(self, call: Call, request: Values, size: int, synced: object) -> None:
         call.due -= 1
@@ -134,31 +132,11 @@ class Services:
         if not call.due and call.on_request is None:
             call.end()
 
-    def _glance(self, call: Call, command: Command) -> None:
-        if isinstance(reply := self.backend.glance(command), Failure):
-            call.end(Status.of(reply))
-        else:
-            self.respond(call, reply)
-
-    def _range(self, call: Call, request: Values, size: int) -> None:
-        call.request = request
-        command = [b"RANGE", call.credentials, encode(request)]
-        if request.get("serializable"):
-            self._glance(call, command)
-        else:
-            call.client.submit(call, command, size, False)
-
     def _txn(self, call: Call, request: Values, size: int) -> None:
-        steps = request.get("success", []) + request.get("failure", [])
-        for step in steps:
-            if "request_range" not in step:
-                call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
-                return
-        command = [b"READINGTXN", call.credentials, encode(request)]
-        if steps and all(step["request_range"].get("serializable") for step in steps):
-            self._glance(call, command)
+        if only_reads(request):
+            self.reads.transaction(call, request, size)
         else:
-            call.client.submit(call, command, size, False)
+            call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
 
     def _grant(self, call: Call, request: Values, size: int) -> None:
         request["ID"] = request.get("ID") or new_lease()
@@ -171,7 +149,7 @@ class Services:
 
     # -- work that takes several turns --
 
-    def _start(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+    def start(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         """Serve `call` in a task, which is cancelled if the call ends first."""
         task = self.spawn(self._serve(call, work))
         call.last(task.cancel)
@@ -233,27 +211,7 @@ class Services:
             left_s = ttl_s - 1 if left_ms is None else min(left_ms // 1000, ttl_s - 1)
             call.send(self.header(revision) + body + number(3, left_s))
         elif not call.over:
-            self._start(call, partial(self._list, call, *reply))
-
-    async def _list(
-        self, call: Call, revision: int, last: bytes, records: list[Record], missing: int
-    ) -> None:
-        """Send a long range: gather its records page by page, and never copy all at once."""
-        request = call.request
-        at = request["revision"] if request.get("revision", 0) > 0 else revision
-        async with call.client.lists:
-            pages = _pages(records)
-            while missing:
-                await asyncio.sleep(0)
-                store = self.machine.store
-                store.check(at)
-                rest = store.records(key_of(records[-1]) + b"\0", request["range_end"], at)
-                records = list(islice(rest, min(missing, PAGE)))
-                missing -= len(records)
-                pages += _pages(
-                    [*map(without_value, records)] if request.get("keys_only") else records
-                )
-            await call.send_list(self.header(revision), pages, last)
+            self.start(call, partial(self.reads.rest, call, *reply))
 
     def touch(self, client: Client) -> None:
         """`client` has responses to write: at the end of this turn, unless it flushes before."""
@@ -307,9 +265,3 @@ class Services:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-
-
-def _pages(records: list[Record]) -> list[list[Record]]:
-    """Return `records` in lists of a moderate number of bytes."""
-    step = max(1, 4 * LONG // max(map(len, records), default=1))
-    return [records[at : at + step] for at in range(0, len(records), step)]
