@@ -31,7 +31,7 @@ SHOWN = next(
 def outbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Make a folder with the specification of the page, and go there."""
     monkeypatch.chdir(tmp_path)
-    found = re.search(r"^```tla\n(.*?)^```$", PAGE, re.M | re.S)
+    found = re.search(r"^```tla\n(-+ MODULE Outbox.*?)^```$", PAGE, re.M | re.S)
     assert found is not None
     Path("Outbox.tla").write_text(found[1])
     return tmp_path

@@ -41,7 +41,7 @@ TASKS = {
         "profile",
     ),
     "Lock": ("lock", "elect"),
-    "Test": ("bench", "torture", "history", "sim", "check", "trace"),
+    "Test": ("bench", "torture", "history", "sim", "check", "translate", "trace"),
     "Study": ("explore", "quorums"),
 }
 """The commands for each task, the most used first, as `comitia --help` shows them."""

@@ -230,6 +230,8 @@ def _by_tlc(spec: Spec, path: str, report: Report, seconds: float | None) -> lis
     """Return what TLC finds otherwise."""
     from comitia.tla import SpecError, tlc
 
+    if not all(each.current for each in spec.algorithms):
+        raise click.UsageError("TLC needs a current translation: run comitia translate first")
     try:
         return tlc.run(tlc.jar(), Path(path).resolve(), spec.config, seconds).differences(report)
     except SpecError as error:

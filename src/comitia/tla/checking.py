@@ -47,6 +47,7 @@ class Run(list[tuple[str, Function]]):
         """`again`: the run goes on for ever, from the step that leads to this state."""
         super().__init__((label, spec.shown(state)) for label, state in steps)
         self.again, self.note = again, ""
+        self._labels = {name: at for each in spec.algorithms for name, at in each.actions.items()}
         self.shown: list[Function] = [state for _, state in self]
         """Each state as people see it: by itself, or as ALIAS describes it."""
         if spec.config.alias:
@@ -64,7 +65,8 @@ class Run(list[tuple[str, Function]]):
         """Every action with the variables that it changes, as TLA+ writes them."""
         lines, former = [], dict[str, Any]()
         for number, ((label, _), shown) in enumerate(zip(self, self.shown, strict=True), 1):
-            lines.append(f"{number:3}  {label}")
+            at = self._labels.get(label.partition("(")[0])
+            lines.append(f"{number:3}  {label}" + (f"  ({at.file}, line {at.line})" if at else ""))
             lines += [
                 f"       {name} = {show(value)}"
                 for name, value in shown.items()
@@ -206,7 +208,8 @@ class SpecSpace(SystemSpace):
             raise Violation(name, "it is false in the last state")
 
     def cautions(self) -> list[str]:
-        config, notes = self.spec.config, list[str]()
+        config = self.spec.config
+        notes = [note for each in self.spec.algorithms for note in each.notes]
         if not config.invariants and not config.properties:
             notes.append("no invariant and no property was given: only deadlocks were looked for")
         if config.symmetry and not self.symmetric:

@@ -136,12 +136,9 @@ class Reasons(Named):
 
     def text(self, span: s.Span) -> str:
         """Return the part of an action as it is written, on one line."""
-        lines = self._source(span.first.file)[span.first.line - 1 : span.last]
+        lines = span.within(self._source(span.first.file))
         if not any(lines):
             return "this part"
-        if span.before is not None:
-            lines[-1] = lines[-1][: span.before - 1]
-        lines[0] = lines[0][span.first.column - 1 :]
         return " ".join(filter(None, map(_bare, lines)))
 
     def _source(self, file: str) -> list[str]:

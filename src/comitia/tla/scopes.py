@@ -10,8 +10,9 @@ from typing import Any, TypeAlias
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.modules import EMPTY, MODULES
-from comitia.tla.parser import parse
+from comitia.tla.pluscal import DEFAULT, read_module
 from comitia.tla.standard import Builtin
+from comitia.tla.values import ModelValue
 
 
 @dataclass(eq=False, slots=True)
@@ -146,7 +147,7 @@ class Library:
 def read(path: Path) -> s.Module:
     """Return the module in a file.  Raises SpecError."""
     try:
-        return parse(path.read_text(encoding="utf-8-sig", errors="replace"), path.name)
+        return read_module(path.read_text(encoding="utf-8-sig", errors="replace"), path.name)
     except OSError as error:
         raise SpecError(f"{path}: {error.strerror}") from error
 
@@ -241,6 +242,8 @@ class Assembly:
 
     def _constant(self, name: str, module: s.Module) -> Meaning:
         found = self.constants.get(name, Unknown(name))
+        if name == DEFAULT and isinstance(found, Unknown):  # PlusCal declares it
+            return Value(ModelValue(name))
         if isinstance(found, str):
             return ByName(s.Apply(module.place, found), self.scope)
         return found

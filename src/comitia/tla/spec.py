@@ -56,7 +56,9 @@ class Spec:
 
     def __init__(self, module: s.Module, config: Config, library: Library) -> None:
         self.module, self.config = module, config
-        self.folders = library.folders
+        self.folders, self._library = library.folders, library
+        if module.algorithm is not None:
+            config.properties += sorted({*module.algorithm.properties} - {*config.properties})
         constants = {name: Value(value) for name, value in config.values.items()}
         assembly = Assembly(module, library, constants | config.replaced, config.overrides)
         self.variables, self.scope = assembly.variables, assembly.scope
@@ -95,6 +97,12 @@ class Spec:
         self._first: Callable[[], list[State]] | None = None
         self._named: Named | None = None
         self._allows: list[Callable[[State, State], Any]] | None = None
+
+    @property
+    def algorithms(self) -> list[s.Algorithm]:
+        """The algorithms in PlusCal of all modules that were read."""
+        modules = [self.module, *self._library.known.values()]
+        return [each.algorithm for each in modules if each and each.algorithm]
 
     # Names in the configuration.
 
@@ -369,7 +377,14 @@ def load(
         config.replaced.pop(name, None)
     config.invariants += [name for name in invariants if name not in config.invariants]
     config.properties += [name for name in properties if name not in config.properties]
-    return Spec(read(path), config, Library([path.parent]))
+    module = read(path)
+    try:
+        return Spec(module, config, Library([path.parent]))
+    except SpecError as error:  # a stale translation may hold what is missing
+        if module.algorithm is None or not module.algorithm.notes:
+            raise
+        text = "\nnote: ".join([error.text, *module.algorithm.notes])
+        raise SpecError(text, error.place) from error
 
 
 def constant(text: str) -> Any:

@@ -40,6 +40,16 @@ class Span(NamedTuple):
     first: Place
     last: int
     before: int | None
+    translated: tuple[str, ...] = ()
+    """Its lines, if they are those of a translation from PlusCal and stand in no file."""
+
+    def within(self, file: list[str]) -> tuple[str, ...]:
+        """Return its lines, given those of the file."""
+        lines = file[self.first.line - 1 : self.last]
+        if self.translated or not lines:
+            return self.translated
+        lines[-1] = lines[-1][: None if self.before is None else self.before - 1]
+        return lines[0][self.first.column - 1 :], *lines[1:]
 
 
 @dataclass(slots=True, eq=False)
@@ -217,6 +227,18 @@ class Instance:
     substitutions: dict[str, Node]
 
 
+class Algorithm(NamedTuple):
+    """What the checker must know of a module's algorithm in PlusCal."""
+
+    actions: dict[str, Place]
+    """The label at which each action begins."""
+    notes: list[str]
+    properties: list[str]
+    """What its options ask to be checked."""
+    current: bool
+    """Does the file hold the translation, so that other tools would check the same?"""
+
+
 @dataclass(slots=True, eq=False)
 class Module:
     """A module as it is written."""
@@ -229,3 +251,4 @@ class Module:
     definitions: list[Definition] = field(default_factory=list)
     assumptions: list[Node] = field(default_factory=list)
     modules: dict[str, Module] = field(default_factory=dict)
+    algorithm: Algorithm | None = None

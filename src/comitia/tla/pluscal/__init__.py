@@ -1,0 +1,12 @@
+"""PlusCal, the language of algorithms that stands in a comment of a TLA+ module.
+
+`source` finds the algorithm, `parser` reads it, `macros`, `names` and `labels` prepare it, and
+`steps` and `translation` write its TLA+.  `stored` compares that with the translation in the file.
+"""
+
+from __future__ import annotations
+
+from comitia.tla.pluscal.reading import read_module, translate
+from comitia.tla.pluscal.steps import DEFAULT
+
+__all__ = ["DEFAULT", "read_module", "translate"]

@@ -1,0 +1,128 @@
+"""The rules for labels: a step runs from one label to the next, and must be one action of TLA+."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count
+
+from comitia.tla.errors import SpecError
+from comitia.tla.pluscal import syntax as p
+
+KEYWORDS = {p.If: "if", p.Either: "either", p.With: "with"}
+JUMPS = {p.Goto: "goto", p.Return: "return", p.Call: "call"}
+
+
+def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
+    """Add the missing labels, named `root` and a number; without a root, raise SpecError."""
+    used = {label.name for routine in algorithm.routines for label in routine.labels}
+    names = (name for number in count(1) if (name := f"{root}{number}") not in used)
+    first = algorithm.processes if algorithm.concurrent else []  # TLC numbers them in this order
+    for routine in dict.fromkeys([*first, *algorithm.routines]):
+        rules = Rules(algorithm, routine, None if root is None else names)
+        rules.body(routine.body, set(), f"it is the first of {routine.name or 'the algorithm'}")
+
+
+class Rules:
+    """Goes through one process or procedure."""
+
+    def __init__(
+        self, algorithm: p.Algorithm, routine: p.Routine, names: Iterator[str] | None
+    ) -> None:
+        self.algorithm, self.routine, self.names = algorithm, routine, names
+
+    def body(
+        self, body: list[p.Statement], assigned: set[str], why: str = "", bound: bool = False
+    ) -> set[str]:
+        """Return the variables that the last step of `body` may have assigned.
+
+        `assigned` has those of the step so far; `why` says why the first statement needs a label;
+        `bound`: is this within a `with`?
+        """
+        for at, statement in enumerate(body):
+            own = self._assigned(body, at)
+            if isinstance(statement, p.While):
+                why = "it is a while"
+            elif not why and (twice := sorted(own & assigned)):
+                why = f"a step can assign to {twice[0]} only once"
+                if isinstance(statement, p.Assign):
+                    why += " (to change several parts at once, join the assignments with ||)"
+            self._label(statement, why, bound)
+            if statement.label is not None:
+                assigned = set()
+            if isinstance(statement, p.While):
+                self.body(statement.bodies[0], set())
+            elif statement.bodies:
+                inner = bound or isinstance(statement, p.With)
+                ends = [self.body(each, assigned, bound=inner) for each in statement.bodies]
+                assigned = set().union(*ends)
+            else:
+                assigned = assigned | own
+            why = "" if is_tail(body, at + 1) else _after(statement)
+        return assigned
+
+    def _label(self, statement: p.Statement, why: str, bound: bool) -> None:
+        place = statement.call or statement.place
+        if statement.label is not None and bound:
+            raise SpecError(
+                "a with is part of one step, and cannot hold a label", statement.label.place
+            )
+        if statement.label is not None or not why:
+            return
+        what = "this statement"
+        if statement.call is not None:
+            what = f"the statement of this macro in line {statement.place.line}"
+        if bound:
+            raise SpecError(f"{what} needs a label, which a with cannot hold: {why}", place)
+        if self.names is None:
+            raise SpecError(f"{what} needs a label: {why}", place)
+        statement.label = p.Label(place, next(self.names))
+
+    def _assigned(self, body: list[p.Statement], at: int) -> set[str]:
+        """Return what a statement assigns before a label can interrupt it."""
+        statement = body[at]
+        match statement:
+            case p.Assign():
+                return {target.variable for target in statement.targets}
+            case p.With():
+                return self._anywhere(statement)
+            case p.Call():
+                changed = self.algorithm.procedure(statement.procedure).declared
+                if is_tail(body, at + 1) and isinstance(body[at + 1], p.Return):
+                    changed = [*changed, *self.routine.declared]
+            case p.Return() if not is_tail(body, at):
+                changed = self.routine.declared
+            case _:
+                return set()
+        visible = [v for v in changed if self.algorithm.variable(v.name, self.routine) is v]
+        return {"stack", *(variable.name for variable in visible)}
+
+    def _anywhere(self, statement: p.Statement) -> set[str]:
+        return {
+            name
+            for body in statement.bodies
+            for at, inner in enumerate(body)
+            for name in (self._anywhere(inner) if inner.bodies else self._assigned(body, at))
+        }
+
+
+def is_tail(body: list[p.Statement], at: int) -> bool:
+    """Is this a `return` or `goto` that belongs to the step of the `call` before it?"""
+    return (
+        0 < at < len(body)
+        and isinstance(body[at], p.Return | p.Goto)
+        and isinstance(body[at - 1], p.Call)
+        and body[at].label is None
+    )
+
+
+def _after(statement: p.Statement) -> str:
+    """Return why the statement after this one needs a label, if it does."""
+    if isinstance(statement, p.While) or not p.jumps(statement):
+        return ""
+    if type(statement) in JUMPS:
+        return f"it follows a {JUMPS[type(statement)]}"
+    inner = list(p.within([statement]))[1:]
+    cause = next(each for each in inner if each.label or type(each) in JUMPS)
+    held = f"the label {cause.label.name}" if cause.label else f"a {JUMPS[type(cause)]}"
+    line = statement.place.line
+    return f"it follows the {KEYWORDS[type(statement)]} of line {line}, which holds {held}"

@@ -1,0 +1,149 @@
+"""Blocks of TLA+ text in which every word remembers its place in the algorithm.
+
+Columns decide what belongs to a list of `/\\`, so a block moves as a whole, and its bullets stay
+below each other when a word is replaced by a longer one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from comitia.tla.errors import Place
+
+BULLETS = frozenset(["/\\", "\\/", "\\land", "\\lor", "∧", "∨"])
+OPENING = frozenset(["(", "[", "{", "<<", "⟨"])
+CLOSING = frozenset([")", "]", "]_", "}", ">>", ">>_", "⟩", "⟩_"])
+SUFFIXES = frozenset([".", "'", "!"])
+ABOVE_EQUALS = SUFFIXES | {"+", "-", "*", "%", "..", "\\", "\\cup", "\\union", "\\o", "\\div"}
+"""Common operators that bind more strongly than `=`."""
+
+
+class Word(NamedTuple):
+    """A token of the algorithm, or a piece of generated text."""
+
+    column: int
+    """Counted from 0, within its block."""
+    text: str
+    place: Place | None = None
+    kind: str = ""
+    """As for a token; "field" for the name of a record's field, and empty for generated text."""
+
+    @property
+    def end(self) -> int:
+        return self.column + len(self.text)
+
+
+Row = tuple[Word, ...]
+
+
+@dataclass(frozen=True)
+class Block:
+    """Rows of words."""
+
+    rows: tuple[Row, ...] = ((),)
+
+    def __str__(self) -> str:
+        return "\n".join(map(_written, self.rows))
+
+    def __iter__(self) -> Iterator[Word]:
+        return (word for row in self.rows for word in row)
+
+    def at(self, place: Place) -> Block:
+        """Return the block with `place` for the words that have none."""
+        return Block(
+            tuple(
+                tuple(word if word.place else word._replace(place=place) for word in row)
+                for row in self.rows
+            )
+        )
+
+    def bracketed(self, harmless: frozenset[str] = SUFFIXES) -> Block:
+        """Return the expression in brackets, unless all its outer operators are `harmless`."""
+        depth = 0
+        for word in self:
+            if word.text in OPENING:
+                depth += 1
+            elif word.text in CLOSING:
+                depth -= 1
+            elif not depth and word.kind in ("symbol", "keyword") and word.text not in harmless:
+                return beside("(", self, ")")
+        return self
+
+    def replacing(self, other: Callable[[Word], Block | None]) -> Block:
+        """Return the block with `other(name)` in the place of each name for which there is one."""
+        rows: list[list[Word]] = []
+        bullets: list[tuple[int, int]] = []  # of the open lists: their old and new columns
+        for row in self.rows:
+            rows.append([])
+            shift = _indented(row[0].column, bullets) - row[0].column if row else 0
+            for word in row:
+                column = word.column + shift
+                found = other(word) if word.kind == "name" else None
+                if found is None:
+                    rows[-1].append(word._replace(column=column))
+                    if word.text in BULLETS:
+                        bullets.append((word.column, column))
+                else:
+                    _append(rows, found.at(word.place) if word.place else found, column)
+                    shift = rows[-1][-1].end - word.end
+        return Block(tuple(map(tuple, rows)))
+
+
+def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
+    """Return the new column of a row, and forget the lists that it ends."""
+    closed = []
+    while bullets and bullets[-1][0] > column:
+        closed.append(bullets.pop()[1])
+    old, new = bullets[-1] if bullets else (-1, -1)
+    if old == column:
+        return new
+    return max(new + 1, min([column + new - old, *(each - 1 for each in closed)]))
+
+
+def _append(rows: list[list[Word]], block: Block, column: int) -> None:
+    """Continue the last of `rows` with `block`, whose left edge is at `column`."""
+    for number, row in enumerate(block.rows):
+        if number:
+            rows.append([])
+        rows[-1] += [word._replace(column=word.column + column) for word in row]
+
+
+def _written(row: Row) -> str:
+    text = ""
+    for word in row:
+        text = text.ljust(word.column) + word.text
+    return text.rstrip()
+
+
+def beside(*parts: Block | str) -> Block:
+    """Return the parts from left to right: each begins where the last row so far ends."""
+    rows: list[list[Word]] = [[]]
+    for part in parts:
+        column = rows[-1][-1].end if rows[-1] else 0
+        if isinstance(part, Block):
+            _append(rows, part, column)
+        elif part:
+            rows[-1].append(Word(column, part))
+    return Block(tuple(map(tuple, rows)))
+
+
+def below(parts: Iterable[Block | str]) -> Block:
+    """Return the parts from top to bottom."""
+    return Block(tuple(row for part in parts for row in beside(part).rows))
+
+
+def joined(separator: str, parts: Iterable[Block | str]) -> Block:
+    """Return the parts from left to right, with `separator` between them."""
+    return beside(*[each for part in parts for each in (separator, part)][1:])
+
+
+def listed(bullet: str, items: Iterable[Block | str]) -> Block:
+    """Return a list of `/\\` or `\\/`."""
+    return below(beside(f"{bullet} ", item) for item in items)
+
+
+def commas(parts: list[Block]) -> Block:
+    """Return the parts from top to bottom, with commas between them."""
+    return below([*(beside(part, ",") for part in parts[:-1]), parts[-1]])

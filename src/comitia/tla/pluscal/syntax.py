@@ -1,0 +1,215 @@
+"""The syntax tree of an algorithm.  Its expressions are TLA+, and stay text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from comitia.tla.errors import Place
+from comitia.tla.pluscal.layout import Block
+
+DONE, ERROR = "Done", "Error"
+"""The values of `pc` at the end of a process, and of a procedure that did not return."""
+
+
+@dataclass(eq=False)
+class Named:
+    """Whatever the algorithm declares."""
+
+    place: Place
+    name: str
+    """As the algorithm writes it."""
+    translated: str = field(init=False)
+    """As the translation writes it: there, all names must differ."""
+
+    def __post_init__(self) -> None:
+        self.translated = self.name
+
+
+@dataclass(eq=False)
+class Label(Named):
+    fairness: str = ""
+    """+, - or nothing"""
+
+
+@dataclass(eq=False)
+class Variable(Named):
+    """`x`, `x = e` or `x \\in S`: a variable, a parameter, or a name that `with` binds."""
+
+    value: Block | None = None
+    chosen: bool = False
+    """Is `value` a set to choose from?"""
+
+
+@dataclass(eq=False)
+class Statement:
+    place: Place
+    label: Label | None = field(default=None, kw_only=True)
+    bodies: list[list[Statement]] = field(default_factory=list, kw_only=True)
+    """The statements within this one."""
+    call: Place | None = field(default=None, kw_only=True)
+    """For a statement of a macro: where a process or a procedure calls the macro."""
+
+
+@dataclass(eq=False)
+class Target:
+    """`x[i].a := e`"""
+
+    place: Place
+    variable: str
+    path: Block
+    value: Block
+
+
+@dataclass(eq=False)
+class Assign(Statement):
+    """Assignments that `||` joins."""
+
+    targets: list[Target]
+
+
+@dataclass(eq=False)
+class Simple(Statement):
+    """`await`, `assert` or `print`; `skip` awaits TRUE."""
+
+    keyword: str
+    value: Block
+
+
+@dataclass(eq=False)
+class If(Statement):
+    """It has two bodies, of which the second may be empty."""
+
+    test: Block
+
+
+@dataclass(eq=False)
+class While(Statement):
+    test: Block
+
+    @property
+    def endless(self) -> bool:
+        return [word.text for word in self.test if word.text not in "()"] == ["TRUE"]
+
+
+@dataclass(eq=False)
+class Either(Statement):
+    pass
+
+
+@dataclass(eq=False)
+class With(Statement):
+    variables: list[Variable]
+
+
+@dataclass(eq=False)
+class Goto(Statement):
+    to: str
+
+
+@dataclass(eq=False)
+class Return(Statement):
+    pass
+
+
+@dataclass(eq=False)
+class Call(Statement):
+    procedure: str
+    arguments: list[Block]
+
+
+@dataclass(eq=False)
+class MacroCall(Statement):
+    macro: str
+    arguments: list[Block]
+
+
+@dataclass(eq=False)
+class Macro(Named):
+    parameters: list[str]
+    body: list[Statement]
+
+
+@dataclass(eq=False)
+class Routine(Named):
+    """A process or a procedure."""
+
+    variables: list[Variable]
+    body: list[Statement]
+
+    @property
+    def declared(self) -> list[Variable]:
+        return self.variables
+
+    @property
+    def labels(self) -> list[Label]:
+        return [each.label for each in within(self.body) if each.label]
+
+
+@dataclass(eq=False)
+class Procedure(Routine):
+    parameters: list[Variable]
+
+    @property
+    def declared(self) -> list[Variable]:
+        return [*self.parameters, *self.variables]
+
+
+@dataclass(eq=False)
+class Process(Routine):
+    """A process, a set of them, or the body of an algorithm without processes."""
+
+    identity: Block | None = None
+    several: bool = False
+    """Is `identity` a set?"""
+    fairness: str = ""
+    """WF, SF or nothing"""
+
+
+@dataclass(eq=False)
+class Algorithm(Named):
+    fair: bool
+    variables: list[Variable]
+    definitions: Block | None
+    macros: list[Macro]
+    procedures: list[Procedure]
+    processes: list[Process]
+
+    @property
+    def routines(self) -> list[Routine]:
+        return [*self.procedures, *self.processes]
+
+    @property
+    def concurrent(self) -> bool:
+        """Does it declare processes?"""
+        return self.processes[0].identity is not None
+
+    def procedure(self, name: str) -> Procedure:
+        return next(each for each in self.procedures if each.name == name)
+
+    def variable(self, name: str, routine: Routine | None) -> Variable | None:
+        """Return the variable that `name` means in `routine`.
+
+        That may be one of another routine: a procedure can use the variables of its callers.
+        """
+        others = [each for other in self.routines for each in other.declared]
+        near = [*(routine.declared if routine else ()), *self.variables]
+        return next((each for each in near if each.name == name), None) or next(
+            (each for each in others if each.translated == name), None
+        )
+
+
+def within(body: list[Statement]) -> Iterator[Statement]:
+    """Yield all statements of `body`, the inner ones too, in the order of the text."""
+    for statement in body:
+        yield statement
+        for inner in statement.bodies:
+            yield from within(inner)
+
+
+def jumps(statement: Statement) -> bool:
+    """Can a step end within this statement?"""
+    return any(
+        isinstance(each, Goto | Return | Call) or (each.label and each is not statement)
+        for each in within([statement])
+    )
