@@ -494,3 +494,20 @@ def test_scripts_leave_alone_how_python_reads_text(machine: Redis, tmp_path: Pat
     text.write_text("é", encoding="utf-8")
     assert run(machine, "return string.find('é', '%a')") is None
     assert text.read_text() == "é"
+
+
+@pytest.mark.slow
+def test_an_endless_script_ends_where_it_did_in_released_versions(machine: Redis) -> None:
+    """Members of two versions execute one log; the hook's own instructions count, too."""
+    run(machine, "local i=0 while true do i=i+1 if i%997==0 then redis.call('set','k',i) end end")
+    assert call(machine, "GET", "k") == b"33018646"
+
+
+def test_python_runs_during_a_long_script_and_with_it_the_watchdog(monkeypatch) -> None:
+    looks: list[float] = []
+    kilobytes = engine.Engine._kilobytes
+    monkeypatch.setattr(
+        engine.Engine, "_kilobytes", lambda *args: looks.append(kilobytes(*args)) or looks[-1]
+    )
+    assert run(Redis(LEVEL), "local s = ('x'):rep(2^20) for i = 1, 1e6 do end return #s") == 1 << 20
+    assert len(looks) >= 100 and 1024 < looks[-1] < 10 * 1024

@@ -132,6 +132,7 @@ class Engine:
             "random": self._draw, "randomseed": self._seed, "sha1hex": name_of, "framed": framed,
             "pack": told(pack), "unpack": told(unpack), "size": told(size_of),
             "as_float": as_float, "from_float": from_float, "numbers": numbers, "bit": told(bits),
+            "kilobytes": self._kilobytes,
             "bits": lua.table_from([name.encode() for name in BITS]),
         }  # fmt: skip
         limits = {
@@ -156,6 +157,15 @@ class Engine:
         self._compile, self._compile_library = engine[b"compiled"], engine[b"library"]
         self._find_functions, self._call = engine[b"functions"], engine[b"call"]
         self._raise, self._raised = engine[b"raised"], False
+
+    def _kilobytes(self, _: bytes) -> float:
+        """Return the memory of the interpreter, as `collectgarbage("count")` would.
+
+        A running script calls this regularly, so that Python runs, and with it the member's
+        watchdog.  The call has the form of the one that it replaces: the instructions of the hook
+        count towards a script's limit, which must be the same in every version.
+        """
+        return int(self._lua.get_memory_used(total=True)) / 1024
 
     def _load(self, name: str) -> Any:
         """Return the function in one of this package's Lua files."""

@@ -9,7 +9,7 @@
 -- written in Lua: see `engine.py`.
 
 local python, limits, json, msgpack, patterns, writers = ...
-local invoke, emit, framed = python.invoke, python.emit, python.framed
+local invoke, emit, framed, kilobytes = python.invoke, python.emit, python.framed, python.kilobytes
 
 local assert, error, getmetatable, ipairs, loadstring, next, pairs, pcall, rawequal, rawget, rawset,
   select, setfenv, setmetatable, tonumber, tostring, type, unpack, xpcall =
@@ -40,7 +40,7 @@ local function look()
   if over == nil then
     if steps > limits.steps then
       over = limits.too_long
-    elseif collectgarbage("count") > limits.kilobytes then
+    elseif kilobytes("count") > limits.kilobytes then -- see `Engine._kilobytes`
       collectgarbage()
       if collectgarbage("count") > limits.kilobytes then over = limits.too_large end
     end
