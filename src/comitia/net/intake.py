@@ -1,6 +1,7 @@
 """The commands that clients of one member have under way, and three rules for them.
 
-- *Flow control*: above MAX_UNDER_WAY clients are not read, until fewer bytes are under way.
+- *Flow control*: the commands under way are limited by their bytes and by their work, so that a new
+  command never waits behind much.  Beyond the limit, clients wait for their turn.
 - *Batching*: answered clients send new commands at once, so a turn reads them until all have done
   so, or are silent: their commands share an entry, a message to each peer, and a sync
   (docs/adr/0006).
@@ -15,8 +16,10 @@ from collections.abc import Callable
 
 from comitia.net.config import TIMEOUT_MS
 
-MAX_UNDER_WAY = 16 << 20
-"""The most bytes of commands under way."""
+MAX_UNDER_WAY, MAX_COMMANDS = 16 << 20, 30_000
+"""The most bytes and commands under way, even before the member knows what they cost."""
+LEAST_UNDER_WAY, WORK_S = 16 << 10, 0.1
+"""The limit is what the member has lately executed in this time, but at least this many bytes."""
 PASSES, SILENCE = 64, 8
 """How often clients are read again, in all and in vain, before commands are handed in."""
 MANY = 4
@@ -39,7 +42,10 @@ class Intake:
         self.awaited = 0
         """How many commands will wait once all clients just answered have sent new ones."""
         self.full = False
-        """Whether more bytes are under way than memory should hold."""
+        """Whether too much is under way."""
+        self.limit = MAX_UNDER_WAY
+        """The bytes of commands that may be under way, at their recent cost."""
+        self._worked, self._worked_s = 0.0, 0.0  # recent bytes, and the time of their execution
         self.commands = self.size = 0
         """The number of commands under way, and their approximate bytes."""
         self.total = 0
@@ -62,7 +68,7 @@ class Intake:
         self.waiting += commands
         self.commands += commands
         self.size += size
-        if self.size > MAX_UNDER_WAY:
+        if self.size > self.limit or self.commands > MAX_COMMANDS:
             self.full = True
         if not self.ticking:
             self._tick_later()
@@ -83,10 +89,21 @@ class Intake:
     def release(self, size: int) -> None:
         """This many bytes are no longer under way."""
         self.size -= size
-        if self.full and self.size <= MAX_UNDER_WAY:
+        if self.full and self.size <= self.limit and self.commands <= MAX_COMMANDS:
             self.full = False
             for resume in self._resume:
                 resume()
+
+    def worked(self, size: int, took_s: float) -> None:
+        """Commands of `size` bytes took this long to execute and to answer."""
+        self._worked += size
+        self._worked_s += took_s
+        if self._worked_s >= WORK_S / 4 or self._worked >= self.limit:
+            worked_s = max(self._worked_s, 1e-6)
+            limit = int(self._worked * WORK_S / worked_s)
+            self.limit = min(max(limit, LEAST_UNDER_WAY), MAX_UNDER_WAY)
+            weight = min(1 / 2, WORK_S / 8 / worked_s)  # a single slow command is soon forgotten
+            self._worked, self._worked_s = self._worked * weight, worked_s * weight
 
     def on_room(self, resume: Callable[[], None]) -> None:
         """Call `resume` whenever `full` has become False again."""

@@ -21,6 +21,7 @@ from typing import Protocol
 from comitia.net.journal import Journal
 from comitia.net.memory import memory_limit
 from comitia.service.files import Files
+from comitia.service.scheduler import Scheduler
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
 """Each pool gets this fraction of the process's memory, within these bounds in bytes."""
@@ -142,6 +143,7 @@ class Budget:
     def __init__(self) -> None:
         limit = min(max(memory_limit() // SHARE, LEAST), MOST)
         self.files = Files()
+        self.scheduler = Scheduler()
         self.unfinished = Pool("unfinished requests", limit, attrgetter("unfinished"), int.__ne__)
         """Input that clients have sent and the member has not handed in yet."""
         self.unread = Pool("unread replies", limit, attrgetter("unread"), int.__gt__)

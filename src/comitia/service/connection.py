@@ -1,8 +1,8 @@
 """One client of a port: when its input is read, when it has to wait, and how it leaves.
 
-All input that a client has sent by its turn is handled together, and nothing more is taken until
-that is answered: a client that sends far ahead only makes its portions larger.  This single rule
-keeps commands and replies in order and limits the commands that a client can have under way.
+All input that a client has sent by its turn is handled together, or a slice of it if the member is
+busy.  Nothing more is taken until that is answered.  This single rule keeps commands and replies in
+order and limits the commands that a client can have under way.
 
 A front door derives its connection from this one.  Its `take` receives bytes.  It sets `busy` while
 an answer is due, and calls `proceed` once it has written that answer.  If it keeps bytes of its
@@ -18,6 +18,7 @@ from typing import Any, Protocol, cast
 
 from comitia.net.intake import Intake
 from comitia.service.budget import Budget
+from comitia.service.scheduler import BULK
 
 BACKLOG = 256 << 10
 """The bytes that a client may send ahead of its replies before the port stops reading."""
@@ -50,9 +51,6 @@ class Port(Protocol):
     def goodbye(self, connection: Any) -> None:
         """A client has gone."""
 
-    def stalled(self, connection: Any) -> None:
-        """`connection` waits for room for its commands."""
-
 
 class Connection(asyncio.Protocol):
     """The state of a client in the event loop."""
@@ -60,15 +58,16 @@ class Connection(asyncio.Protocol):
     # Between two requests of a client, the kernel and other clients displace its state from the
     # processor's caches.  So the fields that every request reads are slots of one object.
     __slots__ = (
-        "__weakref__", "_backlog", "_choked", "_cut", "_ended", "_kept", "_paused", "_transport",
-        "address", "busy", "closing", "id", "intake", "last_s", "local_address", "port", "since_s",
+        "__weakref__", "_backlog", "_choked", "_cut", "_ended", "_kept", "_paused", "_taking",
+        "_transport", "address", "busy", "closing", "id", "intake", "last_s", "local_address",
+        "port", "since_s",
     )  # fmt: skip
 
     def __init__(self, port: Port) -> None:
         self.port = port
         self.id = 0
         self.intake: Intake = port.intake
-        """While it is `full`, the port does not read from the client."""
+        """While it is `full`, the client waits for its turn: see `comitia.service.scheduler`."""
         self.address = self.local_address = ""
         self.since_s = self.last_s = 0.0
         """The time when the client connected, and when it last sent data."""
@@ -81,6 +80,7 @@ class Connection(asyncio.Protocol):
         self._paused = False  # the port does not read from the client
         self._ended = False  # the client will send no more, but may still read
         self._cut = False  # it sent more than the port will take
+        self._taking = False  # `take` may call `proceed`, which then leaves the next slice alone
         self._backlog: list[bytes] = []
         self._kept = 0  # bytes in `_backlog`
 
@@ -138,20 +138,27 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self.last_s = time.monotonic()
         if self.busy or self._choked or self.closing:
-            self._keep(data, BACKLOG)
-        elif self._kept or self.intake.full:
-            self._keep(data, 0)
-            self.port.stalled(self)
+            self._keep(data)
+        elif self._kept or self.intake.full or len(data) > BULK:
+            self._backlog.append(data)
+            self._kept += len(data)
+            self.proceed()
+            if self._kept:
+                self._hold(BACKLOG if self.busy else 0)
         else:
             self.take(data)
 
-    def _keep(self, data: bytes, most: int) -> None:
-        """Store `data`; if it exceeds `most` bytes, the port stops reading from the client."""
+    def _keep(self, data: bytes) -> None:
+        """Store `data` until the connection can take it."""
         if self.closing:
             self._cut = True
-            return
-        self._backlog.append(data)
-        self._kept += len(data)
+        else:
+            self._backlog.append(data)
+            self._kept += len(data)
+            self._hold(BACKLOG)
+
+    def _hold(self, most: int) -> None:
+        """Input has to wait; if it exceeds `most` bytes, the port stops reading from the client."""
         if self._kept > NOTED:
             self.port.budget.unfinished.note(self)
         if self._kept > most:
@@ -216,15 +223,27 @@ class Connection(asyncio.Protocol):
                 self.closing = self._ended
                 if not self.closing:
                     return
-            elif self.intake.full:
-                self.port.stalled(self)
+            elif not self._take_kept():
                 return
-            else:
-                data = self._backlog[0] if len(self._backlog) == 1 else b"".join(self._backlog)
-                self._backlog.clear()
-                self._kept = 0
-                self._pause(False)
-                self.take(data)
+
+    def _take_kept(self) -> bool:
+        """Take as much of the stored input as the scheduler allows; return whether that is any."""
+        scheduler = self.port.budget.scheduler
+        if self._taking or not (most := scheduler.allowance(self, self._kept)):
+            return False
+        data = self._backlog[0] if len(self._backlog) == 1 else b"".join(self._backlog)
+        self._backlog.clear()
+        self._kept = max(len(data) - most, 0)
+        if self._kept:
+            data, rest = data[:most], data[most:]
+            self._backlog.append(rest)
+        else:
+            self._pause(False)
+        since_s, self._taking = time.perf_counter(), True
+        self.take(data)
+        self._taking = False
+        scheduler.spent(since_s)
+        return True
 
     # -- the end --
 

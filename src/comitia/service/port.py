@@ -57,11 +57,10 @@ class Port(Reporter, Generic[C]):
         """The number of requests that the cluster could not serve; each front door counts them."""
         self.port = 0
         self.since_s = time.monotonic()
-        self._stalled: dict[int, C] = {}
         self._server: asyncio.Server | Entrance | None = None
         self._closed = False
         self._last_id = 0
-        intake.on_room(self._proceed)
+        intake.on_room(lambda: self.budget.scheduler.wake())
 
     def connection(self) -> C:
         """Return the connection object for a newly connected client."""
@@ -190,16 +189,6 @@ class Port(Reporter, Generic[C]):
         """A client has gone."""
         self.connections.pop(connection.id, None)
         self.strangers.pop(connection.id, None)
-        self._stalled.pop(connection.id, None)
-
-    def stalled(self, connection: C) -> None:
-        """`connection` waits for room for its commands."""
-        self._stalled[connection.id] = connection
-
-    def _proceed(self) -> None:
-        stalled, self._stalled = self._stalled, {}
-        for connection in stalled.values():
-            connection.proceed()
 
 
 def _keep_alive(listen: socket.socket) -> None:

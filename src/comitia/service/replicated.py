@@ -321,7 +321,11 @@ class Service(Served):
         timed = self.measures.timed(reads, self._answering(reads))
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.tell)
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
-        self.measures.executed(timed, replies, reads=True)
+        self._executed(timed, replies, reads=True)
+
+    def _executed(self, timed: Timed, replies: Sequence[Reply], reads: bool) -> None:
+        self.measures.executed(timed, replies, reads)
+        self.intake.worked(timed.gathered.size, timed.times[-1] - timed.times[0])
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """Handle another member's batch, its message about one of ours, or an inquiry."""
@@ -361,7 +365,7 @@ class Service(Served):
             waiting = self._timed = self._take_waiting(batch)
             replies = self.sessions.execute(batch, None if waiting is None else waiting.tell)
             if waiting is not None:
-                self.measures.executed(waiting, replies, reads=False)
+                self._executed(waiting, replies, reads=False)
         elif batch.origin != self.member:
             return
         elif fate is Fate.REPEATED and (waiting := self._take_waiting(batch)) is not None:

@@ -1,0 +1,99 @@
+"""Decides whose input a busy member takes next, so that no client starves the others.
+
+A member is busy while its commands in flight are as much work as it does in a moment
+(`comitia.net.intake`), or when reading input has taken a slice of the loop's time.  Then:
+
+- Short input goes first, without waiting: pings, renewals, new sessions, single commands.
+- The ports take turns, so each service gets an equal share, however many clients flood another.
+- The connections of one port take turns too, each with a slice of its input.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from time import perf_counter
+from typing import Protocol
+
+from comitia.net.intake import MAX_UNDER_WAY, Intake
+
+SHORT = 512
+"""Input of at most this many bytes goes first."""
+BULK = 4 << 10
+"""Input of more bytes is timed, and may be cut into slices of at least this size."""
+SLICE_S = 0.01
+"""How long connections may take input before the loop does its other work."""
+
+
+class Waiting(Protocol):
+    """A connection with input: see `comitia.service.connection.Connection`."""
+
+    @property
+    def port(self) -> object:
+        """Return its port."""
+
+    @property
+    def intake(self) -> Intake:
+        """Return the member's commands in flight."""
+
+    def proceed(self) -> None:
+        """Take the input, as far as the scheduler allows."""
+
+
+class Scheduler:
+    """The connections of all ports that wait for their turn."""
+
+    def __init__(self) -> None:
+        self._ports: dict[object, deque[Waiting]] = {}  # the next one first
+        self._queued: set[Waiting] = set()
+        self._turn: Waiting | None = None  # the connection whose turn it is
+        self._slice = self._in_flight = 0  # its share, and the bytes in flight before its turn
+        self._spent_s = 0.0
+        self._scheduled = False
+
+    def allowance(self, connection: Waiting, size: int) -> int:
+        """Return how many of its `size` bytes a connection may take now; with 0, it waits."""
+        intake = connection.intake
+        if size <= SHORT and intake.size < 2 * MAX_UNDER_WAY:
+            return size
+        if not intake.full and self._spent_s < SLICE_S:
+            if connection is not self._turn:
+                if size <= BULK or not self._queued:
+                    return intake.limit
+            elif intake.size <= self._in_flight:  # a turn lasts until a request is complete
+                return self._slice
+        if connection not in self._queued:
+            self._queued.add(connection)
+            self._ports.setdefault(connection.port, deque()).append(connection)
+        if not intake.full:
+            self.wake()
+        return 0
+
+    def spent(self, since_s: float) -> None:
+        """A connection has been taking input since this value of `perf_counter`."""
+        self._spent_s += perf_counter() - since_s
+        if self._spent_s >= SLICE_S:
+            self.wake()
+
+    def wake(self) -> None:
+        """There may be room for more commands: go on in the next pass of the loop."""
+        if not self._scheduled:
+            self._scheduled = True
+            asyncio.get_running_loop().call_soon(self._run)
+
+    def _run(self) -> None:
+        self._scheduled, self._spent_s = False, 0.0
+        while self._ports and self._spent_s < SLICE_S:
+            port, queue = next(iter(self._ports.items()))
+            if (intake := queue[0].intake).full:
+                return
+            self._slice = max(intake.limit // (2 * len(queue)), BULK)
+            self._turn, self._in_flight = queue.popleft(), intake.size
+            self._queued.remove(self._turn)
+            del self._ports[port]
+            if queue:
+                self._ports[port] = queue
+            try:
+                self._turn.proceed()
+            finally:
+                self._turn = None

@@ -1,0 +1,145 @@
+"""A busy member takes short input first, and gives each port and connection its turn."""
+
+import asyncio
+from collections import Counter
+from itertools import count
+from unittest.mock import Mock
+
+import pytest
+
+from comitia.net.intake import LEAST_UNDER_WAY, MAX_COMMANDS, MAX_UNDER_WAY, WORK_S, Intake
+from comitia.service import scheduler
+from comitia.service.budget import Budget
+from comitia.service.connection import Connection
+from comitia.service.port import Port
+
+LIMIT = 400_000
+
+
+class Member:
+    """Two ports, whose clients' bytes are commands until the test answers them."""
+
+    def __init__(self):
+        self.intake, budget = Intake(), Budget()
+        self.intake.limit = LIMIT
+        self.ports = Port(self.intake), Port(self.intake)
+        for port in self.ports:
+            port.budget = budget
+        self.in_flight = []
+
+    def connect(self, port):
+        client = Client(self.ports[port], self)
+        client.connection_made(Mock(get_extra_info=lambda _: None))
+        return client
+
+    async def answer(self):
+        answered, self.in_flight = self.in_flight, []
+        for client, size in answered:
+            self.intake.answered(1, size)
+            client.busy = False
+            client.proceed()
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+
+class Client(Connection):
+    def __init__(self, port, member):
+        super().__init__(port)
+        self.member, self.taken = member, b""
+
+    def take(self, data):
+        self.taken += data
+        self.busy = True
+        self.intake.came(1, len(data))
+        self.member.in_flight.append((self, len(data)))
+
+
+@pytest.fixture(autouse=True)
+def input_takes_no_time(monkeypatch):
+    monkeypatch.setattr(scheduler, "SLICE_S", 3600)
+
+
+def flooded(clients=50):
+    member = Member()
+    flooders = [member.connect(0) for _ in range(clients)]
+    for client in flooders:
+        client.data_received(bytes(range(256)) * 1000)
+    assert member.intake.full
+    return member, flooders
+
+
+def test_a_ping_or_renewal_at_any_port_waits_for_no_flood():
+    async def scene():
+        member, _ = flooded()
+        for port in 0, 1:
+            client = member.connect(port)
+            client.data_received(b"renew")
+            assert client.taken == b"renew"
+
+    asyncio.run(scene())
+
+
+def test_one_client_of_another_service_gets_as_much_as_fifty_that_flood():
+    async def scene():
+        member, _ = flooded()
+        other = member.connect(1)
+        other.data_received(bytes(LIMIT // 2))
+        assert other.taken == b""
+        await member.answer()
+        assert len(other.taken) == LIMIT // 2
+
+    asyncio.run(scene())
+
+
+def test_every_flooding_client_gets_its_turns_and_all_its_bytes_are_taken_in_order():
+    async def scene():
+        member, flooders = flooded()
+        turns = Counter()
+        for rounds in count():
+            assert member.intake.size <= 2 * LIMIT
+            turns.update(client for client, _ in member.in_flight)
+            assert rounds < 4 or len(turns) == len(flooders)
+            if not member.in_flight:
+                break
+            await member.answer()
+        assert {client.taken for client in flooders} == {bytes(range(256)) * 1000}
+
+    asyncio.run(scene())
+
+
+def test_input_that_needs_no_log_lets_the_loop_run_between_clients(monkeypatch):
+    monkeypatch.setattr(scheduler, "SLICE_S", 0.01)
+    monkeypatch.setattr(scheduler, "perf_counter", lambda: float("inf"))
+
+    async def scene():
+        member, taken = Member(), []
+        for client in [member.connect(0) for _ in range(5)]:
+            client.take = taken.append
+            client.data_received(bytes(10_000))
+        for passes in range(1, 6):
+            assert len(taken) == passes
+            await asyncio.sleep(0)
+
+    asyncio.run(scene())
+
+
+def test_the_limit_follows_the_cost_of_commands_in_both_directions():
+    intake = Intake()
+    intake.worked(100_000, WORK_S)
+    assert intake.limit == pytest.approx(100_000, abs=1)
+    intake.worked(10, 5.0)
+    assert intake.limit == LEAST_UNDER_WAY
+    for _ in range(6):
+        intake.worked(intake.limit, intake.limit * 1e-10)
+    assert intake.limit == MAX_UNDER_WAY
+
+
+def test_very_many_small_commands_fill_a_member_that_does_not_know_their_cost_yet():
+    async def scene():
+        intake = Intake()
+        intake.came(MAX_COMMANDS + 1, 1000)
+        assert intake.full
+        intake.answered(1, 0)
+        assert not intake.full
+
+    asyncio.run(scene())
