@@ -99,9 +99,54 @@ groups:
           summary: "{{ $labels.instance }} has most of the files open that it may"
           action: "Raise LimitNOFILE, or have clients share connections."
       - alert: ComitiaVersionsDiffer
-        expr: count by (job) (count by (job, version) (comitia_build_info)) > 1
+        expr: >-
+          count by (job) (count by (job, version) (comitia_build_info)) > 1
+          or max by (job) (comitia_feature_level) > min by (job) (comitia_feature_level)
         for: 1d
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has run several versions for a day"
           action: "End the upgrade: what is new waits for the last member."
+      - alert: ComitiaServiceAlarm
+        expr: max by (job, service, alarm) (comitia_service_alarm) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} of {{ $labels.job }} has the alarm {{ $labels.alarm }}"
+          action: "`comitia status` says what is refused, and what ends the alarm."
+      - alert: ComitiaQuotaNearlyFull
+        expr: max by (job, service) (comitia_service_size_bytes / comitia_service_quota_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
+          action: "Delete data (etcd: and compact), or raise the quota and the members' memory."
+      - alert: ComitiaRequestsFail
+        expr: >-
+          sum by (job, service) (rate(comitia_service_failures_total[5m]))
+          / sum by (job, service) (rate(comitia_service_requests_total[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} of {{ $labels.job }} cannot serve {{ $value | humanizePercentage }} of its requests"
+          action: "`comitia status` and `comitia events` show alarms, elections and members in trouble."
+      - alert: ComitiaMemoryScarce
+        expr: process_resident_memory_bytes / comitia_memory_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory that it may"
+          action: "All members hold the same data, and run out together: delete data, set maxmemory or a lower quota, or add memory."
+      - alert: ComitiaBudgetNearlyUsed
+        expr: comitia_budget_used / comitia_budget_limit > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} use {{ $value | humanizePercentage }} of its budget for {{ $labels.resource }}"
+          action: "For connections raise LimitNOFILE. Otherwise look for clients that stop sending or reading."
+      - alert: ComitiaClientsRefused
+        expr: increase(comitia_budget_refused_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has refused or disconnected clients at its limit for {{ $labels.resource }}"
+          action: "Its log names clients that it disconnected. For connections raise LimitNOFILE or maxclients."

@@ -54,8 +54,8 @@ def shown(stage, service, prefix=""):
     return excerpts([stage.members[1].config.http], [service], prefix)[service]
 
 
-def status(stage):
-    return CliRunner().invoke(status_command, ["--node", stage.members[1].config.http])
+def status(stage, *words):
+    return CliRunner().invoke(status_command, ["--node", stage.members[1].config.http, *words])
 
 
 def metrics(stage):
@@ -75,6 +75,8 @@ def test_each_service_reports_its_own_clients_data_and_requests(stage, client, k
     kazoo.get("/a", watch=print)
     with pytest.raises(NoNodeError):
         kazoo.get("/none")
+    with pytest.raises(NoNodeError):
+        kazoo.delete("/none")
     with redis.Redis.from_url(f"redis://{stage.members[1].config.redis}") as other:
         other.mset({"a": "x", "b": "y"})
         with pytest.raises(redis.ResponseError):
@@ -88,6 +90,7 @@ def test_each_service_reports_its_own_clients_data_and_requests(stage, client, k
         "sessions": {"zookeeper": 1, "locks": 1},
         "leases": {"etcd": 1},
         "requests_total": {"locks": 1},
+        "errors_total": {"zookeeper": 2, "locks": 0},
         "failures_total": {"redis": 0, "zookeeper": 0, "etcd": 0},
     }
     for figure, values in expected.items():
@@ -119,6 +122,7 @@ def test_status_names_an_alarm_and_fails_until_it_is_disarmed(stage, client):
     result = status(stage)
     assert result.exit_code == 1 and "DEGRADED" in result.output
     assert "! etcd has the alarm NOSPACE: puts are refused" in result.output
+    assert status(stage, "--ignore-alarms").exit_code == 0
     client.call("Alarm", action=2, memberID=1, alarm=1)
     assert status(stage).exit_code == 0
 
@@ -128,8 +132,9 @@ def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
 ):
     with Stage(tmp_path, options={"election_timeout_ms": 50}) as stage:
         monkeypatch.setattr(Beside, "outdated", True)
-        output = status(stage).output
-    assert "etcd has the alarm OUTDATED" in output and "zookeeper" not in output
+        result = status(stage)
+    assert "etcd has the alarm OUTDATED" in result.output and "zookeeper" not in result.output
+    assert "DEGRADED" in result.output and result.exit_code == 0  # the upgrade must go on
 
 
 def test_an_excerpt_of_etcd_has_the_keys_with_a_prefix_and_the_holders_of_locks(stage, client):

@@ -14,7 +14,12 @@ import pytest
 import yaml
 from net_cluster import Cluster
 
+from comitia.net.config import Config
 from comitia.net.operators.metrics import Metrics
+from comitia.net.ports import free_ports
+from comitia.protocols.raft import PROTOCOL
+from comitia.serve.fronts import front_of
+from comitia.service.process import Member
 
 FOLDER = Path(__file__).parents[2] / "docs" / "monitoring"
 ALERTS, BOARD = FOLDER / "alerts.yml", FOLDER / "grafana.json"
@@ -42,6 +47,12 @@ def test_every_metric_that_is_named_exists(tmp_path: Path) -> None:
         await cluster.leader()
         text = Metrics(cluster.hosts[1]).text().decode()
         await cluster.stop_all()
+        ports = zip(("redis", "zookeeper", "etcd", "peer", "http"), free_ports(5), strict=True)
+        addresses: dict[str, Any] = {name: f"127.0.0.1:{port}" for name, port in ports}
+        member = Member(Config(data=str(tmp_path / "served"), **addresses), *front_of(PROTOCOL))
+        await member.open()
+        text += Metrics(member.host).text().decode()
+        await member.close()
         return text
 
     text = asyncio.run(life())
@@ -152,3 +163,30 @@ def test_nodes_that_all_run_and_serve_nobody_raise_an_alert(tmp_path: Path) -> N
     assert firing(tmp_path, "2m", series(200, **NODE, comitia_ready=1)) == set()
     found = firing(tmp_path, "2m", series(200, **NODE, comitia_ready=0))
     assert found == {"demo: ComitiaNotServing"}
+
+
+@pytest.mark.slow
+@pytest.mark.peer("promtool")
+@pytest.mark.parametrize(
+    ("alert", "metric", "labels", "well", "unwell"),
+    [
+        ("ServiceAlarm", "comitia_service_alarm", 'service="etcd",alarm="NOSPACE"', "_", "1x50"),
+        ("QuotaNearlyFull", "comitia_service_size_bytes", 'service="etcd"', "70x50", "90x50"),
+        ("RequestsFail", "comitia_service_failures_total", 'service="etcd"', "0+1x50", "0+50x50"),
+        ("MemoryScarce", "process_resident_memory_bytes", "", "70x50", "90x50"),
+        ("BudgetNearlyUsed", "comitia_budget_used", 'resource="connections"', "70x50", "90x50"),
+        ("ClientsRefused", "comitia_budget_refused_total", "", "3x50", "3x40 4x10"),
+    ],
+)
+def test_a_service_in_need_raises_its_alert_and_a_well_one_does_not(
+    tmp_path: Path, alert: str, metric: str, labels: str, well: str, unwell: str
+) -> None:
+    node = 'job="demo",instance="a"'
+    values = series(50, **NODE, comitia_memory_limit_bytes=100) | {
+        f'comitia_service_quota_bytes{{{node},service="etcd"}}': "100x50",
+        f'comitia_service_requests_total{{{node},service="etcd"}}': "0+1000x50",
+        f'comitia_budget_limit{{{node},resource="connections"}}': "100x50",
+    }
+    name = f"{metric}{{{node},{labels}}}"
+    assert firing(tmp_path, "12m", values | {name: well}) == set()
+    assert firing(tmp_path, "12m", values | {name: unwell}) == {f"demo: Comitia{alert}"}

@@ -11,12 +11,18 @@ from comitia.cli._nodes import node_option, output_option, statuses
 from comitia.net.operators.outlook import Outlook, extensions, judge
 from comitia.net.operators.services import Service, described
 from comitia.net.operators.status import Status
+from comitia.net.reporting import OUTDATED
 
 
 @click.command(epilog="Example: comitia status -o json")
 @node_option
 @output_option
-def command(nodes: tuple[str, ...], output: str) -> None:
+@click.option(
+    "--ignore-alarms",
+    is_flag=True,
+    help="Let only the members decide the exit code: for restarts one after the other.",
+)
+def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
     """Show every node and service, and how many nodes more may fail.
 
     Exit code 0 when the cluster serves, no service has an alarm, and every member is up, admitted
@@ -39,7 +45,9 @@ def command(nodes: tuple[str, ...], output: str) -> None:
         click.echo(msgspec.json.encode(report))
     else:
         _table(outlook, found, failed)
-    sys.exit(0 if outlook.fine else 1)
+    # A script that upgrades member after member waits for 0, and only it can end OUTDATED.
+    alarmed = outlook.alarms - {OUTDATED} and not ignore_alarms
+    sys.exit(0 if outlook.fine and not alarmed else 1)
 
 
 def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -> None:

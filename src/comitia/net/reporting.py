@@ -22,6 +22,8 @@ LENGTH: Final = 200
 """The number of bytes shown of a value."""
 EXAMINED: Final = 5000
 """The most entries that a service examines for the keys of an excerpt, and for its locks."""
+OUTDATED: Final = "OUTDATED"
+"""The alarm of a service that waits for the end of an upgrade."""
 
 
 class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -34,9 +36,9 @@ class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
     port: str = ""
     """The name of the port at which its clients connect, if that is not the service's own."""
     local: dict[str, int] = {}
-    """What this member's clients have now, such as `clients` and `watches`."""
+    """The present figures of this member's clients, such as `clients` and `watches`."""
     stored: dict[str, int] = {}
-    """What all members keep alike, such as `keys`, `sessions` and `leases`."""
+    """The figures of the replicated data, such as `keys`, `sessions` and `leases`."""
     totals: dict[str, int] = {}
     """Counts since this member started.  `errors` are requests that were wrong or whose condition
     did not hold; `failures` are those that the cluster could not serve.

@@ -9,9 +9,9 @@ from typing import Protocol
 from comitia.extension import USED, native
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
+from comitia.net import reporting
 from comitia.net.config import Config
 from comitia.net.intake import Intake
-from comitia.net.reporting import Summary
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
 from comitia.service.quota import Quota
 from comitia.service.replicated import Service
@@ -91,7 +91,7 @@ class Beside:
         """Return whether commands are refused because some member lacks the machine."""
         return self._service.usable < self._needs
 
-    def report(self, summary: Summary, listens: bool) -> None:
+    def report(self, summary: reporting.Summary, listens: bool) -> None:
         """Add to `summary` what all such machines have: size, quota, and the wait for an upgrade.
 
         That wait concerns nobody unless the front door `listens`.
@@ -100,7 +100,7 @@ class Beside:
         if self.quota.limit:
             summary.stored["quota_bytes"] = self.quota.limit
         if listens and self.outdated:
-            summary.alarms["OUTDATED"] = (
+            summary.alarms[reporting.OUTDATED] = (
                 "its clients are refused until every member has a version that knows the service"
             )
 

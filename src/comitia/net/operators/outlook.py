@@ -36,25 +36,25 @@ class Outlook:
     services: list[Service] = field(default_factory=list)
 
     @property
-    def alarmed(self) -> bool:
-        """Return whether some service has an alarm."""
-        return any(service.alarms for service in self.services)
+    def alarms(self) -> set[str]:
+        """Return the names of the alarms of all services."""
+        return {name for service in self.services for name in service.alarms}
 
     @property
     def verdict(self) -> str:
         """Return the verdict in capitals; HEALTHY only if one more member may fail."""
         if not self.serves:
             return "NOT SERVING"
-        if self.troubles or self.alarmed:
+        if self.troubles or self.alarms:
             return "DEGRADED"
         return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
 
     @property
     def fine(self) -> bool:
         """Return whether the cluster serves, every member is up, admitted, caught up and has room,
-        no service has an alarm, and no other cluster serves the same data.
+        and no other cluster serves the same data.
         """
-        return self.serves and not (self.troubles or self.alarmed or self.revenants)
+        return self.serves and not self.troubles and not self.revenants
 
 
 def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:

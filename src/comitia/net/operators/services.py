@@ -17,7 +17,7 @@ class Service(msgspec.Struct, kw_only=True):
     addresses: list[str]
     """Where its clients connect, for each member that has its port open."""
     figures: dict[str, int]
-    """What is stored, and the sums of what the members' clients have now."""
+    """The figures of the data, and the sums of those of the members' clients."""
     totals: dict[str, int]
     """The sums of the members' counts since they started."""
     alarms: dict[str, str]

@@ -109,7 +109,7 @@ class Status(msgspec.Struct, kw_only=True):
     services: dict[str, Summary] = {}
     """The figures and alarms of each service, by name."""
     budget: dict[str, Usage] = {}
-    """What clients hold of each resource that they share."""
+    """The use of each resource that all clients share."""
 
 
 def status(host: Host, doors: dict[str, str]) -> Status:

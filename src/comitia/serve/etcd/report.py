@@ -1,4 +1,4 @@
-"""What the etcd service tells operators about itself."""
+"""The figures, alarms, metrics and excerpts of the etcd service, for operators."""
 
 from __future__ import annotations
 
@@ -72,6 +72,7 @@ def metrics(door: EtcdDoor) -> Iterator[Metric]:
         ("debugging_mvcc_watcher_total", "Watches of this member's clients", door.watches),
         ("debugging_mvcc_current_revision", "The newest revision", store.revision),
         ("debugging_mvcc_compact_revision", "The revision of the last compaction", store.compacted),
+        ("server_proposals_pending", "As comitia_commands_in_flight", door.intake.commands),
         ("server_is_learner", "Whether this member is a learner", host.id in host.view.learners),
     ):
         yield GaugeMetricFamily(f"etcd_{name}", text, value)

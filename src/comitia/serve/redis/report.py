@@ -1,4 +1,4 @@
-"""What Redis and the locks, which share a port, tell operators about themselves."""
+"""The figures and alarms of Redis and of the locks, which share a port."""
 
 from __future__ import annotations
 

@@ -373,9 +373,11 @@ class Client(Connection):
         if not self._answered(replies):
             return
         reply = replies[0]
-        if not isinstance(reply, bytes) or reply[8:12] in _LOST:
+        if not isinstance(reply, bytes) or (error := reply[8:12]) in _LOST:
             self.close()
             return
+        if error != _NO_ERROR:
+            self.door.errors += 1
         xid, operation, _ = self._requests.popleft()
         frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
         if operation == CLOSE:
@@ -411,6 +413,7 @@ class Client(Connection):
                 body = LOCAL.get(operation, unknown)(self, request)
         except FAULTS as fault:
             error, body = code_of(fault), b""
+            self.door.errors += 1
             if error in _LAST or operation not in _ANSWERED:
                 self.closing = True
         zxid = 0 if operation == AUTH else tree.zxid
@@ -468,6 +471,7 @@ class Client(Connection):
 
 _ANSWERED: Final = frozenset((*READS, *LOCAL, records.SASL))
 """After any other operation that is no write, ZooKeeper disconnects the client."""
+_NO_ERROR: Final = INT.pack(0)
 _LOST: Final = (
     INT.pack(records.CONNECTION_LOSS),
     INT.pack(records.EXPIRED),

@@ -58,6 +58,8 @@ class Door(Port["Client"]):
         self.latency = Latency()
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
+        self.errors = 0
+        """The number of replies with an error code."""
         self._attached: dict[bytes, Client] = {}
         self._left: dict[bytes, int] = {}  # by session without a connection: see `Client.told`
         self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`

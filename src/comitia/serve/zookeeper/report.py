@@ -1,4 +1,4 @@
-"""What the ZooKeeper service tells operators about itself."""
+"""The figures, alarms, metrics and excerpts of the ZooKeeper service, for operators."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def complete(summary: Summary, door: Door) -> Summary:
     received = door.received + sum(each.received for each in door.connections.values())
     summary.local["watches"] = len(door.watches)
     summary.stored = {"keys": len(door.machine.tree), "sessions": len(door.machine.sessions)}
-    summary.totals = {"requests": received + door.failures} | summary.totals
+    summary.totals = {"requests": received + door.failures, "errors": door.errors} | summary.totals
     if door.backend.quota.full:
         summary.alarms["QUOTAEXCEEDED"] = FULL
     door.backend.report(summary, bool(door.port))
