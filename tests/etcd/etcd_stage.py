@@ -14,15 +14,17 @@ from urllib.parse import unquote
 import h2.config
 import h2.connection
 import h2.events
+import h2.settings
 
 from comitia import protocols
 from comitia.net.config import Config
 from comitia.net.ports import free_ports
 from comitia.serve.fronts import front_of
 from comitia.service.process import Member
-from comitia.wire.etcd import METHODS
+from comitia.wire.etcd import HEALTH, METHODS
 
 PATIENCE_S = 60
+KNOWN = METHODS | {method.name: method for method in HEALTH.values()}
 
 
 def until(condition, what="the condition"):
@@ -50,6 +52,9 @@ class Client:
         self.http = h2.connection.H2Connection(h2.config.H2Configuration(header_encoding="ascii"))
         self.http.initiate_connection()
         self._bodies, self._headers, self._ended = defaultdict(bytearray), defaultdict(dict), set()
+        self.unread = set()
+        """The streams whose windows this client does not open again."""
+        self._pings = 0
         self._flush()
 
     def _flush(self):
@@ -62,21 +67,42 @@ class Client:
         for event in self.http.receive_data(data):
             if isinstance(event, h2.events.DataReceived):
                 self._bodies[event.stream_id] += event.data
-                self.http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+                if event.stream_id not in self.unread:
+                    size = event.flow_controlled_length
+                    self.http.acknowledge_received_data(size, event.stream_id)
             elif isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
                 self._headers[event.stream_id].update(event.headers)
             elif isinstance(event, h2.events.StreamEnded | h2.events.StreamReset):
                 self._ended.add(event.stream_id)
+            elif isinstance(event, h2.events.PingAckReceived):
+                self._pings += 1
         self._flush()
+
+    def settle(self):
+        """Wait until the server has read everything: the next write then arrives alone."""
+        for _ in range(2):  # the first round may make this client acknowledge something
+            self.http.ping(bytes(8))
+            self._flush()
+            before = self._pings
+            while self._pings == before:
+                self._read()
+
+    def ask(self, path, body=b"", verb="POST", **headers):
+        """Return status and body of the response to a request that is no call of gRPC."""
+        stream = self.open("Status", path, **{":method": verb, "content-type": "", **headers})
+        stream.raw(body, True)
+        while stream.id not in self._ended:
+            self._read()
+        return int(self._headers[stream.id][":status"]), bytes(self._bodies[stream.id])
 
     def open(self, name, path=None, **headers):
         """Begin a call."""
         id = self.http.get_next_available_stream_id()
         sent = {":method": "POST", ":scheme": "http", ":authority": "localhost"}
-        sent |= {":path": path or METHODS[name].path, "content-type": "application/grpc"}
+        sent |= {":path": path or KNOWN[name].path, "content-type": "application/grpc"}
         sent |= {"te": "trailers", **headers, **({"token": self.token} if self.token else {})}
         self.http.send_headers(id, list(sent.items()))
-        return Stream(self, id, METHODS[name])
+        return Stream(self, id, KNOWN[name])
 
     def start(self, method, /, **request):
         """Send the only request of a call."""
@@ -108,6 +134,13 @@ class Client:
         created = stream.receive()
         assert created.get("created") and not created.get("canceled"), created
         return stream
+
+    def widen(self, streams=False):
+        """Open the window of the connection, and perhaps those of all streams, almost fully."""
+        self.http.increment_flow_control_window(1 << 30)
+        if streams:
+            self.http.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 1 << 30})
+        self.settle()
 
     def close(self):
         self.socket.close()

@@ -72,16 +72,6 @@ def test_a_malformed_connection_gets_a_reason_and_is_closed(stage):
     until(lambda: not stage.door().connections)
 
 
-def test_unfinished_requests_cannot_fill_the_memory(stage, client, monkeypatch):
-    monkeypatch.setattr(grpc, "UNREAD", 100_000)
-    with pytest.raises((OSError, Exception)) as ended:  # noqa: PT012
-        for _ in range(10):
-            client.open("Put").raw((1 << 20).to_bytes(5) + bytes(20_000))
-        client.call("Status")
-    assert not isinstance(ended.value, TimeoutError | Failed)
-    until(lambda: not stage.door().connections)
-
-
 @pytest.mark.slow
 def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read(stage, client):
     commands = [
@@ -247,7 +237,7 @@ def guarded(tmp_path, certificates):
 
 def trusting(certificates, shown=None):
     context = ssl.create_default_context(cafile=certificates / "ca.crt")
-    context.set_alpn_protocols(["h2"])
+    context.set_alpn_protocols(["http/1.1", "h2"])  # as a proxy does
     if shown:
         context.load_cert_chain(shown / "tls.crt", shown / "tls.key")
     return context
@@ -257,14 +247,23 @@ def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certifica
     stranger = guarded.client(tls=trusting(certificates))
     assert stranger.socket.selected_alpn_protocol() == "h2"
     for method in ("Put", "Range", "LeaseGrant", "Compact", "UserAdd", "Lock", "Load", "Snapshot"):
+        stranger.settle()  # so that Put and Range are offered to the short path
         assert stranger.refusal(method, **{"key": b"a"} if method in "PutRange" else {}) == NO_USER
     assert stranger.open("Watch").send(create_request={"key": b"a"}).receive()["canceled"]
     assert "authentication failed" in stranger.refusal("Authenticate", name="root", password="?")[1]
     for stranger.token in ("made.up", "member:" + b"wrong".hex(), "member:?"):
         assert stranger.refusal("Put", key=b"a") == INVALID
+    with pytest.raises(Failed, match="invalid auth token"):  # by its first bytes
+        stranger.open("Put").raw((1 << 20).to_bytes(5)).receive()
+    stranger.token = ""
+    assert stranger.ask("/v3/kv/put", b"?" * 20_000)[1].count(NO_USER[1].encode())
+    assert stranger.call("HealthCheck") == {"status": 1}
+    (connection,) = guarded.door().connections.values()
+    assert connection.stranger
     assert not guarded.members[1].front.application.machine.used  # nothing has reached the log
     stranger.token = stranger.call("Authenticate", name="root", password="sesame")["token"]
-    assert stranger.put(b"a") == 2
+    assert stranger.put(b"a", bytes(100_000)) == 2
+    assert not connection.stranger
     certified = guarded.client(tls=trusting(certificates, certificates / "api"))
     assert certified.put(b"a") == 3
     for name in ("root", "api"):

@@ -34,7 +34,8 @@ from comitia.wire.etcd import METHODS
 from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
 USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records"
-MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.grpc")]
+MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.http2")]
+GRPC = [(b":method", b"POST"), (b"content-type", b"application/grpc")]
 ENABLING = [
     [b"USERADD", b"", encode({"name": "root"})],
     [b"USERGRANTROLE", b"", encode({"user": "root", "role": "root"})],
@@ -258,7 +259,7 @@ def _input(random: Random, id: int) -> bytes:
     message = method.request.encode(request)
     message = message if random.randrange(8) else damaged(random, message.ljust(4))
     body = len(message).to_bytes(5) + message
-    block = hpack.encode((b":path", method.path if random.randrange(30) else b"/other"))
+    block = hpack.encode(*GRPC, (b":path", method.path if random.randrange(30) else b"/other"))
     id = id if random.randrange(100) else random.choice((earlier, id + 1, id + (1 << 31)))
     return frame(HEADERS, END_HEADERS, id, block) + frame(DATA, END_STREAM, id, body)
 
@@ -310,11 +311,15 @@ def test_a_lone_call_carries_its_credentials_into_the_log(native, proof: str) ->
     client.certified = b"name" if proof == "certificate" else b""
     connection.guard.protected = proof == "password"
     more = [(proof.encode(), b"secret")] if proof in ("token", "authorization") else []
-    block = hpack.encode((b":path", METHODS["Put"].path), *more)
-    client.data_received(http2.PREFACE)
-    client.data_received(
-        frame(HEADERS, END_HEADERS, 1, block) + frame(DATA, END_STREAM, 1, b"\0\0\0\0\3\n\1k")
-    )
+    block = hpack.encode(*GRPC, (b":path", METHODS["Put"].path), *more)
+
+    async def call() -> None:
+        client.data_received(http2.PREFACE)
+        client.data_received(
+            frame(HEADERS, END_HEADERS, 1, block) + frame(DATA, END_STREAM, 1, b"\0\0\0\0\3\n\1k")
+        )
+
+    asyncio.run(call())
     ((_, commands, _),) = connection.waiting
     assert commands == [[b"PUT", b"" if proof == "none" else b"somebody", encode({"key": b"k"})]]
     assert asked == ([] if proof == "none" else [(client, b"secret" if more else b"")])

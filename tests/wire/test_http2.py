@@ -97,7 +97,7 @@ def test_responses_arrive_whole_and_within_the_windows(requests, window, table, 
     pair.settle()
     assert {event.stream_id for event in pair.of(h2.events.StreamEnded)} == sent.keys()
     assert all(pair.bodies[id] == 2 * body for id, body in sent.items())
-    assert (pair.server.streams, pair.server.queued) == ({}, 0)
+    assert (pair.server.streams, pair.server.queued, pair.server.stalled) == ({}, 0, 0)
 
 
 def test_bytes_may_arrive_one_by_one_and_headers_in_several_frames():
@@ -107,6 +107,32 @@ def test_bytes_may_arrive_one_by_one_and_headers_in_several_frames():
     pair.settle()
     assert pair.bodies[id] == b"bodybody"
     assert [event.ping_data for event in pair.of(h2.events.PingAckReceived)] == [b"12345678"]
+
+
+@pytest.mark.slow
+def test_headers_that_are_too_large_end_only_their_stream():
+    pair = Pair()
+    assert pair.client.remote_settings.max_header_list_size == hpack.LONGEST
+    pair.ask(b"", headers=[("kept", "1")])
+    refused = pair.ask(b"body", headers=[("long", "a" * 110_000), ("kept", "2")])
+    later = pair.ask(b"body", headers=[("kept", "2")])
+    pair.settle()
+    heads = {event.stream_id: event.headers for event in pair.of(h2.events.ResponseReceived)}
+    assert (heads[refused], pair.bodies[later]) == ([(b":status", b"431")], b"bodybody")
+
+
+def test_an_urgent_stream_goes_before_the_queues_of_others():
+    pair = Pair()
+    pair.reading = False
+    pair.client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 1 << 24})
+    for _ in range(3):
+        pair.ask(bytes(100_000))
+    urgent = pair.ask(b"now" * 6000)
+    pair.server.feed((data := pair.client.data_to_send())[:-1])
+    pair.server.streams[urgent].urgent = True
+    pair.server.feed(data[-1:])
+    pair.settle()
+    assert pair.bodies[urgent] == b"now" * 12_000
 
 
 def test_the_windows_for_the_client_are_given_back(monkeypatch):
@@ -149,7 +175,7 @@ def test_a_server_that_leaves_names_the_last_stream_and_refuses_later_ones():
         frame(http2.HEADERS, http2.END_HEADERS, 1, b"\x80"),
         frame(http2.HEADERS, http2.END_HEADERS | http2.PADDED, 1, b"\x05\x82"),
         frame(http2.HEADERS, 0, 1, b"\x82") + frame(http2.PING, 0, 0, bytes(8)),
-        frame(http2.HEADERS, 0, 1) + frame(http2.CONTINUATION, 0, 1, bytes(16_000)) * 6,
+        frame(http2.HEADERS, 0, 1) + frame(http2.CONTINUATION, 0, 1, bytes(16_000)) * 66,
         frame(http2.CONTINUATION, http2.END_HEADERS, 1),
         frame(http2.PING, 0, 0, b"short"),
         frame(http2.SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff"),
@@ -187,4 +213,4 @@ def test_any_frames_are_handled_or_are_a_violation(frames):
     except Violation as violation:
         assert violation.code and str(violation)
     pair.server.close()
-    assert (pair.server.streams, pair.server.queued) == ({}, 0)
+    assert (pair.server.streams, pair.server.queued, pair.server.stalled) == ({}, 0, 0)

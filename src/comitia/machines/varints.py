@@ -15,7 +15,7 @@ def varint(value: int) -> bytes:
     return b"%c%b" % (value & 0x7F | 0x80, varint((value & MASK) >> 7))
 
 
-def read_varint(data: bytes, at: int) -> tuple[int, int]:
+def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
     """Return the unsigned number that begins `at` this place, and the place behind it.
 
     Raises IndexError if the number does not end within `data`, or within ten bytes.

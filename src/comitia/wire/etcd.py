@@ -225,3 +225,11 @@ METHODS = {
     for name, (paths, _, _) in methods.items()
 }
 """By name."""
+
+_ASKED, _TOLD = declare({"Request": "1 string service", "Response": "1 uint32 status"}, {}).values()
+HEALTH = {
+    path: Method(f"Health{name}", path, [], _ASKED, _TOLD, False, name == "Watch")
+    for name in ("Check", "Watch")
+    for path in [f"/grpc.health.v1.Health/{name}".encode()]
+}
+"""The methods of gRPC's standard health service, by path."""

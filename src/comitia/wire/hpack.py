@@ -14,7 +14,7 @@ from itertools import islice
 TABLE = 4096
 """The size of the dynamic table: the default, which this server never changes."""
 LONGEST = 64 << 10
-"""The most bytes of a block.  Its headers take little more: they only refer to the table."""
+"""The most bytes of a block whose headers count; a longer one only changes the table."""
 _ENTRY = 32  # section 4.1: each entry counts this much more than its bytes
 _REMEMBERED, _SHORT = 64, 512
 
@@ -109,15 +109,15 @@ def _string(unread: Iterator[int]) -> bytes:
     data = bytes(islice(unread, size))
     if len(data) < size:
         raise Undecodable("a string is cut off")
-    if first < 0x80:
+    if first < 0x80 or size > LONGEST:  # such a string empties the table, whatever it means
         return data
-    rest, text = _NO_REST, b""
+    rest, text = _NO_REST, bytearray()
     for byte in data:
         rest, symbols = rest[byte]
         text += symbols
     if rest.bits not in _PADDINGS:
         raise Undecodable("a string has wrong padding")
-    return text
+    return bytes(text)
 
 
 class Decoder:

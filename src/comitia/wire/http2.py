@@ -1,7 +1,7 @@
 """The server side of HTTP/2 (RFC 9113), without a socket: `feed` takes bytes, `output` gives.
 
 A response goes out at once if it fits the client's windows and the client is reading.  Otherwise it
-waits in the queue of its stream, and `output` takes from the queues in turn.
+waits in the queue of its stream, and `output` takes from the queues in turn, urgent ones first.
 
 **Left out**: priorities, server push and the upgrade from HTTP/1.1, none of which gRPC uses.
 """
@@ -20,8 +20,8 @@ CONTINUATION = 9
 END_STREAM = ACK = 0x1
 END_HEADERS, PADDED, PRIORITIZED = 0x4, 0x8, 0x20
 NO_ERROR, PROTOCOL_ERROR, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR = 0, 1, 3, 6
-STREAM_CLOSED, REFUSED_STREAM, COMPRESSION_ERROR, ENHANCE_YOUR_CALM = 5, 7, 9, 11
-_TABLE_SIZE, _MAX_STREAMS, _INITIAL_WINDOW, _MAX_FRAME = 1, 3, 4, 5
+STREAM_CLOSED, REFUSED_STREAM, CANCEL, COMPRESSION_ERROR, ENHANCE_YOUR_CALM = 5, 7, 8, 9, 11
+_TABLE_SIZE, _MAX_STREAMS, _INITIAL_WINDOW, _MAX_FRAME, _MAX_HEADERS = 1, 3, 4, 5, 6
 
 FRAME = 16_384
 """The size of frames, in both directions: every peer accepts it."""
@@ -32,11 +32,14 @@ STREAMS = 10_000
 """The most streams that a client may have open."""
 PORTION = 256 << 10
 """The bytes of data that one call of `output` returns, roughly."""
+LONGEST_BLOCK = 1 << 20
+"""Headers beyond `hpack.LONGEST` end their stream; beyond this many bytes, the connection."""
 
 _head = Struct(">IBI")  # the length and the type share the first number
 _parts = Struct(">BHBBI").unpack_from  # the same bytes, with the length in two parts
 _setting = Struct(">HI")
 _SIZES = {RST_STREAM: 4, WINDOW_UPDATE: 4, PING: 8}
+_TOO_LARGE = hpack.encode((b":status", b"431"))
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -62,6 +65,9 @@ class Stream:
     """The bytes that wait for the client."""
     receiving = True
     """Whether the client may send more."""
+    urgent = False
+    """Whether its data leave before the queues of other streams."""
+    stalled = False  # it has a queue, and the client has closed the window of this stream
     taken = 0  # the bytes received since the last WINDOW_UPDATE
     queue: deque[memoryview] | None = None
     trailers: bytes | None = None
@@ -78,8 +84,8 @@ class Session:
 
     __slots__ = (
         "__weakref__", "_accept", "_decode", "_first_window", "_greeted", "_last", "_leaving",
-        "_out", "_ready", "_resize", "_rest", "_taken", "_unfinished", "_waiting", "_window",
-        "choked", "queued", "streams",
+        "_out", "_ready", "_resize", "_rest", "_taken", "_unfinished", "_urgent", "_waiting",
+        "_window", "choked", "queued", "stalled", "streams",
     )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Stream]) -> None:
@@ -87,6 +93,8 @@ class Session:
         self.streams: dict[int, Stream] = {}
         self.queued = 0
         """The bytes that wait in the queues of all streams."""
+        self.stalled = 0
+        """The part of `queued` that waits because the client does not read those streams."""
         self.choked = False
         """Whether the client does not read: data then stay in the queues."""
         self._accept = accept
@@ -94,16 +102,23 @@ class Session:
         self._rest = b""
         self._greeted = self._leaving = False
         self._last = 0  # the highest stream that the client has begun
-        self._unfinished: tuple[int, int, bytes] | None = None  # stream, flags and a partial block
+        self._unfinished: tuple[int, int, bytearray] | None = None  # stream, flags, partial block
         self._window = self._first_window = FIRST_WINDOW
         self._taken = 0
         self._resize = b""  # begins the next header block, if the client wants a smaller table
-        self._waiting: dict[int, Stream] = {}  # the streams that have a queue
+        self._waiting: dict[int, Stream] = {}  # the streams that have a queue, unless stalled
+        self._urgent: dict[int, Stream] = {}
         self._ready = 0  # the bytes of data in `_out`
         settings = _setting.pack(_MAX_STREAMS, STREAMS) + _setting.pack(_INITIAL_WINDOW, WINDOW)
+        settings += _setting.pack(_MAX_HEADERS, hpack.LONGEST)
         self._out = [frame(SETTINGS, 0, 0, settings), _update(0, WINDOW - FIRST_WINDOW)]
 
     # -- from the client --
+
+    @property
+    def unfinished(self) -> int:
+        """Return the bytes of a frame and of a header block that have not arrived completely."""
+        return len(self._rest) + (len(self._unfinished[2]) if self._unfinished else 0)
 
     def feed(self, data: bytes) -> bool:
         """Handle the client's bytes; return whether there may be `output`.
@@ -141,19 +156,22 @@ class Session:
                 self._control(kind, flags, id, payload)
         if at < end:
             self._rest = data[at:]
-        return bool(self._out or self._waiting)
+        return bool(self._out or self.queued)
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
             raise Violation(PROTOCOL_ERROR, "the frames of a header block are not consecutive")
-        (_, before, block), self._unfinished = self._unfinished, None
-        if len(block) > hpack.LONGEST:
-            raise Violation(ENHANCE_YOUR_CALM, f"headers have more than {hpack.LONGEST} bytes")
-        self._headers(before | flags & END_HEADERS, id, block + payload)
+        _, before, block = self._unfinished
+        block += payload
+        if len(block) > LONGEST_BLOCK:
+            raise Violation(ENHANCE_YOUR_CALM, f"headers have more than {LONGEST_BLOCK} bytes")
+        if flags & END_HEADERS:
+            self._unfinished = None
+            self._headers(before | END_HEADERS, id, bytes(block))
 
     def _headers(self, flags: int, id: int, block: bytes) -> None:
         if not flags & END_HEADERS:
-            self._unfinished = id, flags, block
+            self._unfinished = id, flags, bytearray(block)
             return
         try:
             headers = self._decode(block)
@@ -166,8 +184,12 @@ class Session:
             if self._leaving or len(self.streams) >= STREAMS:
                 self._out.append(frame(RST_STREAM, 0, id, REFUSED_STREAM.to_bytes(4)))
                 return
-            stream = self.streams[id] = self._accept(headers)
+            too_large = len(block) > hpack.LONGEST
+            stream = self.streams[id] = Stream() if too_large else self._accept(headers)
             stream.id, stream.window = id, self._first_window
+            if too_large:
+                stream.receiving = not flags & END_STREAM
+                self.end(stream, _TOO_LARGE)
         if flags & END_STREAM:  # a request without a body, or trailers
             self._data(END_STREAM, id, b"")
 
@@ -216,6 +238,8 @@ class Session:
             stream.window += size
             if not size or stream.window > LARGEST_WINDOW:
                 self._abandon(stream, FLOW_CONTROL_ERROR)
+            elif stream.stalled:
+                self._line_up(stream)
 
     def _settings(self, payload: bytes) -> None:
         if len(payload) % _setting.size:
@@ -229,6 +253,8 @@ class Session:
         if window != self._first_window:
             for stream in self.streams.values():
                 stream.window += window - self._first_window
+                if stream.stalled:
+                    self._line_up(stream)
             self._first_window = window
         if settings.get(_TABLE_SIZE, hpack.TABLE) < hpack.TABLE:
             self._resize = b"\x20"  # RFC 7541, section 4.2: the size is 0 from now on
@@ -237,7 +263,8 @@ class Session:
     def _abandon(self, stream: Stream, code: int | None) -> None:
         """End `stream` and drop its queue; the client is told the `code`, if there is one."""
         del self.streams[stream.id]
-        self._waiting.pop(stream.id, None)
+        (self._urgent if stream.urgent else self._waiting).pop(stream.id, None)
+        self.stalled -= stream.queued * stream.stalled
         self.queued -= stream.queued
         stream.queue, stream.queued = None, 0
         if code is not None:
@@ -299,7 +326,18 @@ class Session:
             stream.queue.append(memoryview(data))
             stream.queued += size
             self.queued += size
-            self._waiting[stream.id] = stream
+            if stream.stalled:
+                self.stalled += size
+            elif stream.queued == size:
+                self._line_up(stream)
+
+    def _line_up(self, stream: Stream) -> None:
+        """Let `output` take from the queue of `stream`, if its window is open."""
+        stalled = stream.window <= 0
+        self.stalled += (stalled - stream.stalled) * stream.queued
+        stream.stalled = stalled
+        if not stalled:
+            (self._urgent if stream.urgent else self._waiting)[stream.id] = stream
 
     def respond(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
         """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
@@ -322,15 +360,22 @@ class Session:
         )
         del self.streams[id]
 
-    def end(self, stream: Stream, trailers: bytes) -> None:
-        """End the response with a header block, once its body has left."""
+    def end(self, stream: Stream, trailers: bytes = b"") -> None:
+        """End the response once its body has left, with a header block if there is one."""
         if stream.queued:
             stream.trailers = trailers
             return
-        self.begin(stream, trailers, END_HEADERS | END_STREAM)
+        if trailers:
+            self.begin(stream, trailers, END_HEADERS | END_STREAM)
+        else:
+            self._out.append(frame(DATA, END_STREAM, stream.id))
         del self.streams[stream.id]
         if stream.receiving:  # section 8.1: the client need not send the rest
             self._out.append(frame(RST_STREAM, 0, stream.id, NO_ERROR.to_bytes(4)))
+
+    def cancel(self, stream: Stream) -> None:
+        """End the response at once, as a failure, and drop its queue."""
+        self._abandon(stream, CANCEL)
 
     def leave(self, code: int = NO_ERROR, text: str = "") -> None:
         """Tell the client that it may repeat elsewhere all requests that have not begun here."""
@@ -346,8 +391,8 @@ class Session:
 
     def output(self) -> bytes:
         """Return the next bytes for the client; call again until there are none."""
-        if self._waiting and not self.choked:
-            for stream in list(self._waiting.values()):
+        if self.queued and self._window > 0 and not self.choked:
+            for stream in [*self._urgent.values(), *self._waiting.values()]:
                 if self._ready > PORTION or self._window <= 0:
                     break
                 self._drain(stream)
@@ -371,9 +416,9 @@ class Session:
             self._window -= size
             self.queued -= size
             self._ready += size
-        del self._waiting[stream.id]
+        del (self._urgent if stream.urgent else self._waiting)[stream.id]
         if queue:
-            self._waiting[stream.id] = stream  # the others come first next time
+            self._line_up(stream)  # the others come first next time
         elif stream.trailers is not None:
             self.end(stream, stream.trailers)
 

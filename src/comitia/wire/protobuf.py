@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
+
+import msgspec
 
 from comitia.machines.varints import MASK, delimited, read_varint, signed, varint
 
@@ -17,6 +19,8 @@ Values = dict[str, Any]
 DEEPEST = 64
 """The most messages that may lie inside each other."""
 ANY = 1 << 29
+SLICE = 16 << 10
+"""The bytes of a message that become JSON in one step, unless a single value has more."""
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
 _RANGES = {
     "int64": range(-(1 << 63), 1 << 63),
@@ -25,6 +29,7 @@ _RANGES = {
     "enum": range(-(1 << 31), 1 << 31),
 }
 _URL_SAFE = str.maketrans("-_", "+/")
+_json = msgspec.json.Encoder().encode
 
 
 class Malformed(ValueError):
@@ -134,7 +139,7 @@ class Message:
             raise Malformed(f"a {self.name} is cut off")
         return values
 
-    def _skip(self, tag: int, data: bytes, at: int) -> int:
+    def _skip(self, tag: int, data: bytes | memoryview, at: int) -> int:
         """Return the place behind an unknown field, whose tag ends `at` this place."""
         form = tag & 7
         if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
@@ -168,6 +173,45 @@ class Message:
             elif value or field.kind == "message":
                 found[name] = _to_json(field, value)
         return found
+
+    def json_parts(self, parts: Iterable[bytes | memoryview]) -> Iterator[bytes]:
+        """Yield the JSON text of a long message in small steps.
+
+        Each of its `parts` has whole fields, and the values of a repeated field are adjacent.
+        """
+        yield b"{"
+        before = None
+        for part in parts:
+            for field, text in self._json_values(memoryview(part)):
+                if field is before:
+                    yield b","
+                else:
+                    if before is not None:
+                        yield b"]," if before.repeated else b","
+                    yield b'"%b":%b' % (field.name.encode(), b"[" * field.repeated)
+                    before = field
+                yield from text
+        yield b"]}" if before is not None and before.repeated else b"}"
+
+    def _json_values(self, data: memoryview) -> Iterator[tuple[Field, Iterable[bytes]]]:
+        """Yield each field with the text of its next values."""
+        begin = at = 0
+        while at < len(data):
+            tag, behind = read_varint(data, start := at)
+            at = self._skip(tag, data, behind)
+            name, kind, of = self._tagged[tag]
+            if at - start > SLICE and kind.startswith("message"):
+                yield from self._json_slice(data[begin:start])
+                yield self.fields[name], of.json_parts([data[read_varint(data, behind)[1] : at]])
+                begin = at
+            elif at - begin > SLICE or at == len(data):
+                yield from self._json_slice(data[begin:at])
+                begin = at
+
+    def _json_slice(self, data: memoryview) -> Iterator[tuple[Field, Iterable[bytes]]]:
+        for name, value in self.to_json(self.decode(bytes(data))).items():
+            field, text = self.fields[name], _json(value)
+            yield field, [text[1:-1] if field.repeated else text]
 
     def from_json(self, given: object, most: int = ANY, depth: int = DEEPEST) -> Values:
         """Return the fields in the JSON form, without unknown ones.  Raises as `decode` does."""

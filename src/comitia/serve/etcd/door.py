@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from comitia.serve.etcd.connection import Client
     from comitia.serve.etcd.services import Services
 
-PROTOCOLS = ["http/1.1", "h2"]
-"""For TLS.  Clients of gRPC offer only h2; those that offer both want JSON."""
+PROTOCOLS = ["h2", "http/1.1"]
+"""For TLS, by preference: a proxy offers both, and only HTTP/2 carries every kind of request."""
 
 
 class EtcdDoor(Port["Client"]):

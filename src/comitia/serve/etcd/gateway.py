@@ -1,19 +1,18 @@
-"""JSON over HTTP/1.1, as etcd's gateway speaks it: one call at a time on a connection."""
+"""JSON as etcd's gateway speaks it, over either version of HTTP."""
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
+from collections.abc import Iterable, Iterator
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-import h11
 import msgspec
 
 from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.machines.etcd.records import Record, listed
-from comitia.serve.etcd.call import Call
-from comitia.wire.etcd import METHODS, Method
+from comitia.serve.etcd.call import BAD_TIMEOUT, SLICE, Call, timeout_s
+from comitia.wire.etcd import HEALTH, METHODS, Method
 from comitia.wire.protobuf import Malformed
 
 if TYPE_CHECKING:
@@ -27,225 +26,196 @@ _BY_PATH = {
     for method in METHODS.values()
     for path in method.json_paths
 }
+_GRPC_PATHS = {*HEALTH, *(method.path for method in METHODS.values())}
 _HTTP = {
-    Code.INVALID_ARGUMENT: (400, "Bad Request"),
-    Code.OUT_OF_RANGE: (400, "Bad Request"),
-    Code.FAILED_PRECONDITION: (400, "Bad Request"),
-    Code.UNAUTHENTICATED: (401, "Unauthorized"),
-    Code.PERMISSION_DENIED: (403, "Forbidden"),
-    Code.NOT_FOUND: (404, "Not Found"),
-    Code.RESOURCE_EXHAUSTED: (429, "Too Many Requests"),
-    Code.UNKNOWN: (500, "Internal Server Error"),
-    Code.INTERNAL: (500, "Internal Server Error"),
-    Code.UNIMPLEMENTED: (501, "Not Implemented"),
-    Code.UNAVAILABLE: (503, "Service Unavailable"),
-    Code.DEADLINE_EXCEEDED: (504, "Gateway Timeout"),
+    Code.INVALID_ARGUMENT: 400,
+    Code.OUT_OF_RANGE: 400,
+    Code.FAILED_PRECONDITION: 400,
+    Code.UNAUTHENTICATED: 401,
+    Code.PERMISSION_DENIED: 403,
+    Code.NOT_FOUND: 404,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.UNKNOWN: 500,
+    Code.INTERNAL: 500,
+    Code.UNIMPLEMENTED: 501,
+    Code.UNAVAILABLE: 503,
+    Code.DEADLINE_EXCEEDED: 504,
 }
-_REASONS = dict(_HTTP.values()) | {200: "OK"}
 _FROM_A_PAGE = Status(Code.PERMISSION_DENIED, "comitia: web pages may not call this port")
+_NO_GRPC = Status(
+    Code.INVALID_ARGUMENT, "comitia: gRPC needs HTTP/2, POST and the content type application/grpc"
+)
 _SPACE = re.compile(r"\s*")
 _decode = json.JSONDecoder().raw_decode
 _encode = msgspec.json.Encoder().encode
 
 
-class Gateway:
-    """The `Speech` of a connection that began with a request of HTTP/1."""
+class Exchange:
+    """A request that is no call of gRPC, and its response; each version of HTTP derives its own."""
 
-    def __init__(self, client: Client) -> None:
-        self.client = client
-        self.http = h11.Connection(h11.SERVER)
-        self._call: JsonCall | None = None
-        self._ahead = 0  # bytes that came since the present request was complete
-        self._bodiless = False  # the request is a HEAD
+    client: Client
+    call: JsonCall | None = None
+    """Takes the body of the request, until the call is over."""
+    _bodiless = False  # the request is a HEAD
 
-    def feed(self, data: bytes) -> bool:
-        if self.http.their_state not in (h11.IDLE, h11.SEND_BODY):
-            self._ahead += len(data)
-        if self._ahead > self.client.services.limits.json_bytes:
-            self.client.abort()
-        else:
-            self.http.receive_data(data)
-            self._proceed()
-        return False
+    def head(self, code: int, kind: str, size: int | None = None) -> None:
+        """Begin the response, whose body has `size` bytes if that is known."""
+        raise NotImplementedError
 
-    def _proceed(self) -> None:
-        http = self.http
-        while not self.client.closing:
-            if http.our_state is http.their_state is h11.DONE:
-                http.start_next_cycle()
-                self._call, self._ahead = None, 0
-            try:
-                event = http.next_event()
-            except h11.RemoteProtocolError as error:
-                if http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-                    self.refuse(Status(Code.INVALID_ARGUMENT, f"no request of HTTP/1.1: {error}"))
-                self.close()
-                self.client.finish()
-                return
-            if isinstance(event, h11.Request):
-                self._begin(event)
-            elif isinstance(event, h11.Data | h11.EndOfMessage):
-                if self._call is not None:
-                    last = isinstance(event, h11.EndOfMessage)
-                    self._call.received(b"" if last else getattr(event, "data", b""), last)
-            else:
-                return
+    def body(self, data: bytes, last: bool = False) -> None:
+        """Send a part of the body."""
+        raise NotImplementedError
 
-    def _begin(self, request: h11.Request) -> None:
-        headers, services = dict(request.headers), self.client.services
-        path, _, query = request.target.decode("latin-1").partition("?")
-        self._bodiless = request.method == b"HEAD"
-        if self.http.they_are_waiting_for_100_continue:
-            self._write(h11.InformationalResponse(status_code=100, headers=[]))
+    def cut_off(self) -> None:
+        """End a response that has begun, so that it does not look complete."""
+        raise NotImplementedError
+
+    @property
+    def congested(self) -> bool:
+        """Return whether the client has so much to read that it should get no more."""
+        raise NotImplementedError
+
+    def route(self, verb: bytes, target: bytes, headers: dict[bytes, bytes]) -> None:
+        """Begin to serve a request."""
+        path, _, query = target.decode("latin-1").partition("?")
+        self._bodiless = verb == b"HEAD"
         if b"origin" in headers:  # any page that a browser on this machine shows could send it
             self.refuse(_FROM_A_PAGE)
+        elif target in _GRPC_PATHS:
+            self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
         elif path not in _BY_PATH:
-            services.pages.serve(path, query, self.answer)
-        elif request.method != b"POST":
+            self.client.services.pages.serve(path, query, self.answer)
+        elif verb != b"POST":
             self.refuse(Status(Code.UNIMPLEMENTED, "Method Not Allowed"))
         else:
-            call = self._call = JsonCall(self, _BY_PATH[path])
-            token = headers.get(b"authorization") or headers.get(b"grpc-metadata-token", b"")
-            call.credentials = services.access.credentials(self.client, token)
-            call.needs_leader = headers.get(b"grpc-metadata-hasleader") == b"true"
-
-    def _write(self, *events: h11.Event) -> None:
-        self.client.write(b"".join(self.http.send(each) or b"" for each in events))
+            self.call = JsonCall(self, _BY_PATH[path])
+            self.call.open(headers)
 
     def answer(self, code: int, body: bytes, kind: str = JSON) -> None:
         """Send a whole response."""
-        if self.http.our_state not in (h11.IDLE, h11.SEND_RESPONSE):
-            return
-        headers = [("Content-Type", kind), ("Content-Length", str(len(body)))]
-        response = h11.Response(status_code=code, headers=headers, reason=_REASONS[code])
-        self._write(response, h11.Data(b"" if self._bodiless else body), h11.EndOfMessage())
-        self._answered()
+        self.head(code, kind, len(body))
+        self.body(b"" if self._bodiless else body, last=True)
 
-    def refuse(self, status: Status) -> None:
+    def refuse(self, status: Status, code: int = 0) -> None:
         """Send an error as the whole response."""
         error = {"error": status.text, "message": status.text, "code": int(status.code)}
-        self.answer(_HTTP[status.code][0], _encode(error))
-
-    def chunk(self, data: bytes, last: bool = False) -> None:
-        """Send a part of a response."""
-        if self.http.our_state is h11.SEND_RESPONSE:
-            self._write(
-                h11.Response(status_code=200, headers=[("Content-Type", JSON)], reason="OK")
-            )
-        self._write(h11.Data(data), *[h11.EndOfMessage()] * last)
-        if last:
-            self._answered()
-
-    def _answered(self) -> None:
-        asyncio.get_running_loop().call_soon(self._next)
-
-    def _next(self) -> None:
-        if self.http.our_state is h11.MUST_CLOSE:
-            self.client.finish()
-        elif self.client.choked:  # a client that sends ahead must read, too
-            self.client.blocked[self._call or JsonCall(self, METHODS["Status"])] = self._answered
-        else:
-            self._proceed()
-            self.client.hand_in()
-
-    def flush(self) -> None:
-        """Do nothing: every response was written at once."""
-
-    def leave(self) -> None:
-        """Do nothing: the connection reads no further request."""
-
-    def close(self) -> None:
-        call, self._call = self._call, None
-        self.client.blocked.clear()
-        if call is not None:
-            call.ended()
+        self.answer(code or _HTTP[status.code], _encode(error))
 
 
 class JsonCall(Call):
     """A call whose requests and responses are JSON."""
 
-    def __init__(self, gateway: Gateway, method: Method) -> None:
-        self._gateway, self.client, self.method = gateway, gateway.client, method
-        self._body = bytearray()
-        self._asked = self._begun = False
+    def __init__(self, exchange: Exchange, method: Method) -> None:
+        self._exchange, self.client, self.method = exchange, exchange.client, method
+        self._begun = False  # the head of the response has left
+        self._amid = False  # a part of a long response has left
+        self._closing = False  # a brace has arrived since the last attempt to parse
+
+    def open(self, headers: dict[bytes, bytes]) -> None:
+        """Take the headers of the request."""
+        self.identify(headers.get(b"authorization") or headers.get(b"grpc-metadata-token", b""))
+        self.needs_leader = headers.get(b"grpc-metadata-hasleader") == b"true"
+        if (timeout := headers.get(b"grpc-timeout")) is None:
+            return
+        if (within_s := timeout_s(timeout)) is None:
+            self.end(BAD_TIMEOUT._replace(code=Code.INVALID_ARGUMENT))
+        else:
+            self.deadline_s = self.client.last_s + within_s
+            self.client.check_at(self.deadline_s)
 
     def received(self, data: bytes, last: bool) -> None:
         """The client has sent a part of the body, which for a stream may hold many requests."""
-        if self.over:
-            return
-        self._body += data
-        if len(self._body) > (longest := self.client.services.limits.json_bytes):
-            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {longest} bytes"))
-        elif last or (self.method.many_requests and b"}" in data):
+        if len(self._partial or b"") + len(data) > (most := self.client.services.limits.json_bytes):
+            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
+        elif not self.over:
+            self._closing = self._closing or b"}" in data
+            self._keep(data, last)
+
+    def _parse(self) -> None:
+        data = self._partial or b""
+        if self._may_decode(len(data)) and (
+            self._last or (self._closing and self.method.many_requests)
+        ):
+            self._closing = False
             try:
-                self._requests(last)
+                self._requests(data.decode(errors="surrogateescape"))
             except Refused as refusal:
                 self.end(refusal.status)
             except Malformed as error:
                 self.end(Status(Code.INVALID_ARGUMENT, str(error)))
 
-    def _requests(self, last: bool) -> None:
-        many = self.method.many_requests
-        text, at = self._body.decode(errors="surrogateescape"), 0
+    def _requests(self, text: str) -> None:
+        many, at = self.method.many_requests, 0
         while (space := _SPACE.match(text, at)) and (at := space.end()) < len(text):
             try:
                 given, at = _decode(text, at)
             except (ValueError, RecursionError) as error:
-                if last:
+                if self._last:
                     raise Malformed(f"the body is no JSON: {error}") from None
                 break
             self._request(given)
             if self.over or not many:
-                return
-        self._body = bytearray(text[at:].encode(errors="surrogateescape"))
-        if last and many:
+                at = len(text)
+        if at:
+            self._taken(len(text[:at].encode(errors="surrogateescape")))
+        if self._last and many:
             self.client.services.completed(self)
-        elif last:
+        elif self._last and not self.asked:
             self._request({})
 
     def _request(self, given: Any) -> None:
-        services = self.client.services
-        request, size = services.limits.from_json(self.method, {} if given is None else given)
-        services.handle(self, request, size)
-
-    def _json(self, message: bytes) -> dict[str, Any]:
-        return self.method.response.to_json(self.method.response.decode(message))
+        self.asked, limits = True, self.client.services.limits
+        self.client.begin(self, *limits.from_json(self.method, {} if given is None else given))
 
     def send(self, message: bytes) -> None:
         if self.over:
             return
+        kind = self.method.response
         if self.method.many_responses:
-            self._begun = True
-            self._gateway.chunk(_encode({"result": self._json(message)}) + b"\n")
+            self._write(_encode({"result": kind.to_json(kind.decode(message))}) + b"\n")
+        elif len(message) > SLICE:
+            self.last(self.client.services.spawn(self.send_parts([message], len(message))).cancel)
         else:
             self.ended()
-            self._gateway.answer(200, _encode(self._json(message)))
+            self._exchange.answer(200, _encode(kind.to_json(kind.decode(message))))
 
-    async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
-        self._begun = True
-        before = _encode(self._json(first + last))[:-1] + b',"kvs":['
-        for page in pages:
-            self._gateway.chunk(before + _encode(self._json(listed(2, page))["kvs"])[1:-1])
-            before = b","
-            await self.free()
-        self.ended()
-        self._gateway.chunk(b"]}", last=True)
+    def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
+        many, self._amid = self.method.many_responses, True
+        text = bytearray(b'{"result":' * many)
+        for piece in self.method.response.json_parts(parts):
+            text += piece
+            if len(text) > SLICE:
+                yield bytes(text)
+                text.clear()
+        self._amid = False
+        yield bytes(text + b"}\n" * many)
+
+    def _write(self, data: bytes, last: bool = False) -> None:
+        if not self._begun:
+            self._begun = True
+            self._exchange.head(200, JSON)
+        self._exchange.body(data, last)
 
     def end(self, status: Status | None = None) -> None:
         if self.over:
             return
         self.ended()
         if status is None:
-            self._gateway.chunk(b"", last=True)
+            self._write(b"", last=True)
         elif not self._begun:
-            self._gateway.refuse(status)
-        elif self.method.many_responses:
-            code, reason = _HTTP[status.code]
-            error = {"grpc_code": int(status.code), "http_code": code, "message": status.text}
-            self._gateway.chunk(_encode({"error": error | {"http_status": reason}}) + b"\n", True)
+            self._exchange.refuse(status)
+        elif self._amid or not self.method.many_responses:
+            self._exchange.cut_off()
         else:
-            self.client.abort()  # a list is cut off, and must not look complete
+            code = _HTTP[status.code]
+            error = {"grpc_code": int(status.code), "http_code": code, "message": status.text}
+            error["http_status"] = HTTPStatus(code).phrase
+            self._write(_encode({"error": error}) + b"\n", last=True)
+
+    def ended(self) -> None:
+        self._exchange.call = None  # they refer to each other
+        super().ended()
 
     @property
     def congested(self) -> bool:
-        return self.client.choked
+        return self._exchange.congested

@@ -1,9 +1,11 @@
-"""The limits of requests, which the member that receives one checks before the log."""
+"""What the member that receives a request checks before the log: its size, and its response's."""
 
 from __future__ import annotations
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.machine import LONG
+from comitia.machines.etcd.store import Store
 from comitia.machines.etcd.transactions import MOST_OPERATIONS
 from comitia.net.config import Config
 from comitia.service.beside import Beside
@@ -80,3 +82,30 @@ def _operations(txn: Values) -> int:
             if "request_txn" in operation:
                 nested = max(nested, _operations(operation["request_txn"]))
     return longest + nested
+
+
+def expected(store: Store, name: str, request: Values) -> int:
+    """Estimate the bytes of records that the machine will copy into the reply to `request`."""
+    if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
+        return LONG if "range_end" in request else min(_stored(store, request), LONG)
+    if name != "Txn":
+        return _stored(store, request) if request.get("prev_kv") else 0
+    size = 0
+    for branch in (request.get("success", ()), request.get("failure", ())):
+        for operation in branch:
+            for kind, step in operation.items():
+                if kind == "request_txn":
+                    size += expected(store, name, step)
+                elif kind == "request_range" or step.get("prev_kv"):
+                    size += _stored(store, step)
+    return size
+
+
+def _stored(store: Store, request: Values) -> int:
+    """Return the size of one key's record; for a range, assume records of the average size."""
+    if not request.get("range_end"):
+        return len(store.live.get(request.get("key", b""), b""))
+    count = store.count(request.get("key", b""), request["range_end"])
+    if 0 < request.get("limit", 0) < count:
+        count = request["limit"]
+    return 0 if request.get("count_only") else count * store.size // (len(store.live) or 1)

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from comitia.serve.etcd.door import EtcdDoor
 
 LOOK_S = 0.25
+SLICES = 4
+"""The most slices of long responses in one turn of the event loop."""
 LEADERLESS_S = 2.0
 """Streams that ask for a leader survive an election that is shorter than this."""
 
@@ -55,6 +57,7 @@ _WRITES = {
     },
 }
 """The methods that are one command of the machine, with its name."""
+_LOGGED = {*_WRITES, "Txn", "LeaseGrant", "LeaseKeepAlive"}
 
 T = TypeVar("T")
 Work = Callable[[Call, Values], Coroutine[Any, Any, Any]]
@@ -68,6 +71,8 @@ class Services:
         self.door, self.backend, self.machine = door, door.backend, door.machine
         self.unflushed: dict[Client, None] = {}
         """The clients that have responses to write."""
+        self.turns = asyncio.Semaphore(SLICES)
+        """A long response takes a turn for each of its slices: see `Call.free`."""
         self.limits = Limits(door.backend)
         self.access = Access(self)
         self.reads = Reads(self)
@@ -97,7 +102,8 @@ class Services:
     def handle(self, call: Call, request: Values, size: int) -> None:
         """Begin to serve a request of `size` bytes."""
         name = call.method.name
-        if call.credentials and name not in _OPEN and self.access.refusal(call):
+        judged = call.credentials or (self.machine.users.secret and name in _LOGGED)
+        if judged and name not in _OPEN and self.access.refusal(call):
             # The requests of strangers stay out of the log; but this member may be behind.
             call.due += 1
             self.backend.sync(partial(self._reconsider, call, request, size))
