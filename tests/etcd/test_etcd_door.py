@@ -14,6 +14,7 @@ import tracemalloc
 import weakref
 
 import pytest
+import redis
 from click.testing import CliRunner
 from etcd_stage import PATIENCE_S, Failed, Stage, post, until
 
@@ -276,6 +277,54 @@ def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certifica
         CliRunner().invoke(tls, words)
     with pytest.raises(OSError, match=r"(?i)ssl|reset|closed|pipe|EOF"):
         guarded.client(tls=trusting(certificates, tmp_path / "other" / "root")).call("Status")
+
+
+def acl(stage, words):
+    port = int(stage.members[1].config.redis.rpartition(":")[2])
+    secure = {"ssl": True, "ssl_ca_certs": f"{stage.members[1].config.tls}/ca.crt"}
+    with redis.Redis("127.0.0.1", port, password="sesame", protocol=2, **secure) as client:
+        client.execute_command("ACL", *words.split())
+
+
+def test_a_token_outlives_the_password_on_its_connection(guarded, certificates):
+    root = guarded.client(tls=trusting(certificates))
+    root.token = root.call("Authenticate", name="root", password="sesame")["token"]
+    guarded.inside(lambda: guarded.members[1].front.protect("new"))
+    assert root.put(b"a") == 2
+    assert (
+        "authentication failed" in root.refusal("Authenticate", name="root", password="sesame")[1]
+    )
+    late = guarded.client(tls=trusting(certificates), token=root.token)
+    assert late.refusal("Put", key=b"a") == INVALID
+
+
+@pytest.mark.slow
+def test_a_user_of_the_cluster_may_use_all_keys_and_is_not_root(guarded, certificates):
+    for user in ("kube on >pods +@etcd", "kafka on >pods +@zookeeper", "cache on >pods +@all ~a"):
+        acl(guarded, f"SETUSER {user}")
+    kube, root = (guarded.client(tls=trusting(certificates)) for _ in "12")
+    for name, password in (("kafka", "pods"), ("cache", "pods"), ("kube", "?"), ("root", "pods")):
+        assert "failed" in kube.refusal("Authenticate", name=name, password=password)[1]
+    kube.token = kube.call("Authenticate", name="kube", password="pods")["token"]
+    assert kube.put(b"a", lease=kube.call("LeaseGrant", TTL=600)["ID"]) == 2
+    kube.call("Compact", revision=2)
+    methods = "UserAdd UserGet UserList RoleAdd RoleGet AuthEnable Snapshot Load MoveLeader Hash"
+    assert {kube.refusal(method)[0] for method in methods.split()} == {7}
+    root.token = root.call("Authenticate", name="root", password="sesame")["token"]
+    for name in ("root", "kube"):
+        root.call("UserAdd", name=name, options={"no_password": True})
+    root.call("UserGrantRole", user="root", role="root")
+    root.call("AuthEnable")
+    assert kube.refusal("Put", key=b"a")[0] == 7  # now it is etcd's user of its name
+    root.call("UserGrantRole", user="kube", role="root")
+    watch = kube.watch(b"a")
+    acl(guarded, "DELUSER kube")
+    with pytest.raises(OSError, match=r"(?i)ssl|reset|closed|pipe|EOF"):
+        watch.receive()
+    assert (
+        guarded.client(tls=trusting(certificates), token=kube.token).refusal("Put", key=b"a")
+        == INVALID
+    )
 
 
 def test_a_client_cannot_get_the_certificate_of_a_node(certificates):

@@ -213,7 +213,10 @@ class Connection:
 
     def __init__(self) -> None:
         self.machine, self.written, self.waiting = Etcd(), b"", []
-        self.guard, self.settings = SimpleNamespace(protected=False), Config()
+        self.guard, self.settings = (
+            SimpleNamespace(protected=False, follow_users=lambda changed: None),
+            Config(),
+        )
         door = SimpleNamespace(
             backend=self, machine=self.machine, intake=SimpleNamespace(full=False)
         )

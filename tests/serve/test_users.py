@@ -13,7 +13,8 @@ from redis.exceptions import NoPermissionError
 from served_member import Stage
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.users import hashed
+from comitia.machines.redis.command import Command
+from comitia.machines.redis.users import User, categories_of, hashed, ruled
 from comitia.net.operators import guesses
 from comitia.net.operators.guesses import DIFFERENT, WITHIN_S, Guessing
 from comitia.wire.resp import bulk_command
@@ -214,6 +215,58 @@ def test_the_password_of_everybody_is_set_as_with_redis(client: Connect) -> None
     assert known.config_get("requirepass") == {"requirepass": ""}
     known.config_set("requirepass", "")
     assert client().ping()
+
+
+Denies = Callable[[Command, list[bytes]], bool]
+RIGHTS: dict[str, Denies] = {
+    "+@zookeeper +@etcd ~* &*": lambda command, words: True,
+    "+@all ~* &* -@write": lambda command, words: "write" in categories_of(command),
+    "+@all ~* &* -@admin": lambda command, words: "admin" in categories_of(command),
+    "+@read ~* &*": lambda command, words: "read" not in categories_of(command),
+    "+@all ~other &*": lambda command, words: (
+        command.group != "pubsub" and bool(command.keys_of(words))
+    ),
+    "+@all ~* &other": lambda command, words: bool(
+        re.fullmatch("[PS]?(SUBSCRIBE|PUBLISH)", command.name)
+    ),
+    "+@all ~* &*": lambda command, words: False,
+}
+"""The rules of a user, and the commands that they deny."""
+
+
+@pytest.mark.parametrize("path", ["fast", "ordinary"])
+@pytest.mark.parametrize("rules", [None, *RIGHTS])
+def test_every_command_needs_its_right(
+    stage: Stage, connect: Callable[[], Peer], rules: str | None, path: str
+) -> None:
+    door, operator = stage.front.door, connect()
+    door.packs &= path == "fast"
+    operator.call(bulk_command(f"ACL SETUSER ann on >x {rules or ''}".encode().split()))
+    stage.front.protect("secret")
+    client, refused = connect(), 0
+    assert not rules or client.call(bulk_command([b"AUTH", b"ann", b"x"])) == b"+OK\r\n"
+    for command in door.table.everything():
+        if command.subcommands or "no_auth" in command.flags:
+            continue
+        words = command.name.encode().split(b"|")
+        words += [b"1"] * (abs(command.arity) - len(words))
+        if rules is None or RIGHTS[rules](command, words):
+            reply, refused = client.call(bulk_command(words)), refused + 1
+            assert reply.startswith(b"-NOPERM" if rules else b"-NOAUTH"), (command.name, reply)
+        elif words[0] in door.plain:  # the others may wait, or change the connection
+            assert b"NOPERM" not in client.call(bulk_command(words)), command.name
+    assert bool(refused) == (rules != "+@all ~* &*")
+
+
+def test_a_user_without_keys_for_sasl_is_stored_as_earlier_versions_store_it() -> None:
+    user = ruled(User(b"bob"), [b"on", b"#" + hashed(b"x"), b"(+set ~a)"])
+    assert (len(user.row()), len(user.row()[-1][0])) == (10, 10)
+    machine, copy, seen = Redis(1), Redis(), []
+    machine.apply([[b"USER", b"bob", b"#" + hashed(b"x"), b"$%b:key" % hashed(b"x")]])
+    copy.restore(list(machine.snapshot()))
+    copy.admit(seen.append)
+    assert seen[-1][b"bob"].sasl == ((hashed(b"x"), b"key"),)
+    assert ruled(seen[-1][b"bob"], [b"resetpass"]).sasl == ()
 
 
 def test_users_are_in_snapshots_and_passwords_are_nowhere() -> None:

@@ -118,7 +118,7 @@ def test_the_requests_that_need_no_path(client: Raw, other: Raw, top: str) -> No
     assert client((103, fields("/"))).names == [f"{top}/a"]
     assert client((103, fields(f"{top}/b"))).names == []
     assert client((107, b"")).body == fields([("ip", "127.0.0.1"), ("digest", "ann")])
-    assert [each.error for each in client.all((16, b""), (102, b""), PING)] == [-123, -6, 0]
+    assert [each.error for each in client.all((16, b""), PING)] == [-123, 0]
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from enum import IntEnum
 from typing import Protocol
 
 from comitia.extension import USED, native
@@ -23,15 +24,38 @@ OUTDATED = NotExecuted(
 )
 
 
+class Right(IntEnum):
+    """What a user of the cluster may do at one service."""
+
+    NONE = 0
+    SERVICE = 1
+    """Use the service, as its own permissions allow."""
+    OPERATOR = 2
+    """Everything, at all services and at the routes for operators."""
+
+
 class Guard(Protocol):
-    """Knows the passwords of a member: see `comitia.service.front.Front`."""
+    """Knows the users of a member: see `comitia.service.front.Front`.
+
+    A front door asks for the `right` of a name first, and `verifies` a password only if there is
+    one: so other names, which may mean something in its own protocol, do not count as guesses.
+    """
 
     @property
     def protected(self) -> bool:
         """Return whether clients need a password."""
 
-    def admits(self, user: str, password: str, source: str = "") -> bool:
-        """Return whether a user with this password may do everything; raises Guessing."""
+    def right(self, service: str, user: str) -> Right:
+        """Return what a user may do at the service of this name, once it has logged in."""
+
+    def verifies(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether the user has this password; raises Guessing."""
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        """Return the keys of the user's passwords: see `comitia.wire.sasl`."""
+
+    def follow_users(self, changed: Callable[[], None]) -> None:
+        """Call `changed` whenever the users have changed, perhaps while a batch is executed."""
 
 
 class Beside:

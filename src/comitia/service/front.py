@@ -10,7 +10,7 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from hmac import compare_digest
 from typing import Protocol, TypeAlias
 
@@ -19,6 +19,7 @@ from comitia.net.application import Hosting
 from comitia.net.operators.guesses import Guesses
 from comitia.net.reporting import Reporter, Usage
 from comitia.service.backend import Served
+from comitia.service.beside import Right
 from comitia.service.budget import Budget
 from comitia.service.leases import Leases
 from comitia.service.outcome import GivenUp
@@ -72,6 +73,7 @@ class Front:
         """Bounds the data of the services that share the log, if there is one."""
         self._passwords: list[bytes] = []
         self._guesses = Guesses()
+        self._followers: list[Callable[[], None]] = []
         self._recall: Recall | None = None
         self._waited = False
 
@@ -95,6 +97,22 @@ class Front:
 
         Raises Guessing after too many wrong passwords from there.
         """
+        return self.verifies(user, password, source) and self.right("", user) is Right.OPERATOR
+
+    def right(self, service: str, user: str) -> Right:
+        """Return what a user may do at a service: here, all who have a password are operators."""
+        return Right.OPERATOR
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        """Return the keys of the user's passwords for SASL."""
+        return ()
+
+    def follow_users(self, changed: Callable[[], None]) -> None:
+        """Call `changed` whenever the users have changed."""
+        self._followers.append(changed)
+
+    def verifies(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether the user has this password; raises Guessing."""
         given = password.encode()
         self._guesses.check(source, user.encode(), given)
         right = [compare_digest(given, each) for each in self._passwords]

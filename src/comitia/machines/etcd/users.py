@@ -32,6 +32,10 @@ CERTIFIED = b"C"
 """The common name of the client's certificate follows, which is the name of its user."""
 OPERATOR = b"R"
 """The client knows the member's password, and may do everything."""
+GUEST = b"G"
+"""The name of a user of the cluster follows, who is no operator; since feature level 3.  It may use
+all keys but is not root; once authentication is enabled, it is etcd's user of that name.
+"""
 
 Grant = tuple[bytes, bytes, int]
 """The beginning and end of a range, and READ, WRITE or READWRITE."""
@@ -90,11 +94,13 @@ class Users(msgspec.Struct, array_like=True):
     def name(self, credentials: bytes) -> str | None:
         """Return the client's user, or None if it may do everything.  Raises Refused."""
         kind, shown = credentials[:1], credentials[1:]
+        if kind == GUEST and not self.secret:
+            return shown.decode(errors="replace")
         if kind == OPERATOR or not (self.secret or kind == REQUIRED):
             return None
         if not shown:
             raise Refused(errors.USER_EMPTY)
-        if kind == CERTIFIED:
+        if kind in (CERTIFIED, GUEST):
             name = shown.decode(errors="replace")
             if name not in self.users:
                 raise Refused(errors.PERMISSION_DENIED)
@@ -110,6 +116,8 @@ class Users(msgspec.Struct, array_like=True):
     def rights(self, credentials: bytes) -> Rights | None:
         """Return the client's rights, or None if it may do everything.  Raises Refused."""
         if not (credentials or self.secret) or (name := self.name(credentials)) is None:
+            return None
+        if not self.secret:  # a `GUEST`
             return None
         return Rights([each for role in self.users[name].roles for each in self.roles[role]])
 
@@ -130,7 +138,8 @@ class Users(msgspec.Struct, array_like=True):
         return number(2, bool(self.secret)) + number(3, self.revision)
 
     def user_get(self, credentials: bytes, request: Auth) -> bytes:
-        if self.name(credentials) not in (None, request.name):
+        name = self.name(credentials)
+        if name is not None and (name != request.name or not self.secret):
             raise Refused(errors.PERMISSION_DENIED)
         return _names(self._user(request.name).roles)
 
@@ -140,7 +149,8 @@ class Users(msgspec.Struct, array_like=True):
 
     def role_get(self, credentials: bytes, request: Auth) -> bytes:
         name = self.name(credentials)
-        if name is not None and request.role not in self.users[name].roles:
+        roles = self.users[name].roles if self.secret and name is not None else []
+        if name is not None and request.role not in roles:
             raise Refused(errors.PERMISSION_DENIED)
         grants = self._role(request.role)
         return b"".join(

@@ -40,7 +40,7 @@ may take part.
 
 
 NO_LIMIT = 0, "noeviction"
-Settings = tuple[str, tuple[User, ...], tuple[int, str], int]
+Settings = tuple[str, tuple[object, ...], tuple[int, str], int]
 
 
 class Head(msgspec.Struct, array_like=True):
@@ -209,7 +209,7 @@ class Databases:
 
     def _settings(self) -> Settings:
         """Return the replicated settings, in the form of the end of a `Head`."""
-        users = tuple(user for _, user in sorted(self.users.items()))
+        users = tuple(user.row() for _, user in sorted(self.users.items()))
         return self.events, users, self.limit, self.most_elements
 
     def snapshot(self) -> Iterator[bytes]:

@@ -81,6 +81,19 @@ class User(msgspec.Struct, frozen=True, array_like=True):
     """
     selectors: tuple[User, ...] = ()
     """Further sets of rules, each as a user without name and password."""
+    sasl: tuple[tuple[bytes, bytes], ...] = ()
+    """Hashes of passwords, each with a key for SASL.  Only members write the rule `$hash:key` that
+    adds one, from feature level 3 on.
+    """
+
+    def row(self) -> tuple[object, ...]:
+        """Return the fields for a snapshot; without keys, they are those of earlier versions."""
+        *fields, _, _ = msgspec.structs.astuple(self)
+        return *fields, [each.row() for each in self.selectors], *[self.sasl] * bool(self.sasl)
+
+    def uses(self, service: str) -> bool:
+        """Does a rule such as `+@zookeeper` name this service?  `+@all` means only commands."""
+        return any(b"+@" + service.encode() in rules.commands for rules in self.each)
 
     @property
     def each(self) -> tuple[User, ...]:
@@ -302,7 +315,8 @@ def ruled(user: User, rules: Iterable[bytes]) -> User:
         except ValueError as error:
             text = f"ERR Error in ACL SETUSER modifier '{text_of(rule)}': {error}"
             raise Refusal(Failure(text)) from error
-    return user
+    kept = tuple(each for each in dict.fromkeys(user.sasl) if each[0] in user.passwords)
+    return msgspec.structs.replace(user, sasl=kept)
 
 
 _WORDS: dict[bytes, dict[str, object]] = {
@@ -352,6 +366,9 @@ def _ruled(user: User, rule: bytes) -> User:
         if others == user.passwords:
             raise ValueError("The password you are trying to remove from the user does not exist")
         return msgspec.structs.replace(user, passwords=others)
+    if sign == b"$":
+        password, _, key = rest.partition(b":")
+        return msgspec.structs.replace(user, sasl=(*user.sasl, (password, key)))
     if (pattern := _KEYS.fullmatch(rule)) is not None:
         field = _FIELDS.get((pattern[1] or b"RW").upper(), "keys")
         if b"*" in user.keys and pattern[2] != b"*":

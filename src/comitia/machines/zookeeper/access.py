@@ -2,6 +2,9 @@
 
 An ACL stays in the bytes of the protocol, and `OPEN` stands for the one that allows everybody
 everything.  Identities belong to a connection, not to its session, so each write carries them.
+
+A user of the cluster is known by its name alone, so that its password can change: it has the
+permissions of the entries `sasl:NAME` and `digest:NAME:ANYTHING`.
 """
 
 from __future__ import annotations
@@ -26,6 +29,12 @@ Grant = tuple[int, bytes, bytes]
 
 ANYONE: Final = (b"world", b"anyone")
 SUPER: Final = (b"super", b"")
+LOGIN: Final = b"login"
+"""The scheme of a user whose password admitted the client; many programs may share that user."""
+SASL: Final = b"sasl"
+"""The scheme of a user that the client has proved to be by SASL, and of all users in an ACL."""
+DEFAULT: Final = b"default"
+"""The user that has the cluster's password."""
 OPEN: Final = b""
 
 
@@ -79,19 +88,40 @@ def identities_in(client: bytes) -> list[Identity]:
     return found
 
 
-def stored(acl: bytes, client: bytes) -> bytes:
+def _users(identities: Iterable[Identity]) -> list[bytes]:
+    return [name for scheme, name in identities if scheme in (LOGIN, SASL)]
+
+
+def _creators(client: bytes) -> list[Identity]:
+    """Return the identities for which the scheme `auth` stands: a login only if there is no more
+    specific one, because it would open the node to other programs.
+    """
+    identities = identities_in(client)
+    own = [each for each in identities if each[0] in (b"digest", SASL)]
+    users = [(SASL, name) for name in _users(identities)]
+    return own or [each for each in users if each[1] != DEFAULT] or users
+
+
+def _has_default(scheme: bytes, name: bytes) -> bool:
+    """Return whether this is the digest of the cluster's password, which level 2 stored."""
+    return scheme == b"digest" and name.startswith(DEFAULT + b":")
+
+
+def stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
     """Return the ACL that a node gets if `client` asks for `acl`; raises Refused."""
     if len(acl) > MAX_ACL:
         raise Refused(INVALID_ACL)
-    return _stored(acl, client) if acl else OPEN
+    return _stored(acl, client, upgraded) if acl else OPEN
 
 
 @lru_cache(maxsize=256)  # so nodes with equal ACLs also share one object
-def _stored(acl: bytes, client: bytes) -> bytes:
+def _stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
     grants: list[Grant] = []
     for allowed, scheme, name in dict.fromkeys(_read_grants(acl, 0)[0]):
-        if scheme == b"auth":  # stands for the users that the client has proved to be
-            named = [each for each in identities_in(client) if each[0] == b"digest"]
+        if scheme == b"auth":
+            named = _creators(client)
+        elif scheme == SASL:
+            named = [(scheme, name)] if name and upgraded else []
         else:
             named = [(scheme, name)] if _is_valid(scheme, name) else []
         grants += [(allowed, *each) for each in named]
@@ -122,9 +152,16 @@ def permissions(acl: bytes, client: bytes) -> int:
     if acl == OPEN or SUPER in identities:
         return ALL
     addresses = [ip_address(name.decode()) for scheme, name in identities if scheme == b"ip"]
-    found = 0
-    for allowed, scheme, name in _read_grants(acl, 0)[0]:
-        if scheme == b"ip":
+    users, grants, found = _users(identities), _read_grants(acl, 0)[0], 0
+    if users:
+        # At level 2, `auth` put the cluster's password beside each identity of the creator.
+        own = {each[0] for each in grants if each[1] == b"digest" and not _has_default(*each[1:])}
+        grants = [each for each in grants if not (each[0] in own and _has_default(*each[1:]))]
+    for allowed, scheme, name in grants:
+        user = name.partition(b":")[0] if scheme == b"digest" else name
+        if scheme in (b"digest", SASL) and user in users:
+            found |= allowed
+        elif scheme == b"ip":
             network = ip_network(name.decode(), strict=False)
             found |= allowed if any(each in network for each in addresses) else 0
         elif (scheme, name) == ANYONE or (scheme, name) in identities:
@@ -133,12 +170,16 @@ def permissions(acl: bytes, client: bytes) -> int:
 
 
 def shown(acl: bytes, client: bytes) -> bytes:
-    """Return a stored `acl` for `client`: only an administrator sees the digests of passwords."""
-    if permissions(acl, client) & ADMIN:
+    """Return a stored `acl` for `client`: only an administrator sees the digests of passwords, and
+    only `super` that of the cluster's password.
+    """
+    identities = identities_in(client)
+    if acl == OPEN or SUPER in identities:
         return acl or _OPEN
-    return encoded(
-        [
-            (allowed, scheme, name.partition(b":")[0] + b":x" if scheme == b"digest" else name)
-            for allowed, scheme, name in _read_grants(acl, 0)[0]
-        ]
-    )
+    administers, logged_in = permissions(acl, client) & ADMIN, _users(identities)
+    grants = []
+    for allowed, scheme, name in _read_grants(acl, 0)[0]:
+        if scheme == b"digest" and (not administers or (logged_in and _has_default(scheme, name))):
+            name = name.partition(b":")[0] + b":x"
+        grants.append((allowed, scheme, name))
+    return encoded(grants)

@@ -266,7 +266,7 @@ class Tree:
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path:
             raise Refused(BAD_ARGUMENTS)
-        acl = access.stored(acl, self.client) if acl else acl
+        acl = access.stored(acl, self.client, self.upgraded) if acl else acl
         parent = self.find(above or b"/", self.client, access.CREATE)
         cversion, parents_owner, children = _OF_CHILDREN(stat_of(parent))
         # cversion counts creations and deletions, and `children` is their difference.
@@ -350,7 +350,7 @@ class Tree:
         """Replace the ACL of a node; return its Stat."""
         if not is_path(path):
             raise Refused(BAD_ARGUMENTS)
-        acl = access.stored(acl, self.client)
+        acl = access.stored(acl, self.client, self.upgraded)
         node = self.find(path, self.client, access.ADMIN)
         parts = parts_of(node)
         stat = [*STAT.unpack(parts.stat)]

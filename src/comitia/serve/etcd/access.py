@@ -2,7 +2,8 @@
 
 The machine judges the credentials (`comitia.machines.etcd.users`).  A member that has a password of
 its own serves no anonymous client, even while etcd's authentication is disabled: the client shows a
-certificate of the cluster's authority, or logs in as root with that password.
+certificate of the cluster's authority, logs in as root with that password, or logs in as a user of
+the cluster that may use this service.
 """
 
 from __future__ import annotations
@@ -14,13 +15,15 @@ from functools import partial
 from hashlib import scrypt
 from hmac import compare_digest
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.machines.etcd.users import CERTIFIED, OPERATOR, REQUIRED, ROOT, TOKEN
+from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
 from comitia.net.operators.guesses import Guesses, Guessing
 from comitia.serve.etcd.call import Call
+from comitia.service.beside import Right
 from comitia.wire.protobuf import Values
 
 if TYPE_CHECKING:
@@ -29,7 +32,12 @@ if TYPE_CHECKING:
 
 SALT = 16
 KNOWS = b"member:"
-"""Begins a token that carries the member's password, which every member can check."""
+"""Begins a token that carries a password of the cluster, which every member can check, and then
+the name of its user.  On a connection that has used it, the token outlives that password.
+"""
+SERVICE = "etcd"
+MAX_LOGINS = 64
+"""The most such tokens on one connection."""
 HASHED = Status(
     Code.INVALID_ARGUMENT, "comitia: send the password itself; hashes of bcrypt are not understood"
 )
@@ -49,6 +57,9 @@ class Access:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._guesses = Guesses()
+        self._logins: WeakKeyDictionary[Client, dict[bytes, str]] = WeakKeyDictionary()
+        self._rights: dict[str, Right] = {}  # of the users in `_logins`
+        services.backend.guard.follow_users(self._review)
         self._hashing = asyncio.Semaphore()  # one hash at a time leaves the member its processor
         self.work: dict[str, Work] = {
             "AuthEnable": self._enable,
@@ -64,9 +75,9 @@ class Access:
         token, guard = token.removeprefix(b"Bearer "), self._services.backend.guard
         if token.startswith(KNOWS):
             with contextlib.suppress(ValueError, Guessing):
-                password = bytes.fromhex(token[len(KNOWS) :].decode()).decode()
-                if self._knows(client, password):
-                    return OPERATOR
+                if (user := self._user(client, token)) is not None:
+                    operates = self._rights[user] is Right.OPERATOR
+                    return OPERATOR if operates else GUEST + user.encode()
             token = KNOWS  # invalid; no password may reach the log
         if client.certified and not (token and self._services.machine.users.secret):
             return CERTIFIED + client.certified
@@ -80,10 +91,36 @@ class Access:
             return refused.status
         return None
 
-    def _knows(self, client: Client, password: str) -> bool:
-        """Return whether `password` is that of the member.  Raises Guessing."""
+    def _user(self, client: Client, token: bytes, anew: bool = False) -> str | None:
+        """Return the user of the cluster that a token proves, if any; unless it is checked `anew`,
+        an earlier proof on this connection counts.  Raises Guessing and ValueError.
+        """
+        if not anew and (known := self._logins.get(client, {}).get(token)) is not None:
+            return known
+        parts = token[len(KNOWS) :].decode().partition(".")[::2]
+        password, user = (bytes.fromhex(each).decode() for each in parts)
+        user, backend = user or "default", self._services.backend
+        right = backend.guard.right(SERVICE, user) if backend.guard.protected else Right.NONE
+        least = Right.SERVICE if backend.usable >= 3 else Right.OPERATOR
+        if right < least or not backend.guard.verifies(user, password, _source(client)):
+            return None
+        self._rights[user] = right
+        logins = self._logins.setdefault(client, {})
+        if len(logins) >= MAX_LOGINS and token not in logins:
+            return None
+        logins[token] = user
+        return user
+
+    def _review(self) -> None:
+        """Disconnect the clients whose users have other rights now, and so end their watches."""
         guard = self._services.backend.guard
-        return guard.protected and guard.admits("default", password, _source(client))
+        changed = {user for user, was in self._rights.items() if guard.right(SERVICE, user) != was}
+        for client, logins in [*self._logins.items()]:
+            if not changed.isdisjoint(logins.values()):
+                del self._logins[client]
+                client.close()
+        for user in changed:
+            del self._rights[user]
 
     async def _hash(self, password: bytes, salt: bytes) -> bytes:
         async with self._hashing:
@@ -108,8 +145,9 @@ class Access:
         source, token = _source(call.client), None
         try:
             self._guesses.check(source, name.encode(), password)
-            if name == ROOT and self._knows(call.client, password.decode()):
-                token = KNOWS + password.hex().encode()
+            shown = password.hex() if name == ROOT else f"{password.hex()}.{name.encode().hex()}"
+            if name and self._user(call.client, KNOWS + shown.encode(), anew=True) is not None:
+                token = KNOWS + shown.encode()
         except Guessing as error:
             raise Refused(Status(Code.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
         token = token or await self._token(name, password)

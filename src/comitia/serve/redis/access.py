@@ -34,6 +34,7 @@ from comitia.net.operators.guesses import Guesses
 from comitia.serve.redis.copies import Opened
 from comitia.serve.redis.subscriptions import PATTERN
 from comitia.serve.redis.waiting import Room, Waiter
+from comitia.wire.sasl import keys_of
 
 REFUSALS = 128
 """The number of refusals kept for ACL LOG."""
@@ -110,6 +111,7 @@ class Access:
     def __init__(self, door: Behind) -> None:
         self._door = door
         self._default = EVERYBODY
+        self._keys: list[tuple[bytes, bytes]] = []  # as `User.sasl`, for the configured passwords
         self.users: Users = {}
         """The users that ACL has changed."""
         self.refused: deque[Refused] = deque(maxlen=REFUSALS)
@@ -121,7 +123,14 @@ class Access:
     def set_password(self, *passwords: bytes) -> None:
         """The user default needs one of these passwords, until ACL changes it."""
         self._default = ruled(EVERYBODY, [b"#" + hashed(password) for password in passwords])
+        self._keys = [(hashed(each), key) for each in passwords for key in keys_of(DEFAULT, each)]
         self._note_protection()
+
+    def sasl_keys(self, name: bytes) -> list[bytes]:
+        """Return the keys for SASL of the present passwords of a user that exists."""
+        user = self.everybody[name]
+        known = (*user.sasl, *(self._keys if name == DEFAULT else ()))
+        return [key for password, key in known if password in user.passwords]
 
     def _note_protection(self) -> None:
         default = self.everybody[DEFAULT]

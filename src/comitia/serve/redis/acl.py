@@ -20,16 +20,20 @@ from comitia.machines.redis.users import (
     ruled,
 )
 from comitia.machines.reply import OK, Failure, Reply
+from comitia.net.config import DOORS
 from comitia.serve.redis.access import Access
 from comitia.serve.redis.answers import Answer, Submit
 from comitia.serve.redis.refusal import LOADING
 from comitia.service.replicated import Service
+from comitia.wire.sasl import keys_of
 
 if TYPE_CHECKING:
     from comitia.serve.redis.connection import Connection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
+SERVICES = tuple(name for name in DOORS if name != "redis")
+"""A rule such as `+@zookeeper` lets a user log in at that service."""
 
 _BITS = Failure(
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
@@ -73,9 +77,16 @@ def setuser(connection: Connection, args: Args) -> Answer:
     given = [*access.first_rules(name), *rules]
     known = access.everybody.get(name) or User(name)
     try:
-        ruled(known, rules)  # errors are reported here, before the command reaches the log
+        user = ruled(known, rules)  # errors are reported here, before the command reaches the log
     except Refusal as refusal:
         return refusal.failure
+    last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
+    for service in SERVICES:
+        if last.get(service.encode()) == b"+@" and not (user.everything or user.uses(service)):
+            return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
+    if (user.everything or user.uses("zookeeper")) and connection.door.allows(3):
+        for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
+            given += [b"$%b:%b" % (hashed(password), key) for key in keys_of(name, password)]
     return _changing(connection, Submit([b"USER", name, *given], True, last=True))
 
 
@@ -88,11 +99,13 @@ def _hidden(rule: bytes) -> bytes:
 
 def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
     """Refuse a rule, among those `said`, for an unknown command or category."""
+    if rule[:1] == b"$":  # see `User.sasl`
+        raise Refusal(Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error"))
     if rule[:1] not in (b"+", b"-"):
         return
     name = rule[1:].lower()
     known = (
-        name[1:].decode(errors="replace") in (*CATEGORIES, "all")
+        name[1:].decode(errors="replace") in (*CATEGORIES, *SERVICES, "all")
         if name[:1] == b"@"
         else table.get(name) is not None
     )

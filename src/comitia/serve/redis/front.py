@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
 from comitia.machines.redis import Redis, graves
 from comitia.machines.redis.databases import COUNT
+from comitia.machines.redis.users import Users
 from comitia.net.config import TIMEOUT_MS
 from comitia.net.reporting import Reporter
 from comitia.serve.redis.bounds import Bounds
 from comitia.serve.redis.door import Door
 from comitia.serve.redis.report import Locks
 from comitia.serve.redis.telling import databases_of
+from comitia.service.beside import Right
 from comitia.service.front import Front
 from comitia.service.leaderless import Leaderless, Registers
 from comitia.service.replicated import Service
@@ -29,7 +32,7 @@ class RedisFront(Front):
         super().__init__(application, {"redis": self.door})
         application.idle = graves.free
         if isinstance(application, Service):
-            databases_of(application).admit(self.door.access.learn)
+            databases_of(application).admit(self._learn)
             self.door.bounds = Bounds(application, self.door.refuse_more)
 
     @classmethod
@@ -59,11 +62,27 @@ class RedisFront(Front):
         """Return whether a client that gives no password may do less than everything."""
         return self.door.access.protected
 
-    def admits(self, user: str, password: str, source: str = "") -> bool:
-        """Return whether a user with this password may operate the cluster: only one that may
-        execute every command.
+    def right(self, service: str, user: str) -> Right:
+        """Return what a user may do at a service: an operator may execute every command."""
+        found = self.door.access.everybody.get(user.encode())
+        if found is None or not found.on:
+            return Right.NONE
+        if found.everything:
+            return Right.OPERATOR
+        return Right.SERVICE if found.uses(service) else Right.NONE
+
+    def verifies(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether the user has this password.
 
         Raises Guessing after too many wrong passwords from the host `source`.
         """
-        found = self.door.access.known(user.encode(), password.encode(), source)
-        return found is not None and found.everything
+        return self.door.access.known(user.encode(), password.encode(), source) is not None
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        """Return the keys of the user's passwords for SASL."""
+        return self.door.access.sasl_keys(user.encode())
+
+    def _learn(self, users: Users) -> None:
+        self.door.access.learn(users)
+        for changed in self._followers:
+            changed()

@@ -5,6 +5,7 @@
 | `door.py` | the port, and the changes of the tree on their way to the clients |
 | `connection.py` | one client: its session, and the order of its replies and events |
 | `requests.py` | the requests that this member answers by itself |
+| `logins.py` | passwords, SASL, and the identities that they give a client |
 | `watches.py` | the watches of this member's clients, of which the log knows nothing |
 | `missed.py` | the events that a client missed while it had no connection |
 | `renewals.py` | keeps the sessions of this member's clients alive |

@@ -38,6 +38,7 @@ from comitia.machines.zookeeper.records import (
     LONG,
     NO_NODE,
     PING,
+    SASL,
     Refused,
     code_of,
     read_string,
@@ -73,6 +74,8 @@ _WATCHING: Final = {
     records.GET_CHILDREN: watches.CHILDREN,
     records.GET_CHILDREN2: watches.CHILDREN,
 }
+_FOR_ALL: Final = frozenset((PING, AUTH, SASL, CLOSE))
+"""A client may send these before it is admitted."""
 _LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 """The connection ends with these errors."""
 
@@ -100,7 +103,7 @@ class Client(Connection):
         self.credentials = b""
         """The identities in the form that the machine takes."""
         self.admitted = False
-        """Whether the client has given the cluster's password, or needs none."""
+        """Whether the client has logged in, or need not."""
         self.told = 0
         """No earlier connection of the session was sent an event above this zxid."""
         self.received = self.sent = 0
@@ -121,7 +124,7 @@ class Client(Connection):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         if peer := transport.get_extra_info("peername"):
-            self.prove((b"ip", peer[0].partition("%")[0].encode()))
+            self.door.logins.prove(self, (b"ip", peer[0].partition("%")[0].encode()))
         self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -137,12 +140,6 @@ class Client(Connection):
             self.door.backend.write([left], 64, nobody)
         self._requests.clear()
         self._out.clear()
-
-    def prove(self, identity: access.Identity) -> None:
-        """The client has this identity from now on."""
-        if identity not in self.identities:
-            self.identities.append(identity)
-            self.credentials = access.joined(self.identities)
 
     @property
     def outstanding(self) -> int:
@@ -281,12 +278,12 @@ class Client(Connection):
         requests = self._requests
         while requests and self._size < PIECE and not self.closing:
             operation = requests[0][1]
-            if not self.admitted and operation not in (PING, AUTH, CLOSE):
+            if not self.admitted and operation not in _FOR_ALL:
                 self._reply(self._answer(refusal=records.AUTH_REQUIRED))
             elif operation in _LOGGED:
                 self._submit()
                 break
-            elif self._confirmed or operation in (PING, AUTH):
+            elif self._confirmed or operation in _FOR_ALL:
                 self._reply(self._answer())
             else:
                 self._awaited, self._asked_s = 1, self.last_s
@@ -353,7 +350,7 @@ class Client(Connection):
                 self._write(WORDS[operation], request, prompt)
                 continue
             reads += 1
-            if reads > BETWEEN or operation == AUTH or operation not in _ANSWERED:
+            if reads > BETWEEN or operation in (AUTH, SASL) or operation not in _ANSWERED:
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
@@ -412,11 +409,12 @@ class Client(Connection):
             else:
                 body = LOCAL.get(operation, unknown)(self, request)
         except FAULTS as fault:
-            error, body = code_of(fault), b""
+            # Java's client reads a token from every reply to SASL, and fails if it is a null one.
+            error, body = code_of(fault), INT.pack(-1) * (operation == SASL)
             self.door.errors += 1
             if error in _LAST or operation not in _ANSWERED:
                 self.closing = True
-        zxid = 0 if operation == AUTH else tree.zxid
+        zxid = 0 if operation in (AUTH, SASL) else tree.zxid
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
     def _read_and_watch(self, operation: int, path: bytes) -> bytes:
@@ -469,7 +467,7 @@ class Client(Connection):
             self.door.renewals.want(self, urgent=True)
 
 
-_ANSWERED: Final = frozenset((*READS, *LOCAL, records.SASL))
+_ANSWERED: Final = frozenset((*READS, *LOCAL))
 """After any other operation that is no write, ZooKeeper disconnects the client."""
 _NO_ERROR: Final = INT.pack(0)
 _LOST: Final = (

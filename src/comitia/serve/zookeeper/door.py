@@ -10,16 +10,16 @@ from hashlib import blake2b
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from comitia.machines.zookeeper.access import OPEN, READ, SUPER, permissions
+from comitia.machines.zookeeper.access import OPEN, READ, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.records import LONG
-from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, Change
+from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
 from comitia.net.application import Hosting
 from comitia.net.journal import Journal
-from comitia.net.operators.guesses import Guessing
 from comitia.net.reporting import Excerpt, Summary
 from comitia.serve.zookeeper import report
 from comitia.serve.zookeeper.ensemble import Ensemble
+from comitia.serve.zookeeper.logins import Logins
 from comitia.serve.zookeeper.missed import History
 from comitia.serve.zookeeper.quota import write_when_full
 from comitia.serve.zookeeper.renewals import Renewals
@@ -55,6 +55,7 @@ class Door(Port["Client"]):
         self.history = History(machine.tree.zxid)
         self.renewals = Renewals(backend)
         self.ensemble = Ensemble(backend, machine)
+        self.logins = Logins(self)
         self.latency = Latency()
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
@@ -101,33 +102,13 @@ class Door(Port["Client"]):
         self._attached[client.session] = client
         self.note_stranger(client.id, not client.admitted)
 
-    def admit(self, client: Client, secret: bytes) -> None:
-        """Let `client` in if `user:password` may operate the cluster.
-
-        The user `super` gives the password of the user `default`, and passes every ACL.
-        """
-        user, _, password = secret.decode("utf-8", "replace").partition(":")
-        guard, supreme = self.backend.guard, user == "super"
-        if not guard.protected or (client.admitted and not supreme):
-            return
-        source = client.address.rpartition(":")[0].strip("[]")
-        try:
-            if not guard.admits("default" if supreme else user, password, source):
-                return
-        except Guessing as guessing:
-            self._complain(str(guessing))
-            return
-        client.admitted = True
-        self.note_stranger(client.id, False)
-        if supreme:
-            client.prove(SUPER)
-
     def goodbye(self, connection: Client) -> None:
         if connection.id in self.connections:
             self.received += connection.received
             self.sent += connection.sent
         super().goodbye(connection)
         self.watches.forget(connection)
+        self.logins.forget(connection)
         if self._attached.get(connection.session) is connection:
             del self._attached[connection.session]
 
@@ -135,9 +116,10 @@ class Door(Port["Client"]):
         """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
         self.failures += 1
         if not why.reason.passes:
-            self._complain(why.text)
+            self.complain(why.text)
 
-    def _complain(self, reason: str) -> None:
+    def complain(self, reason: str) -> None:
+        """Log why clients are refused, but not too often."""
         if monotonic() > self._complained_s + COMPLAIN_S:
             self._complained_s = monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
@@ -170,7 +152,9 @@ class Door(Port["Client"]):
         self.history.extend(changes)
         watched = self.watches.held
         for zxid, kind, path, acl in changes:
-            if kind == LEFT:
+            if kind == UPGRADED:
+                self.logins.upgraded()
+            elif kind == LEFT:
                 self._left[path] = LONG.unpack(acl)[0]
             elif kind == DETACHED:
                 self._taken_over = zxid, self._left.pop(path, zxid)

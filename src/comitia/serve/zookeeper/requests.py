@@ -17,6 +17,7 @@ from comitia.machines.zookeeper.records import (
     Refused,
     read_string,
     read_strings,
+    string,
     strings,
 )
 from comitia.serve.zookeeper.missed import Return
@@ -41,14 +42,21 @@ def _auth(client: Client, request: bytes) -> bytes:
         return b""  # every client has this identity from the start
     if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
         raise Refused(records.AUTH_FAILED)
-    client.prove(access.digest_of(secret))
-    client.door.admit(client, secret)
+    client.door.logins.digest(client, secret)
     return b""
+
+
+def _sasl(client: Client, request: bytes) -> bytes:
+    if len(client.identities) >= MAX_IDENTITIES:
+        raise Refused(records.AUTH_FAILED)
+    return string(client.door.logins.sasl(client, read_string(request, 0)[0]))
 
 
 def _who_am_i(client: Client, request: bytes) -> bytes:
     users = [
-        (scheme, name.partition(b":")[0] if scheme == b"digest" else name)
+        (b"digest", name.partition(b":")[0])
+        if scheme in (b"digest", access.LOGIN)
+        else (scheme, name)
         for scheme, name in client.identities
     ]
     return INT.pack(len(users)) + access.joined(users)
@@ -105,6 +113,7 @@ unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
 LOCAL: Final[dict[int, Callable[[Client, bytes], bytes]]] = {
     records.PING: _ping,
     records.AUTH: _auth,
+    records.SASL: _sasl,
     records.WHO_AM_I: _who_am_i,
     records.MULTI_READ: _multi_read,
     records.GET_EPHEMERALS: _ephemerals,

@@ -1,0 +1,73 @@
+"""The server's side of SASL DIGEST-MD5 (RFC 2831), as ZooKeeper's clients speak it.
+
+The client proves that it knows a password without sending it.  The server needs a *key* for that,
+the MD5 hash of user, realm and password.  There is no layer for integrity or privacy: use TLS.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterable
+from hashlib import md5
+from hmac import compare_digest
+from typing import Final
+
+REALM: Final = b"zk-sasl-md5"
+MAX_RESPONSE: Final = 4096
+
+_DIRECTIVE: Final = re.compile(rb'([\w-]+)=(?:"((?:[^"\\]|\\.)*)"|([^,\s]*))')
+
+
+def _hex(*parts: bytes) -> bytes:
+    return md5(b":".join(parts), usedforsecurity=False).hexdigest().encode()
+
+
+def _latin(text: bytes) -> bytes:
+    with contextlib.suppress(UnicodeError):
+        return text.decode().encode("latin-1")
+    return text
+
+
+def keys_of(user: bytes, password: bytes) -> list[bytes]:
+    """Return the keys of a password, in hex: Java hashes Latin-1 where it can, and others UTF-8."""
+    return sorted({_hex(user, REALM, password), _hex(_latin(user), REALM, _latin(password))})
+
+
+class Exchange:
+    """One challenge, and the client's response to it."""
+
+    def __init__(self, nonce: bytes) -> None:
+        """`nonce` is random text that was never used before."""
+        self._nonce = nonce
+        self.challenge = b'realm="%b",nonce="%b",qop="auth",charset=utf-8,algorithm=md5-sess' % (
+            REALM,
+            self._nonce,
+        )
+        self._said: dict[bytes, bytes] = {}
+
+    def read(self, response: bytes) -> bytes:
+        """Return the user that the response names; empty if it names none."""
+        found = _DIRECTIVE.findall(response) if len(response) <= MAX_RESPONSE else []
+        self._said = {
+            name.lower(): re.sub(rb"\\(.)", rb"\1", quoted) or plain
+            for name, quoted, plain in found
+        }
+        return self._said.get(b"username", b"")
+
+    def confirmation(self, keys: Iterable[bytes]) -> bytes | None:
+        """Return the server's own proof if the response fits one of the keys; otherwise None."""
+        said = self._said
+        if said.get(b"authzid") not in (None, said.get(b"username")):
+            return None  # nobody may act as another user
+        for key in keys:
+            if compare_digest(self._proof(key, b"AUTHENTICATE"), said.get(b"response", b"")):
+                return b"rspauth=" + self._proof(key, b"")
+        return None
+
+    def _proof(self, key: bytes, method: bytes) -> bytes:
+        said, nonce = self._said, self._nonce
+        cnonce, acts_as = said.get(b"cnonce", b""), said.get(b"authzid")
+        secret = _hex(bytes.fromhex(key.decode()), nonce, cnonce, *filter(None, [acts_as]))
+        target = _hex(method, said.get(b"digest-uri", b""))
+        return _hex(secret, nonce, b"00000001", cnonce, b"auth", target)
