@@ -19,6 +19,7 @@ from comitia.explorer.server import listening, server
 from comitia.net.local import LocalCluster
 from comitia.net.operators.remote import entry
 from comitia.net.operators.survey import survey
+from comitia.net.reporting import Excerpt, Held, Summary, string_key
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
@@ -47,10 +48,10 @@ def served(cluster: LocalCluster, **more: Any) -> str:
     return f"http://127.0.0.1:{listener.getsockname()[1]}/"
 
 
-def painted(failed: dict[int, str] | None = None, **more: Any) -> str:
+def painted(failed: dict[int, str] | None = None, services: Any = None, **more: Any) -> str:
     """Serve a page of a cluster that is well, and nowhere."""
     board = Dashboard([], **more)
-    found = [said(id) for id in (1, 2, 3) if id not in (failed or {})]
+    found = [said(id, services=services or {}) for id in (1, 2, 3) if id not in (failed or {})]
     board.watch.note(0, told(*found, failed=failed))
     listener = listening(None)
     running = server(board.app())
@@ -79,6 +80,28 @@ def test_all_is_not_well_while_a_member_does_not_answer(tab: Any) -> None:
     tab.goto(painted({3: "timed out"}), wait_until="domcontentloaded")
     playwright.expect(tab.locator(".verdict.care")).to_contain_text("not every member answers here")
     playwright.expect(tab.locator(".verdict")).to_contain_text("n3: is in the cluster, but cannot")
+
+
+def test_any_service_is_shown_with_its_figures_alarms_keys_and_locks(
+    tab: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    held = Held(name="jobs", size=1, waiters=2, holders=["worker"], tokens=[])
+    excerpt = Excerpt(keys=[string_key(b"/shop/open", b"yes")], held=[held])
+    monkeypatch.setattr("comitia.explorer.dashboard.excerpts", lambda *_: {"sql": excerpt})
+    monkeypatch.setattr("comitia.explorer.dashboard.redis_of", lambda _: [])
+    stored = {"keys": 1200, "index_bytes": 3 << 20}
+    sql = Summary(port="redis", local={"clients": 2}, stored=stored, alarms={"STUCK": "end it"})
+    tab.goto(painted(services={"sql": sql}), wait_until="domcontentloaded")
+    for where, text in (
+        (".verdict.care", "sql has the alarm STUCK: end it"),
+        (".service", "127.0.0.1:7003"),
+        (".service dl", "clients6keys1,200index3 MB"),
+        (".keys tbody", "sql/shop/openyes"),
+        (".held tbody", "2 waiting"),
+    ):
+        playwright.expect(tab.locator(where)).to_contain_text(text)
+    tab.locator("select.language").select_option("zh")
+    playwright.expect(tab.locator(".service dl")).to_contain_text("客户端6")
 
 
 def test_only_a_process_that_does_not_answer_can_be_let_go_on(tab: Any) -> None:
