@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import redis
 from click.testing import CliRunner
-from etcd_stage import PATIENCE_S, Stage, until
+from etcd_stage import PATIENCE_S, Stage, post, until
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from kazoo.security import make_digest_acl
@@ -14,7 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from comitia.cli.status import command as status_command
 from comitia.explorer.contents import excerpts
 from comitia.net.operators.metrics import Metrics
-from comitia.net.operators.remote import entry, status_of
+from comitia.net.operators.remote import call, entry, status_of
 from comitia.net.ports import free_ports
 from comitia.net.reporting import MOST, Reporter, Summary
 from comitia.service.beside import Beside
@@ -56,6 +56,10 @@ def shown(stage, service, prefix=""):
 
 def status(stage, *words):
     return CliRunner().invoke(status_command, ["--node", stage.members[1].config.http, *words])
+
+
+def events(stage):
+    return str(call("GET", stage.members[1].config.http, "/events", None, PATIENCE_S))
 
 
 def metrics(stage):
@@ -102,6 +106,32 @@ def test_each_service_reports_its_own_clients_data_and_requests(stage, client, k
     until(lambda: summary(stage, "etcd").local["watches"] == 0)
 
 
+def test_calls_of_etcd_are_counted_once_by_their_codes_whichever_way_they_came(stage, client):
+    client.put(b"a")
+    client.put(b"a", prev_kv=True)
+    post(stage.port, "/v3/kv/put", {"key": "YQ=="})
+    client.refusal("Put", key=b"a", lease=7)
+    client.get(b"a")
+    client.call("Alarm", action=1, memberID=1, alarm=1)
+    client.refusal("Put", key=b"a")
+    client.watch(b"a").cancel()
+    client.watch(b"a")
+    found = metrics(stage)
+    for sample, count in {
+        "handled_total OK Put etcdserverpb.KV unary": 3,
+        "handled_total NotFound Put etcdserverpb.KV unary": 1,
+        "handled_total ResourceExhausted Put etcdserverpb.KV unary": 1,
+        "handled_total Unavailable Put etcdserverpb.KV unary": 0,
+        "handled_total OK Range etcdserverpb.KV unary": 1,
+        "handled_total Canceled Watch etcdserverpb.Watch bidi_stream": 1,
+        "started_total Watch etcdserverpb.Watch bidi_stream": 2,
+        "started_total Put etcdserverpb.KV unary": 5,
+    }.items():
+        assert found[f"grpc_server_{sample}"] == count, sample
+    totals = {"requests": 8, "errors": 1, "failures": 1, "rejected_clients": 0}
+    assert summary(stage, "etcd").totals == totals
+
+
 def test_a_service_that_no_tool_knows_is_shown_by_all(stage):
     class Tables(Reporter):
         def summary(self):
@@ -123,8 +153,10 @@ def test_status_names_an_alarm_and_fails_until_it_is_disarmed(stage, client):
     assert result.exit_code == 1 and "DEGRADED" in result.output
     assert "! etcd has the alarm NOSPACE: puts are refused" in result.output
     assert status(stage, "--ignore-alarms").exit_code == 0
+    until(lambda: "etcd has the alarm NOSPACE" in events(stage))
     client.call("Alarm", action=2, memberID=1, alarm=1)
     assert status(stage).exit_code == 0
+    until(lambda: "no more: etcd has the alarm NOSPACE" in events(stage))
 
 
 def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(

@@ -40,7 +40,7 @@ class Happening(msgspec.Struct, frozen=True, omit_defaults=True):
     node: int
     """The reporting node."""
     kind: str
-    """start, stop, leader, members, peer, disk, clock or state."""
+    """start, stop, leader, members, peer, disk, clock, alarm or state."""
     text: str
 
 
@@ -111,6 +111,9 @@ class Events:
         error_ms = host.clocks.error_ms
         ahead = "ahead" if error_ms > 0 else "behind"
         yield "clock", f"the clock is {ahead} of the others'" if abs(error_ms) > AGREE_MS else ""
+        for name, reporter in host.application.reporters.items():
+            alarms = ", ".join(reporter.summary().alarms)
+            yield f"alarm {name}", alarms and f"{name} has the alarm {alarms}"
         troubles = [each for each in troubles_of(host) if not each.startswith("the disk")]
         yield "state", troubles[0] if troubles else ""
 

@@ -15,6 +15,7 @@ from comitia.machines.etcd.errors import Code, Status
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.reply import Failure
 from comitia.machines.varints import varint
+from comitia.serve.etcd import counts
 from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
 from comitia.wire.etcd import Method
 from comitia.wire.protobuf import Values
@@ -226,8 +227,10 @@ class Call:
 
     # -- the end --
 
-    def ended(self) -> None:
-        """Note that the call is over."""
+    def ended(self, code: int = counts.CANCELED) -> None:
+        """Note that the call is over, with this status code."""
+        if not self.over:
+            self.client.services.counts.ended[self.method.path][code] += 1
         self.over = True
         if self._partial is not None:
             self.client.buffered -= len(self._partial)

@@ -52,16 +52,11 @@ class EtcdDoor(Port["Client"]):
             self._services = Services(self)
         return Client(self._services)
 
-    @property
-    def watches(self) -> int:
-        """Return the number of watches of this member's clients."""
-        return 0 if self._services is None else self._services.watches.count
-
     def summary(self) -> Summary:
-        return report.complete(super().summary(), self)
+        return report.complete(super().summary(), self, self._services)
 
     def metrics(self) -> Iterable[Metric]:
-        return report.metrics(self) if self.port else ()
+        return report.metrics(self, self._services) if self.port else ()
 
     def excerpt(self, prefix: bytes) -> Excerpt:
         return report.excerpt(self, prefix)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.serve.etcd import counts
 from comitia.serve.etcd.call import BAD_TIMEOUT, SLICE, Call, timeout_s
 from comitia.wire.etcd import HEALTH, METHODS, Method
 from comitia.wire.protobuf import Malformed
@@ -176,7 +177,7 @@ class JsonCall(Call):
         elif len(message) > SLICE:
             self.last(self.client.services.spawn(self.send_parts([message], len(message))).cancel)
         else:
-            self.ended()
+            self.ended(counts.OK)
             self._exchange.answer(200, _encode(kind.to_json(kind.decode(message))))
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
@@ -199,7 +200,7 @@ class JsonCall(Call):
     def end(self, status: Status | None = None) -> None:
         if self.over:
             return
-        self.ended()
+        self.ended(counts.OK if status is None else status.code)
         if status is None:
             self._write(b"", last=True)
         elif not self._begun:
@@ -212,9 +213,9 @@ class JsonCall(Call):
             error["http_status"] = HTTPStatus(code).phrase
             self._write(_encode({"error": error}) + b"\n", last=True)
 
-    def ended(self) -> None:
+    def ended(self, code: int = counts.CANCELED) -> None:
         self._exchange.call = None  # they refer to each other
-        super().ended()
+        super().ended(code)
 
     @property
     def congested(self) -> bool:

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.varints import number
+from comitia.serve.etcd import counts
 from comitia.serve.etcd.call import (
     BAD_TIMEOUT,
     CONGESTED,
@@ -172,7 +173,7 @@ class GrpcCall(Stream, Call):
             self._write(size.to_bytes(_PREFIX) + message)
         else:
             self.session.respond(self, HEADERS, size.to_bytes(_PREFIX) + message, OK)
-            self.ended()
+            self.ended(counts.OK)
             if not self.client.answering:
                 self.client.services.touch(self.client)
 
@@ -189,7 +190,7 @@ class GrpcCall(Stream, Call):
         trailers = OK if status is None else _trailers(status)
         self.session.end(self, trailers if self._begun else HEADERS + trailers)
         self.client.services.touch(self.client)
-        self.ended()
+        self.ended(counts.OK if status is None else status.code)
 
     def reset(self) -> None:
         self.ended()

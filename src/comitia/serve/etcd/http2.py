@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from comitia.extension import USED, native
-from comitia.serve.etcd import grpc
+from comitia.serve.etcd import counts, grpc
 from comitia.serve.etcd.call import NOT_SENT, Call, timeout_s
 from comitia.serve.etcd.gateway import Exchange
 from comitia.serve.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
@@ -28,7 +28,8 @@ PORTIONS = 8
 """The most writes to one client in a turn."""
 
 _FRAMING = 27 + len(HEADERS) + len(OK)  # the bytes of a response besides its data
-_WRITES = {METHODS["Put"].path: True, METHODS["Range"].path: False}
+_PUT, _RANGE = METHODS["Put"].path, METHODS["Range"].path
+_WRITES = {_PUT: True, _RANGE: False}
 _ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
 
 
@@ -133,6 +134,7 @@ class Http2:
                 self._alone = 0
                 client.due -= 1
                 client.write(frames)
+                client.services.counts.ended[_PUT if self._writes else _RANGE][counts.OK] += 1
                 return
         call, self._alone, self._call = self._call_alone(), 0, None
         client.answer([call], self._writes, outcomes)

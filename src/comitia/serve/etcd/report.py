@@ -27,6 +27,7 @@ from comitia.net.reporting import (
 
 if TYPE_CHECKING:
     from comitia.serve.etcd.door import EtcdDoor
+    from comitia.serve.etcd.services import Services
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
@@ -51,10 +52,12 @@ def alarms(door: EtcdDoor) -> list[tuple[int, int]]:
     return sorted(door.machine.alarms | (set() if member is None else {(member, NOSPACE)}))
 
 
-def complete(summary: Summary, door: EtcdDoor) -> Summary:
-    """Add the figures of etcd to those of its port."""
+def complete(summary: Summary, door: EtcdDoor, services: Services | None) -> Summary:
+    """Add the figures of etcd to those of its port; `services` exist once a client has come."""
     machine = door.machine
-    summary.local["watches"] = door.watches
+    summary.local["watches"] = services.watches.count if services else 0
+    counted = services.counts.totals() if services else {"requests": 0, "errors": 0, "failures": 0}
+    summary.totals = counted | {"rejected_clients": door.rejected}
     summary.stored = {"keys": len(machine.store.live), "leases": len(machine.leases.held)}
     names = sorted({alarm_name(kind) for _, kind in machine.alarms})
     summary.alarms = {name: ADVICE.get(name, "etcdctl alarm disarm ends it") for name in names}
@@ -62,14 +65,15 @@ def complete(summary: Summary, door: EtcdDoor) -> Summary:
     return summary
 
 
-def metrics(door: EtcdDoor) -> Iterator[Metric]:
+def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
     """Yield the metrics of etcd that have a meaning here, except those that every node has."""
     host, store, quota = door.host, door.machine.store, door.backend.quota
+    watches = services.watches.count if services else 0
     for name, text, value in (
         ("mvcc_db_total_size_in_bytes", "Memory of the keys and their history", quota.size),
         ("mvcc_db_total_size_in_use_in_bytes", "The same: no gaps exist", quota.size),
         ("debugging_mvcc_keys_total", "Keys", len(store.live)),
-        ("debugging_mvcc_watcher_total", "Watches of this member's clients", door.watches),
+        ("debugging_mvcc_watcher_total", "Watches of this member's clients", watches),
         ("debugging_mvcc_current_revision", "The newest revision", store.revision),
         ("debugging_mvcc_compact_revision", "The revision of the last compaction", store.compacted),
         ("server_proposals_pending", "As comitia_commands_in_flight", door.intake.commands),
@@ -86,6 +90,9 @@ def metrics(door: EtcdDoor) -> Iterator[Metric]:
         family = GaugeMetricFamily(f"etcd_{label}", "1, for what clients are told", labels=[label])
         family.add_metric([version], 1)
         yield family
+    if services:
+        lasting = (call for client in door.connections.values() for call in client.lasting)
+        yield from services.counts.metrics(lasting)
 
 
 def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:

@@ -17,6 +17,7 @@ from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
 from comitia.serve.etcd.access import Access
 from comitia.serve.etcd.call import NOT_SENT, Call, new_lease, status_of
+from comitia.serve.etcd.counts import Counts
 from comitia.serve.etcd.limits import Limits
 from comitia.serve.etcd.locks import Locks
 from comitia.serve.etcd.maintenance import Maintenance
@@ -79,6 +80,7 @@ class Services:
         self.watches = Watches(self)
         self.maintenance = Maintenance(self)
         self.pages = Pages(self)
+        self.counts = Counts()
         self._work: dict[str, Work] = self.access.work | self.maintenance.work | Locks(self).work
         self._work["LeaseLeases"] = self.reads.leases
         self._quick: dict[str, Callable[[Call, Values, int], None]] = {
