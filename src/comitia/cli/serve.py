@@ -46,6 +46,15 @@ from comitia.net.protection import Unprotected, check_protected
 @click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
 @click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
 @click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
+@click.option(
+    "--etcd-auto-compaction-mode",
+    type=click.Choice(["periodic", "revision"]),
+    help="Whether the retention of etcd's history is a time or a number of revisions.",
+)
+@click.option(
+    "--etcd-auto-compaction-retention",
+    help="How much of etcd's history is kept: 30m, a number of hours or revisions, or 0 for all.",
+)
 @click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
 @click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
 @click.option(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import tomllib
 from collections.abc import Collection, Mapping
@@ -25,6 +26,7 @@ TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
 """Front doors that have a setting of their own."""
+_UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 
 
 class ConfigError(Error, ValueError):
@@ -66,6 +68,13 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The most bytes of a request of an etcd client, as etcd's --max-request-bytes."""
     etcd_max_txn_ops: int = 128
     """The most operations of an etcd client's transaction, as etcd's --max-txn-ops."""
+    etcd_auto_compaction_mode: Literal["periodic", "revision"] = "periodic"
+    """Whether `etcd_auto_compaction_retention` is a time or a number of revisions."""
+    etcd_auto_compaction_retention: str | int = ""
+    """How much of etcd's history is kept, as etcd's --auto-compaction-retention: a time such as
+    30m, a number of hours or of revisions, or 0 for all of it; by default, as much as fits into
+    256 MiB and a quarter of the quota.
+    """
     etcd_quota_bytes: int = 0
     """The most memory for etcd's keys, history and leases; 0 chooses it by the members' memory."""
     zookeeper_quota_bytes: int = 0
@@ -179,6 +188,21 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             return Address(peer.host, at.port)
         return None if at.here_only and not peer.here_only else at
 
+    def etcd_retention(self) -> tuple[int, int] | None:
+        """Return the milliseconds and the revisions of etcd's history to keep, of which at most one
+        is not 0; None for the default.  Raises ConfigError.
+        """
+        if not (text := str(self.etcd_auto_compaction_retention)):
+            return None
+        by_revision = self.etcd_auto_compaction_mode == "revision"
+        if re.fullmatch(r"[0-9]{1,12}", text):
+            return (0, int(text)) if by_revision else (int(text) * _UNITS_MS["h"], 0)
+        part = r"([0-9]{1,9}(?:\.[0-9]+)?)(h|ms|m|s)"
+        if by_revision or not re.fullmatch(f"(?:{part})+", text):
+            wanted = "a number of revisions" if by_revision else "a time such as 1h30m, or hours"
+            raise ConfigError(f"etcd_auto_compaction_retention: want {wanted}, not {text!r}")
+        return math.ceil(sum(float(n) * _UNITS_MS[unit] for n, unit in re.findall(part, text))), 0
+
     def _check_reach(self) -> None:
         """Raise ConfigError if this node announces an address that the others cannot reach."""
         others = [at for id, at in self.founders().items() if id != self.node]
@@ -230,6 +254,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             raise ConfigError(f"etcd_max_request_bytes: want 1 to {LONGEST_ETCD_REQUEST}")
         if self.etcd_max_txn_ops < 1:
             raise ConfigError("etcd_max_txn_ops: want 1 or more")
+        self.etcd_retention()
         for setting in ("etcd_quota_bytes", "zookeeper_quota_bytes"):
             if not 0 <= getattr(self, setting) < 1 << 63:
                 raise ConfigError(f"{setting}: want a number of bytes, or 0 for the default")

@@ -12,7 +12,7 @@ import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
 from hmac import compare_digest
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, runtime_checkable
 
 from comitia.machines.machine import Leasing
 from comitia.net.application import Hosting
@@ -56,6 +56,14 @@ class Door(Protocol):
 
     async def close(self) -> None:
         """Answer the commands under way, and disconnect every client."""
+
+
+@runtime_checkable
+class Maintaining(Protocol):
+    """A door whose machine needs regular work, even at a member that does not open it."""
+
+    def maintain(self) -> None:
+        """The member serves: do that work until `close`."""
 
 
 class Front:
@@ -152,6 +160,9 @@ class Front:
             self._recall.start()
         for door in self.doors.values():
             door.attend(host)
+        for each in self.doors.values():
+            if isinstance(each, Maintaining):
+                each.maintain()
         for door, at in self._each(listen):
             await door.open(host, at)
         self.application.reporters = self.reporters()

@@ -84,7 +84,7 @@ class Etcd:
         self.alarms: set[tuple[int, int]] = set()
         """The member and the kind of each alarm that a client has raised."""
         self._rights: dict[bytes, Rights | None] = {}  # by credentials, until the users change
-        self._retention = Retention()
+        self.retention = Retention()
         self._loading: Loading | None = None
         self._loaded = 0  # the ID of the finished import
         self._tell: Callable[[Sequence[Change] | None], None] | None = None
@@ -100,7 +100,7 @@ class Etcd:
         """Execute `commands` in order."""
         replies = self._execute(commands, writing=True)
         store = self.store
-        if (cut := self._retention.note(time_ms, store.revision, store.written)) > store.compacted:
+        if (cut := self.retention.note(time_ms, store.revision, store.written)) > store.compacted:
             self._compact_at(cut)
         self._report()
         if told is not None:
@@ -247,6 +247,11 @@ class Etcd:
             raise Refused(errors.COMPACTED)
         self.store.check(request.revision)
         self._compact_at(request.revision)
+        return b""
+
+    def _retain(self, credentials: bytes, request: requests.Policy) -> bytes:
+        self.users.require_root(credentials)
+        self.retention.policy = request
         return b""
 
     def _compact_at(self, revision: int) -> None:
@@ -399,7 +404,7 @@ class Etcd:
             self.leases.renewals,
             self.users,
             sorted(self.alarms),
-            self._retention,
+            self.retention.stored(),
             self._loaded,
             None if loading is None else (loading.id, loading.leases, loading.newest),
             self.leases.resumed,
@@ -432,7 +437,7 @@ class Etcd:
         store.restored(head.written)
         self.store = store
         self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
-        self.users, self.alarms, self._retention = head.users, set(head.alarms), head.retention
+        self.users, self.alarms, self.retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}
         if self._tell is not None:
             self._tell(None)
@@ -492,6 +497,7 @@ def _commands(writing: bool = True) -> _Commands:
         b"DELETE": (requests.Delete, Etcd._delete),
         b"TXN": (requests.Txn, Etcd._txn),
         b"COMPACT": (requests.Compact, Etcd._compact),
+        b"RETAIN": (requests.Policy, Etcd._retain),  # from feature level 3 on
         b"GRANT": (requests.Lease, Etcd._grant),
         b"KEEPALIVE": (requests.Lease, Etcd._keep_alive),
         b"REVOKE": (requests.Lease, Etcd._revoke),

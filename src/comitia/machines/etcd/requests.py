@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 
 Int = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+Amount = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class Request(msgspec.Struct, gc=False):
@@ -81,6 +82,14 @@ class Compact(Request):
     revision: Int = 0
 
 
+class Policy(Request):
+    """How much history the machine keeps, by one of three measures; all of it if none is set."""
+
+    age_ms: Amount = 0
+    revisions: Amount = 0
+    size: Amount = 0
+
+
 class Lease(Request):
     """Any request about one lease."""
 
@@ -110,6 +119,8 @@ class Auth(Request):
     role: str = ""
     hashed: bytes = b""
     """The password as the front door has hashed it."""
+    respects_no_password: bool = False
+    """Whether a user without a password stays without one; from feature level 3 on."""
     secret: bytes = b""
     """Random bytes from the front door, which sign tokens."""
     perm: Permission | None = None

@@ -11,6 +11,7 @@ from comitia.net.application import Hosting
 from comitia.net.host import Host
 from comitia.net.reporting import Excerpt, Summary
 from comitia.serve.etcd import report
+from comitia.serve.etcd.compactor import Compactor
 from comitia.serve.etcd.quota import NoSpace
 from comitia.service.beside import Beside
 from comitia.service.port import Port
@@ -32,8 +33,13 @@ class EtcdDoor(Port["Client"]):
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         self._services: Services | None = None
+        self._compactor = Compactor(backend, machine)
         backend.quota.alarmed = lambda: machine.out_of_space
         backend.when_full = NoSpace(backend, machine).write
+
+    def maintain(self) -> None:
+        """See `comitia.service.front.Maintaining`."""
+        self._compactor.start()
 
     async def open(self, host: Hosting, listen: socket.socket) -> None:
         assert isinstance(host, Host), (
@@ -62,6 +68,7 @@ class EtcdDoor(Port["Client"]):
         return report.excerpt(self, prefix)
 
     async def close(self) -> None:
+        self._compactor.stop()
         await super().close()
         if self._services is not None:
             await self._services.close()
