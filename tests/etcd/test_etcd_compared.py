@@ -1,4 +1,7 @@
-"""The same requests get the same answers from this door and from a real etcd."""
+"""The same requests get the same answers from this door and from a real etcd.
+
+The door follows version 3.5.  Beside 3.4, the tests leave out what has changed since.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +46,13 @@ def real(tmp_path):
 
 
 @pytest.fixture
+def modern(real):
+    """Skips the test beside a version before 3.5."""
+    if post(real, "/version", method="GET")[1]["etcdserver"].startswith("3.4."):
+        pytest.skip("needs etcd 3.5")
+
+
+@pytest.fixture
 def both(client, real):
     theirs = Client(real)
     yield client, theirs
@@ -55,7 +65,7 @@ def plain(response):
         return [plain(each) for each in response]
     if not isinstance(response, dict):
         return response
-    ignored = ("cluster_id", "member_id", "raft_term", "token")
+    ignored = ("cluster_id", "member_id", "raft_term", "token", "error")  # repeats "message"
     found = {name: plain(v) for name, v in response.items() if v and name not in ignored}
     if "grantedTTL" in found:
         found |= {"TTL": "some", "keys": sorted(found.get("keys", ()))}
@@ -141,6 +151,82 @@ def test_locks_and_elections(both):
     same(both, "Resign", leader=leader)
     same(both, "Proclaim", leader=leader, value=b"3")
     same(both, "Proclaim")
+
+
+def test_a_lock_that_is_taken_again_keeps_its_value(both):
+    same(both, "LeaseGrant", ID=255, TTL=3600)
+    key = same(both, "Lock", name=b"l", lease=255)["key"]
+    same(both, "Put", key=key, value=b"owner", lease=255)
+    for client in both:
+        assert client.call("Lock", name=b"l", lease=255)["key"] == key
+        assert client.get(key) == [b"owner"]
+
+
+def test_an_observer_gets_every_value_of_a_leader(both):
+    same(both, "LeaseGrant", ID=255, TTL=3600)
+    leader = same(both, "Campaign", name=b"e", lease=255, value=b"first")["leader"]
+    for client in both:
+        observer, values = client.start("Observe", name=b"e"), [b"%d" % n for n in range(40)]
+        assert observer.receive()["kv"]["value"] == b"first"
+        for call in [client.start("Proclaim", leader=leader, value=value) for value in values]:
+            call.receive()
+        assert {observer.receive()["kv"]["value"] for _ in values} == set(values)
+
+
+def test_transactions_nest_as_deep_as_their_operations_allow(both):
+    for step in ({"request_put": {"key": b"a"}}, {"request_range": {"key": b"a"}}):
+        for _ in range(127):
+            step = {"request_txn": {"success": [step]}}
+        assert same(both, "Txn", success=[step])["succeeded"]
+        assert same(both, "Txn", success=[{"request_txn": {"success": [step]}}])[0] == 3
+
+
+def test_ranges_of_more_than_a_page(both, monkeypatch):
+    for module in ("machines.etcd.store", "machines.etcd.slices", "serve.etcd.reads"):
+        monkeypatch.setattr(f"comitia.{module}.PAGE", 2)
+    requests = Requests(random.Random(4))
+    for _ in range(REQUESTS // 5):
+        if isinstance(told := same(both, "Put", **requests.put()), dict):
+            requests.revision = told["header"]["revision"]
+        read = requests.range() | {"key": b"a/", "range_end": b"\0"}
+        same(both, "Range", **read)
+        same(both, "Txn", compare=[requests.compare()], failure=[{"request_range": read}])
+
+
+def test_what_version_3_5_has_added(both, modern):
+    for name, request in [
+        ("RoleAdd", {"name": ""}),
+        ("RoleAdd", {"name": "red"}),
+        ("RoleGrantPermission", {"name": "red"}),
+        *(
+            ("RoleGrantPermission", {"name": role, "perm": {"key": key, "range_end": end}})
+            for role in ("red", "missing")
+            for key in (b"", b"b")
+            for end in (b"", b"\0", b"a", b"b", b"c")
+        ),
+        ("RoleGet", {"role": "red"}),
+        ("AuthStatus", {}),
+    ]:
+        same(both, name, **request)
+    for client in both:
+        assert len(client.call("MemberList", linearizable=True)["members"]) == 1
+
+
+def test_what_a_new_password_does(both, modern):
+    same(both, "LeaseGrant", ID=1, TTL=3600)
+    same(both, "UserAdd", name="root", password="old")
+    same(both, "UserGrantRole", user="root", role="root")
+    same(both, "UserAdd", name="certified", options={"no_password": True})
+    same(both, "UserChangePassword", name="certified", password="new")
+    same(both, "AuthEnable")
+    assert "no password user" in same(both, "Authenticate", name="certified", password="new")[1]
+    for client in both:
+        client.token = client.call("Authenticate", name="root", password="old")["token"]
+        renewals = client.open("LeaseKeepAlive")
+        assert renewals.send(ID=1).receive()["TTL"] == 3600
+        client.call("UserChangePassword", name="root", password="new")
+        assert renewals.send(ID=1).receive()["TTL"] == 3600
+    assert same(both, "Put", key=b"a") == (16, "etcdserver: invalid auth token")
 
 
 def test_users_roles_and_permissions(both):

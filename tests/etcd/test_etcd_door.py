@@ -47,7 +47,8 @@ def test_a_member_imports_the_protocol_only_when_a_client_comes():
         "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert said.stdout == f"{[f'comitia.serve.etcd.{m}' for m in ('door', 'quota', 'report')]}\n"
+    early = ("compactor", "door", "quota", "report")
+    assert said.stdout == f"{[f'comitia.serve.etcd.{name}' for name in early]}\n"
 
 
 def test_a_malformed_call_gets_an_error_and_the_connection_goes_on(client):
@@ -174,6 +175,31 @@ def test_a_contender_that_gives_up_leaves_the_queue_and_observers_see_each_leade
     client.call("Resign", leader=leader)
     assert patient.receive()["leader"]["key"] == b"e/3"
     assert observer.receive()["kv"]["value"] == b"three"
+
+
+def test_an_observer_gets_the_leaders_that_came_and_went_before_its_turn(stage, client):
+    client.put(b"e/first", b"0")
+    observer, machine = client.start("Observe", name=b"e"), stage.door().machine
+    assert observer.receive()["kv"]["value"] == b"0"
+    steps = [(b"b", b"1"), (b"a", b"unseen"), (b"a", b"2"), (b"first", None), (b"b", None)]
+    steps += [(b"a", b"3"), (b"a", None), (b"a", b"4"), (b"a", None), (b"c", b"5")]
+    batch = [
+        [b"PUT" if value else b"DELETE", b"", encode({"key": b"e/" + key, "value": value or b""})]
+        for key, value in steps
+    ]
+    stage.inside(lambda: machine.apply(batch))
+    assert b"".join(observer.receive()["kv"]["value"] for _ in range(5)) == b"12345"
+    batch = [batch[-1]] * 3 + [[b"PUT", b"", encode({"key": b"e/c", "value": b"6"})]] * 2
+    batch.append([b"COMPACT", b"", encode({"revision": machine.store.revision + 5})])
+    stage.inside(lambda: machine.apply(batch))
+    assert observer.receive()["kv"]["value"] == b"6"
+
+
+def test_a_transaction_nests_as_deep_in_json(stage):
+    step = {"request_put": {"key": "YQ=="}}
+    for _ in range(127):
+        step = {"request_txn": {"success": [step]}}
+    assert post(stage.port, "/v3/kv/txn", {"success": [step]})[1]["succeeded"]
 
 
 def test_a_contender_that_gives_up_while_its_key_is_written_leaves_no_key(stage, client):

@@ -31,4 +31,5 @@ def test_an_order_has_the_same_ranges_as_a_set(seed, monkeypatch):
             begin, end = dice.choice([b"", *every]), dice.choice([None, b"z", *every])
             found = [key for key in sorted(plain) if begin <= key < (end or b"z")]
             assert list(ordered.between(begin, end)) == found
+            assert list(ordered.backwards(begin, end)) == found[::-1]
             assert ordered.count(begin, end) == len(found)

@@ -109,7 +109,7 @@ def test_a_field_cannot_reach_beyond_its_message():
 
 def test_messages_cannot_be_nested_without_end():
     data, given = b"", {}
-    for _ in range(100):
+    for _ in range(150):
         data, given = delimited(2, delimited(4, data)), {"success": [{"request_txn": given}]}
     with pytest.raises(Malformed, match="deep"):
         MESSAGES["TxnRequest"].decode(data)

@@ -16,8 +16,8 @@ from comitia.machines.varints import MASK, delimited, read_varint, signed, varin
 
 Values = dict[str, Any]
 
-DEEPEST = 64
-"""The most messages that may lie inside each other."""
+DEEPEST = 270
+"""The most messages that may lie inside each other: two for each of 128 nested transactions."""
 ANY = 1 << 29
 SLICE = 16 << 10
 """The bytes of a message that become JSON in one step, unless a single value has more."""

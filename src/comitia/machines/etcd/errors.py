@@ -83,6 +83,9 @@ ROLE_EXISTS = _etcd(Code.FAILED_PRECONDITION, "role name already exists")
 ROLE_NOT_FOUND = _etcd(Code.FAILED_PRECONDITION, "role name not found")
 ROLE_EMPTY = _etcd(Code.INVALID_ARGUMENT, "role name is empty")
 AUTH_FAILED = _etcd(Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
+NO_PASSWORD_USER = Status(
+    Code.UNKNOWN, "auth: authentication failed, password was given for no password user"
+)
 PERMISSION_NOT_GIVEN = _etcd(Code.INVALID_ARGUMENT, "permission not given")
 PERMISSION_DENIED = _etcd(Code.PERMISSION_DENIED, "permission denied")
 ROLE_NOT_GRANTED = _etcd(Code.FAILED_PRECONDITION, "role is not granted to the user")

@@ -210,7 +210,8 @@ class Users(msgspec.Struct, array_like=True):
 
     def user_change_password(self, request: Auth) -> None:
         user = self._user(request.name)
-        user.hashed, user.since = request.hashed, self.revision
+        if user.hashed or not request.respects_no_password:
+            user.hashed, user.since = request.hashed, self.revision
 
     def user_grant_role(self, request: Auth) -> None:
         user = self._user(request.user)

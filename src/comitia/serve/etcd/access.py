@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.store import EVERYTHING
 from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
 from comitia.net.operators.guesses import Guesses, Guessing
@@ -64,6 +65,7 @@ class Access:
         self.work: dict[str, Work] = {
             "AuthEnable": self._enable,
             "Authenticate": self._authenticate,
+            "RoleGrantPermission": self._grant,
             "UserAdd": partial(self._with_password, b"USERADD"),
             "UserChangePassword": partial(self._with_password, b"USERCHANGEPASSWORD"),
         }
@@ -130,6 +132,15 @@ class Access:
         request = {"secret": secrets.token_bytes(32)}
         return await self._services.ask(b"AUTHENABLE", call.credentials, request, True)
 
+    async def _grant(self, call: Call, request: Values) -> Any:
+        """Refuse an empty range here: the machine accepts one, because old logs may have it."""
+        if (permission := request.get("perm")) is not None:
+            key, end = permission.get("key", b""), permission.get("range_end", b"")
+            if not key or (end not in (b"", EVERYTHING) and end <= key):
+                await self._services.ask(b"ISROOT", call.credentials, {}, False)
+                raise Refused(errors.INVALID_MANAGEMENT)
+        return await self._services.ask(b"ROLEGRANTPERMISSION", call.credentials, request, True)
+
     async def _with_password(self, word: bytes, call: Call, request: Values) -> Any:
         await self._services.ask(b"ISROOT", call.credentials, {}, False)
         if request.get("hashedPassword"):
@@ -138,6 +149,8 @@ class Access:
         if not request.get("options", {}).get("no_password"):
             password = request.get("password", "").encode()
             change["hashed"] = await self._hash(password, secrets.token_bytes(SALT))
+        if self._services.backend.usable >= 3:
+            change["respects_no_password"] = True
         return await self._services.ask(word, call.credentials, change, True)
 
     async def _authenticate(self, call: Call, request: Values) -> tuple[int, bytes]:
@@ -165,6 +178,8 @@ class Access:
             raise Refused(errors.AUTH_NOT_ENABLED)
         if not users.secret or name not in users.users:
             return None
+        if not users.users[name].hashed:
+            raise Refused(errors.NO_PASSWORD_USER)
         # If the password changes while it is hashed, this token is already invalid.
         token, hashed = users.token(name), users.users[name].hashed
         return token if compare_digest(await self._hash(password, hashed[:SALT]), hashed) else None

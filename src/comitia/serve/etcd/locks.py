@@ -73,7 +73,7 @@ class Locks:
             await services.ask(b"GRANT", call.credentials, grant, True)
         key = prefix + b"%x" % lease
         put = {"key": key, "value": request.get("value", b""), "lease": lease}
-        queueing = services.spawn(self._enqueue(call, put))
+        queueing = services.spawn(self._enqueue(call, prefix, put))
         try:
             _, created = await asyncio.shield(queueing)
             return await self._wait(call, prefix, key, created), key, created, lease
@@ -81,19 +81,21 @@ class Locks:
             services.spawn(self._withdraw(call, key, queueing))
             raise
 
-    async def _enqueue(self, call: Call, put: Values) -> tuple[int, int]:
+    async def _enqueue(self, call: Call, prefix: bytes, put: Values) -> tuple[int, int]:
         """Put a contender's key; return its mod_revision and its create_revision.
 
         A lock that is taken again keeps its value, whereas a campaign brings a new one.
         """
         again = put | {"prev_kv": True, "ignore_value": call.method.name == "Lock"}
+        # A client that may not read the queue must not join it.
+        count = {"key": prefix, "range_end": prefix_end(prefix), "count_only": True}
         txn = {
             "compare": [{"target": CREATE, "key": put["key"], "create_revision": 0}],
-            "success": [{"request_put": put}],
+            "success": [{"request_put": put}, {"request_range": count}],
             "failure": [{"request_put": again}],
         }
         revision, body = await self._services.ask(b"TXN", call.credentials, txn, True)
-        (response,) = MESSAGES["TxnResponse"].decode(body)["responses"]
+        response = MESSAGES["TxnResponse"].decode(body)["responses"][0]
         before = response["response_put"].get("prev_kv")
         return revision, before["create_revision"] if before else revision
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.machine import encode
+from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
@@ -53,7 +54,7 @@ _WRITES = {
         name: name.upper().encode()
         for name in (
             *("AuthDisable", "UserDelete", "UserGrantRole", "UserRevokeRole", "RoleAdd"),
-            *("RoleDelete", "RoleGrantPermission", "RoleRevokePermission"),
+            *("RoleDelete", "RoleRevokePermission"),
         )
     },
 }
@@ -212,6 +213,8 @@ class Services:
     def respond(self, call: Call, reply: Any) -> None:
         """Send the response for a reply of the machine."""
         if len(reply) == 2:
+            if call.method.many_requests:  # as in etcd, renewals outlive their client's token
+                call.credentials = OPERATOR
             call.send(self.header(reply[0]) + reply[1])
         elif call.method.name == "LeaseTimeToLive":
             revision, body, name, ttl_s = reply
