@@ -50,6 +50,14 @@ def command() -> None:
     help="The value of a constant, before that of the configuration.",
 )
 @click.option(
+    "--invariant",
+    "invariants",
+    multiple=True,
+    metavar="NAME",
+    help="A definition or an expression that must be true after every step, besides those of the "
+    "configuration.",
+)
+@click.option(
     "-o",
     "--output",
     type=click.Choice(["table", "json"]),
@@ -62,18 +70,20 @@ def check(
     protocol: str | None,
     config: str | None,
     constants: tuple[str, ...],
+    invariants: tuple[str, ...],
     output: str,
 ) -> None:
     """Check that each step in TRACE is allowed by a specification.
 
     Each line of TRACE is a step as a JSON object: {"event": "Send", "m": "a", "state": {...}}.
     "event" names the action, and the other fields its arguments; "state" holds some or all
-    variables after the step.  Each of these may be missing.
+    variables after the step.  Each of these may be missing.  TRACE may also be one JSON array of
+    such objects.
 
     TRACE may also be the folder in which the nodes of a cluster have recorded their steps:
     see `comitia serve --trace`.
 
-    Exit status: 0 all steps are allowed; 1 one is not; 2 wrong usage.
+    Exit status: 0 all steps are allowed; 1 one is not, or breaks an invariant; 2 wrong usage.
     """
     from comitia.tla import SpecError
     from comitia.tla.traces import follow, read_trace
@@ -81,6 +91,8 @@ def check(
     if Path(trace).is_dir():
         if config or constants:
             raise click.UsageError("the nodes give the constants: omit --config and --constant")
+        if invariants:
+            raise click.UsageError("--invariant serves a file of a program's steps, not a folder")
         compared = _of_nodes(Path(trace), protocol, path)
         if output == "json":
             print(json.dumps(compared.as_json()))
@@ -92,7 +104,7 @@ def check(
             f"{trace} is a file of a program's steps: give only --spec FILE; for the steps of "
             "nodes, name their folder"
         )
-    spec = loaded(recording(path, config, constants, (), ()))
+    spec = loaded(recording(path, config, constants, invariants, ()))
     try:
         # The specification may print.
         with click.open_file(trace, encoding="utf-8-sig") as lines, redirect_stdout(sys.stderr):
@@ -106,10 +118,14 @@ def check(
     if output == "json":
         print(json.dumps(found.as_json()))
     else:
-        print(f"{'✔' if found.refused is None else '✘'} {found}")
+        print(f"{'✔' if found.holds else '✘'} {found}")
         for name in found.unknown:
-            print(f"note: {name} was not compared: it is an argument of no such action")
-    sys.exit(0 if found.refused is None else 1)
+            print(
+                f"note: {name} was not compared: it is no variable, and no argument of its action"
+            )
+        for note in found.notes:
+            print(f"note: {note}")
+    sys.exit(0 if found.holds else 1)
 
 
 def _of_nodes(folder: Path, protocol: str | None, path: str | None) -> Compared:

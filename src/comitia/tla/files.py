@@ -41,7 +41,7 @@ def as_text(value: Any) -> str:
 
 def from_json(text: str) -> Any:
     try:
-        return value_of(json.loads(text))
+        return value_of(json.loads(text, parse_float=str))  # TLA+ has only whole numbers here
     except ValueError as error:
         raise EvalError(f"this is no JSON that TLA+ could hold: {error}") from error
 

@@ -14,10 +14,9 @@ from typing import Any, NamedTuple
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.expressions import ACTION, NOW, THEN, Around, call, const, function, tuple_
-from comitia.tla.scopes import Operator
 from comitia.tla.spec import Spec, State
 from comitia.tla.steps import Named, Part, choices_of, label_of
-from comitia.tla.values import EvalError, Function
+from comitia.tla.values import EvalError
 
 NEAR = 1
 """Actions are named that have at most so many more false parts than the nearest one."""
@@ -59,27 +58,6 @@ class Reasons(Named):
                     found[part.name] = far, refusal
         return nearest([refusal for _, refusal in found.values()])
 
-    def impossible(
-        self, state: State, meant: Callable[[str, tuple[Any, ...], Function], bool]
-    ) -> list[Refusal]:
-        """Return the actions that no step can take in `state`, with the conditions that are false.
-
-        `meant(action, arguments, chosen)` says which actions to look at.
-        """
-        found: dict[str, Refusal] = {}
-        for part, asked, shown in self.parts:
-            for chosen in self._chosen_in(part, state):
-                arguments, values = shown(state, *chosen)
-                names = [variable for variable, _ in part.chosen]
-                if not meant(part.name, arguments, Function(zip(names, values, strict=True))):
-                    continue
-                now = tuple(each for each in asked(state, state, *chosen) if not each[1])
-                refusal = self._judge(part, now, arguments, values)
-                known = found.get(part.name)
-                if refusal.false and (known is None or len(refusal.false) < len(known.false)):
-                    found[part.name] = refusal
-        return nearest(list(found.values()))
-
     def _chosen_in(self, part: Part, state: State) -> Iterator[tuple[Any, ...]]:
         try:
             yield from choices_of(part.choices, state, ())
@@ -105,17 +83,6 @@ class Reasons(Named):
         names = [variable for variable, _ in part.chosen]
         label = label_of(part.name, arguments, dict(zip(names, values, strict=True)))
         return Refusal(part.name, label, tuple(false))
-
-    def parameters(self) -> dict[str, tuple[str, ...]]:
-        """Return the actions, each with the names of its parameters."""
-        found: dict[str, tuple[str, ...]] = {}
-        for part, _, _ in self.parts:
-            meaning = self.spec.scope.get(part.name)
-            names: tuple[str, ...] = ()
-            if isinstance(meaning, Operator):
-                names = tuple([parameter.name for parameter in meaning.definition.parameters])
-            found[part.name] = names
-        return found
 
     def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
         """Return a function of two states: the parts of the action, each with its question."""

@@ -97,8 +97,17 @@ class Apart:
                 yield from self._taken_apart(node.body, self._chosen(node, part))
             case s.Apply() if (inner := self._opened(node, part)) is not None:
                 yield from self._taken_apart(*inner)
+            case s.Junction() if part.name == "Next" and (named := self._guarded(node, part)):
+                yield replace(named, scope=part.scope), node
             case _:
                 yield part, node
+
+    def _guarded(self, node: s.Junction, part: Part) -> Part | None:
+        """In `Next`, `guard /\\ Action(a)` has the name of its only action."""
+        calls = [item for item in node.items if isinstance(item, s.Apply)]
+        actions = [each for each in calls if self.compiler.traits(each, part.scope) & ACTION]
+        found = [inner for each in actions if (inner := self._opened(each, part))]
+        return found[0][1] if len(found) == 1 else None
 
     def _opened(self, node: s.Apply, part: Part) -> tuple[s.Node, Part] | None:
         if node.name in CONDITIONS:

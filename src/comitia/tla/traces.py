@@ -12,17 +12,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from copy import copy
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from comitia.tla.errors import SpecError
-from comitia.tla.reasons import Reasons
+from comitia.tla.events import Events, Route
+from comitia.tla.recorded import equals
 from comitia.tla.spec import Spec, State
 from comitia.tla.standard import as_json
-from comitia.tla.steps import Named, label_of
-from comitia.tla.values import Function, ModelValue, Truth, show
+from comitia.tla.values import Function, show, true
 
 EVENT, STATE = "event", "state"
 MOST = 10_000
@@ -37,10 +35,34 @@ class Line:
     event: str | None
     arguments: Mapping[str, Any]
     state: Mapping[str, Any]
+    unit: str = "line"
+    """What `number` counts: lines, or the elements of an array."""
+
+    @property
+    def place(self) -> str:
+        return f"{self.unit} {self.number}"
 
     def __str__(self) -> str:
         told = ", ".join(f"{name} = {json.dumps(value)}" for name, value in self.arguments.items())
         return f"{self.event or 'a step'}({told})" if told else self.event or "a step"
+
+
+class Breach(NamedTuple):
+    """An invariant that is false in a state."""
+
+    invariant: str
+    state: State
+    line: Line | None
+    """The line that leads there; None for an initial state before the first line."""
+
+    def __str__(self) -> str:
+        if self.line is None:
+            return f"{self.invariant} is false in the initial state"
+        return f"{self.line.place}: {self.invariant} is false after {self.line}"
+
+
+Possible = dict[State, Breach | None]
+"""The states that the trace allows so far, each with the breach that every run to it has."""
 
 
 @dataclass
@@ -52,56 +74,107 @@ class Followed:
     refused: Line | None = None
     """The first line that is not."""
     state: Function | None = None
-    """A state before that line."""
+    """A state before that line, or the one that breaks an invariant."""
     reasons: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
-    """Fields of lines that are arguments of no action, and were not compared."""
+    """Fields of lines that are neither arguments nor variables, and were not compared."""
+    broken: Breach | None = None
+    invariants: list[str] = field(default_factory=list)
+    """Those that were checked."""
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def holds(self) -> bool:
+        return self.refused is None and self.broken is None
 
     def __str__(self) -> str:
+        shown = "\n".join(f"    {name} = {show(v)}" for name, v in (self.state or {}).items())
+        if self.broken is not None:
+            return f"{self.broken}\n{shown}"
         if self.refused is None:
-            return f"{self.lines:,} lines: the specification allows all of them"
-        assert self.state is not None
-        shown = "\n".join(f"    {name} = {show(value)}" for name, value in self.state.items())
+            kept = f", and they keep {', '.join(self.invariants)}" if self.invariants else ""
+            return f"{self.lines:,} lines: the specification allows all of them{kept}"
         reasons = "\n".join(self.reasons)
         return (
-            f"line {self.refused.number}: the specification does not allow {self.refused}\n"
+            f"{self.refused.place}: the specification does not allow {self.refused}\n"
             f"  the state before it\n{shown}\n  why\n{reasons}"
         )
 
     def as_json(self) -> dict[str, Any]:
         """Return the result for programs: sets are lists there."""
+        broken = self.broken and {
+            "invariant": self.broken.invariant,
+            "line": self.broken.line.number if self.broken.line else 0,
+        }
         return {
-            "allowed": self.refused is None,
+            "allowed": self.holds,
             "lines": self.lines,
             "refused": None if self.refused is None else self.refused.number,
+            "broken": broken,
             "state": None if self.state is None else as_json(self.state),
             "reasons": [line.strip() for text in self.reasons for line in text.splitlines()],
+            "invariants": self.invariants,
             "unknown": self.unknown,
+            "notes": self.notes,
         }
 
 
 def read_trace(lines: Iterable[str]) -> Iterator[Line]:
-    """Yield the steps of a trace.  Raises SpecError for a line that is none."""
-    for number, text in enumerate(lines, 1):
+    """Yield the steps of a trace: one on each line, or one array of all.  Raises SpecError."""
+    rest, first = iter(lines), True
+    for number, text in enumerate(rest, 1):
         if not text.strip():
             continue
-        try:
-            found = json.loads(text)
-        except ValueError as error:
-            raise SpecError(f"line {number} of the trace is no JSON: {error}") from error
-        if not isinstance(found, dict):
-            raise SpecError(f"line {number} of the trace is no JSON object")
-        event, state = found.pop(EVENT, None), found.pop(STATE, None) or {}
-        if not (event is None or isinstance(event, str)) or not isinstance(state, dict):
-            raise SpecError(
-                f'line {number} of the trace: "event" is a name, and "state" an object of variables'
-            )
-        yield Line(number, event, found, state)
+        if first and text.lstrip().startswith("["):
+            whole = "\n".join(each.rstrip("\n") for each in (text, *rest))
+            for count, element in enumerate(_decoded(whole, number), 1):
+                yield _line(element, count, "element")
+            return
+        first = False
+        yield _line(_decoded(text.rstrip(), number), number, "line")
+
+
+def _decoded(text: str, first_line: int) -> Any:
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:
+        line = first_line + error.lineno - 1
+        raise SpecError(
+            f"line {line} of the trace is no JSON: {error.msg}, at column {error.colno}"
+        ) from error
+    except (ValueError, RecursionError) as error:  # too many digits or brackets
+        raise SpecError(f"line {first_line} of the trace cannot be read: {error}") from error
+
+
+def _line(found: Any, number: int, unit: str) -> Line:
+    if not isinstance(found, dict):
+        raise SpecError(f"{unit} {number} of the trace is no JSON object")
+    event, state = found.pop(EVENT, None), found.pop(STATE, None) or {}
+    if not (event is None or isinstance(event, str)) or not isinstance(state, dict):
+        raise SpecError(
+            f'{unit} {number} of the trace: "event" is a name, and "state" an object of variables'
+        )
+    return Line(number, event, found, state, unit)
 
 
 def follow(spec: Spec, lines: Iterable[Line]) -> Followed:
-    """Return how far `spec` allows the steps in `lines`."""
+    """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
     return Follower(spec).follow(lines)
+
+
+class Reading(NamedTuple):
+    """What a line says, in the terms of the specification."""
+
+    line: Line
+    routes: list[Route]
+    values: list[tuple[int, Any]]
+    """The recorded variables, by their positions in a state."""
+    is_step: bool
+    """Does it name an action, or hold nothing to compare but the arguments of one?"""
+    unknown: list[str]
+
+    def differences(self, state: State) -> list[tuple[int, Any]]:
+        return [(at, told) for at, told in self.values if not equals(state[at], told)]
 
 
 class Follower:
@@ -113,181 +186,116 @@ class Follower:
         if len(spec.behaviour.steps) > 1:
             place = spec.behaviour.steps[1][0].node.place
             raise SpecError("a trace can follow only one [][Next]_vars: join the actions", place)
-        self.spec, self.reasons = spec, Reasons(spec)
-        self.parameters = self.reasons.parameters()
-        self.chosen: dict[str, set[str]] = {name: set() for name in self.parameters}
-        for part, _, _ in self.reasons.parts:
-            self.chosen[part.name].update(variable for variable, _ in part.chosen)
-        self._all = Named(spec.actions, spec.behaviour.steps[0][0])
-        self._by_event: dict[str | None, Named] = {None: self._all}
+        self.spec, self.events = spec, Events(spec)
 
     def follow(self, lines: Iterable[Line]) -> Followed:
         """Return how far the specification allows `lines`."""
-        possible, found = list(dict.fromkeys(self.spec.first())), Followed()
+        spec = self.spec
+        possible: Possible = {state: self._breach(state, None) for state in spec.first()}
         if not possible:
-            raise SpecError("no state fulfils the initial predicate", self.spec.module.place)
-        unknown: dict[str, None] = {}
+            raise SpecError("no state fulfils the initial predicate", spec.module.place)
+        found, unknown = Followed(invariants=list(spec.invariants)), dict[str, None]()
         told = False
         for line in lines:
-            self._must_exist(line)
-            unknown |= dict.fromkeys(a for a in line.arguments if not self._is_parameter(a, line))
-            known = any(self._is_parameter(name, line) for name in line.arguments)
-            told = told or known or bool(line.event or line.state)
-            if found.lines == 0 and not self._names_step(line):
-                after = [state for state in possible if not self.differs(line, state)]
-            else:
-                after = self._after(line, possible)
-            if not after:
-                found.refused, found.state = line, self.spec.shown(possible[0])
-                found.reasons = self._why(line, possible[0], found.lines == 0)
-                break
+            reading = self._read(line)
+            unknown |= dict.fromkeys(reading.unknown)
+            told = told or reading.is_step or bool(reading.values)
+            begins = found.lines == 0 and not reading.is_step
+            try:
+                after = spec.run(self._after, reading, possible, begins)
+                if not after:
+                    state = next(iter(possible))
+                    found.refused, found.state = line, spec.shown(state)
+                    found.reasons = spec.run(self._why, reading, state, begins)
+                    break
+            except SpecError as error:
+                raise SpecError(f"{error.text} ({line.place} of the trace)", error.place) from error
             if len(after) > MOST:
                 raise SpecError(
-                    f"line {line.number}: {len(after):,} states are possible; record more variables"
+                    f"{line.place}: {len(after):,} states are possible; record more variables"
                 )
             possible = after
             found.lines += 1
-        if not told:
+            if all(possible.values()):
+                found.broken = breach = next(filter(None, possible.values()))
+                found.state = spec.shown(breach.state)
+                break
+        if not told and found.holds:
             raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
         found.unknown = list(unknown)
+        found.notes = [note for algorithm in spec.algorithms for note in algorithm.notes]
+        if found.holds:
+            self._add_limits(found, possible)
         return found
 
-    def steps(self, event: str | None, state: State) -> list[tuple[str, Any, Function, State]]:
-        """Return (action, arguments, choices, successor) of the steps of `event` in `state`; None:
-        of all actions."""
-        if event not in self._by_event:
-            named = self._by_event[event] = copy(self._all)
-            named.parts = [each for each in self._all.parts if each[0].name == event]
-        named = self._by_event[event]
-        found: list[tuple[str, Any, Function, State]] = self.spec.run(
-            lambda: list(named.steps(state))
-        )
-        return found
+    def _add_limits(self, found: Followed, possible: Possible) -> None:
+        """Say what a success does not cover."""
+        for breach in {each.invariant: each for each in possible.values() if each}.values():
+            found.invariants.remove(breach.invariant)
+            found.notes.append(f"in one of the runs that fit the trace, {breach}; record more")
+        if not self.spec.invariants:
+            found.notes.append("no invariant was given: only the steps were checked")
+        if properties := self.spec.config.properties:
+            found.notes.append(f"a trace is not checked against PROPERTY {', '.join(properties)}")
 
-    def _must_exist(self, line: Line) -> None:
-        """Raise SpecError for a name that the specification does not have."""
-        if line.event is not None and line.event not in self.parameters:
+    def _read(self, line: Line) -> Reading:
+        """Raises SpecError for a name that the specification does not have."""
+        module, variables = self.spec.module.name, self.spec.variables
+        if line.event is not None and line.event not in self.events.routes:
             raise SpecError(
-                f"line {line.number}: {self.spec.module.name} has no action {line.event}; "
-                f"it has {', '.join(self.parameters)}"
+                f"{line.place}: {module} has no action {line.event}; "
+                f"it has {', '.join(self.events.names)}"
             )
         for name in line.state:
-            if name not in self.spec.variables:
+            if name not in variables:
                 raise SpecError(
-                    f"line {line.number}: {self.spec.module.name} has no variable {name}; "
-                    f"it has {', '.join(self.spec.variables)}"
+                    f"{line.place}: {module} has no variable {name}; it has {', '.join(variables)}"
                 )
+        routes = self.events.unnamed if line.event is None else self.events.routes[line.event]
+        others = [name for name in line.arguments if not any(name in r.fields for r in routes)]
+        beside = [(name, line.arguments[name]) for name in others if name in variables]
+        values = [(variables.index(name), told) for name, told in (*line.state.items(), *beside)]
+        is_step = line.event is not None or (not values and len(others) < len(line.arguments))
+        return Reading(line, routes, values, is_step, [n for n in others if n not in variables])
 
-    def _is_parameter(self, name: str, line: Line) -> bool:
-        events = self.parameters if line.event is None else (line.event,)
-        return any(name in self.parameters[e] or name in self.chosen[e] for e in events)
+    def _breach(self, state: State, line: Line | None) -> Breach | None:
+        for name, holds in self.spec.invariants.items():
+            if not self.spec.run(lambda test: true(test(state)), holds):
+                return Breach(name, state, line)
+        return None
 
-    def _names_step(self, line: Line) -> bool:
-        """Does `line` name an action, or hold nothing to compare but the arguments of one?"""
-        return line.event is not None or (
-            not line.state and any(self._is_parameter(name, line) for name in line.arguments)
-        )
-
-    def _after(self, line: Line, possible: list[State]) -> list[State]:
-        """Return the states in which `line` may end."""
-        found: dict[State, None] = {}
-        for state in possible:
-            if not self._names_step(line) and not self.differs(line, state):
-                found[state] = None  # a line may tell that nothing has changed
-            for action, arguments, chosen, after in self.steps(line.event, state):
-                if (
-                    after not in found
-                    and self._is_meant(line, action, arguments, chosen)
-                    and not self.differs(line, after)
-                ):
-                    found[after] = None
-        return list(found)
-
-    def _is_meant(self, line: Line, action: str, arguments: Any, chosen: Function) -> bool:
-        """Is this the action of `line`, with its arguments?"""
-        if line.event not in (None, action):
-            return False
-        if not line.arguments:
-            return True
-        given = dict(zip(self.parameters[action], arguments, strict=False)) | chosen
-        return all(
-            equals(given[name], value) for name, value in line.arguments.items() if name in given
-        )
-
-    def differs(self, line: Line, state: State) -> int:
-        """Return how many of the variables in `line` have another value in `state`."""
-        values = zip(self.spec.variables, state, strict=True)
-        return sum(
-            not equals(value, line.state[name]) for name, value in values if name in line.state
-        )
-
-    def _why(self, line: Line, state: State, first: bool) -> list[str]:
-        """Say why `line` is not possible in `state`: each action is impossible there, or leads to
-        other values."""
-        if first and not self._names_step(line):
-            return self._other_values(line, "the specification begins with", state)
-        nearest: dict[str, tuple[int, list[str]]] = {}
-        for action, arguments, chosen, after in self.steps(line.event, state):
-            if self._is_meant(line, action, arguments, chosen):
-                far, label = self.differs(line, after), label_of(action, arguments, chosen)
-                if action not in nearest or far < nearest[action][0]:
-                    nearest[action] = far, self._other_values(line, f"{label} leads to", after)
-        found = [text for _, said in sorted(nearest.values()) for text in said]
-        refusals = self.reasons.impossible(state, partial(self._is_meant, line))
-        found += [str(refusal) for refusal in refusals if refusal.action not in nearest]
-        return found or [f"    no action has the arguments of {line}"]
-
-    def _other_values(self, line: Line, how: str, state: State) -> list[str]:
-        found = [f"    {how}"]
-        for name, value in zip(self.spec.variables, state, strict=True):
-            if name in line.state and not equals(value, line.state[name]):
-                told = json.dumps(line.state[name])
-                found.append(f"      {name} = {show(value)}, and the trace has {told}")
+    def _after(self, reading: Reading, possible: Possible, begins: bool) -> Possible:
+        """Return the states in which a line may end; with `begins`, it is an initial state."""
+        found: Possible = {}
+        # The runs without a breach come first, so a state keeps one only if all its runs have one.
+        for state, breach in sorted(possible.items(), key=lambda item: item[1] is not None):
+            if not reading.is_step and not reading.differences(state):
+                found.setdefault(state, breach)  # a line may tell that nothing has changed
+            for route in () if begins else reading.routes:
+                for _, after in route.steps(state, reading.line.arguments):
+                    if after not in found and not reading.differences(after):
+                        found[after] = breach or self._breach(after, reading.line)
         return found
 
+    def _why(self, reading: Reading, state: State, begins: bool) -> list[str]:
+        """Say why a line is not possible in `state`: each action is impossible there, or leads to
+        other values."""
+        if begins:
+            return self._other_values(reading, "the specification begins with", state)
+        line, nearest = reading.line, dict[str, list[str]]()
+        for route in reading.routes:
+            for given, after in route.steps(state, line.arguments):
+                said = self._other_values(reading, f"{route.label(given)} leads to", after)
+                if route.name not in nearest or len(said) < len(nearest[route.name]):
+                    nearest[route.name] = said
+        found = [text for said in sorted(nearest.values(), key=len) for text in said]
+        impossible = [route for route in reading.routes if route.name not in nearest]
+        found += map(str, self.events.refusals(impossible, state, line.arguments))
+        return found or [f"    no action has the arguments of {line}"]
 
-def equals(value: Any, recorded: Any) -> bool:
-    """Is `recorded`, a value of JSON, the `value` of a variable?
-
-    JSON has no sets: a list may be one, in any order.  The names of model values are strings, and
-    so are all keys of objects.
-    """
-    match value:
-        case ModelValue():
-            return bool(recorded == value.name)
-        case Truth():
-            return recorded is bool(value)
-        case frozenset():
-            return (
-                isinstance(recorded, list)
-                and all(any(equals(each, item) for each in value) for item in recorded)
-                and all(any(equals(each, item) for item in recorded) for each in value)
-            )
-        case Function():
-            return (
-                isinstance(recorded, dict)
-                and len(recorded) == len(value)
-                and all(
-                    (name := key_of(key)) in recorded and equals(item, recorded[name])
-                    for key, item in value.items()
-                )
-            )
-        case tuple():
-            if isinstance(recorded, dict):  # a function on 1..n
-                places = {str(place): item for place, item in enumerate(value, 1)}
-                return places.keys() == recorded.keys() and all(
-                    equals(item, recorded[place]) for place, item in places.items()
-                )
-            return (
-                isinstance(recorded, list)
-                and len(recorded) == len(value)
-                and all(map(equals, value, recorded))
-            )
-    return type(value) is type(recorded) and bool(value == recorded)
-
-
-def key_of(key: Any) -> str:
-    """Return the key of a JSON object for an element of a function's domain."""
-    if isinstance(key, Truth):
-        return json.dumps(bool(key))
-    return key if isinstance(key, str) else show(key)
+    def _other_values(self, reading: Reading, how: str, state: State) -> list[str]:
+        names = self.spec.variables
+        return [f"    {how}"] + [
+            f"      {names[at]} = {show(state[at])}, and the trace has {json.dumps(told)}"
+            for at, told in reading.differences(state)
+        ]

@@ -50,6 +50,11 @@ class ModelValue:
             found.name = name
         return found
 
+    @classmethod
+    def named(cls, name: str) -> list[ModelValue]:
+        """Return the model value with this name, if there is one."""
+        return [cls._known[name]] if name in cls._known else []
+
     def __reduce__(self) -> tuple[Any, ...]:
         return ModelValue, (self.name,)
 

@@ -1,0 +1,118 @@
+"""Values of JSON, as a program has recorded them, and the values of TLA+ that they may mean."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import islice, product
+from typing import Any
+
+from comitia.tla.values import (
+    FALSE,
+    TRUE,
+    EvalError,
+    Function,
+    ModelValue,
+    Truth,
+    function,
+    is_infinite,
+    ordered,
+    show,
+)
+
+READINGS = 256
+"""A recorded value that can be read in more ways is searched for in its set."""
+
+
+def members(of: Any, recorded: Any) -> list[Any]:
+    """Return the members of a set that `recorded` may mean, if possible without enumerating it."""
+    readings = _readings(recorded)
+    found = [each for each in readings if _is_member(each, of)]
+    complete = len(readings) < READINGS
+    if (found and complete) or not isinstance(recorded, list | dict):
+        return found
+    if is_infinite(of) and (found or complete):
+        return found
+    return [each for each in ordered(of) if equals(each, recorded)]
+
+
+def _is_member(value: Any, of: Any) -> bool:
+    if isinstance(of, range) and type(value) is not int:
+        return False
+    with suppress(EvalError):  # a reading of the wrong kind cannot be compared with the members
+        return value in of
+    return False
+
+
+def _readings(recorded: Any) -> list[Any]:
+    """Return values that `equals` takes for `recorded`; keys such as tuples are not among them."""
+    found: Iterable[Any] = ()
+    match recorded:
+        case bool():
+            found = [TRUE if recorded else FALSE]
+        case int():
+            found = [recorded]
+        case str():
+            found = [recorded, *ModelValue.named(recorded)]
+        case list():
+            items = product(*map(_readings, recorded))
+            found = (made for each in items for made in (each, frozenset(each)))
+        case dict():
+            pairs = [product(_keys(key), _readings(item)) for key, item in recorded.items()]
+            found = (function(dict(each)) for each in product(*pairs))
+    return list(islice(found, READINGS))
+
+
+def _keys(key: str) -> Iterator[Any]:
+    yield from _readings(key)
+    if re.fullmatch(r"0|-?[1-9][0-9]*|true|false", key):
+        yield from _readings(json.loads(key))
+
+
+def equals(value: Any, recorded: Any) -> bool:
+    """Is `recorded`, a value of JSON, the `value` of a variable?
+
+    JSON has no sets: a list may be one, in any order.  The names of model values are strings, and
+    so are all keys of objects.
+    """
+    match value:
+        case ModelValue():
+            return bool(recorded == value.name)
+        case Truth():
+            return recorded is bool(value)
+        case frozenset():
+            return (
+                isinstance(recorded, list)
+                and all(any(equals(each, item) for each in value) for item in recorded)
+                and all(any(equals(each, item) for item in recorded) for each in value)
+            )
+        case Function():
+            return (
+                isinstance(recorded, dict)
+                and len(recorded) == len(value)
+                and all(
+                    (name := key_of(key)) in recorded and equals(item, recorded[name])
+                    for key, item in value.items()
+                )
+            )
+        case tuple():
+            if isinstance(recorded, dict):  # a function on 1..n
+                places = {str(place): item for place, item in enumerate(value, 1)}
+                return places.keys() == recorded.keys() and all(
+                    equals(item, recorded[place]) for place, item in places.items()
+                )
+            return (
+                isinstance(recorded, list)
+                and len(recorded) == len(value)
+                and all(map(equals, value, recorded))
+            )
+    return type(value) is type(recorded) and bool(value == recorded)
+
+
+def key_of(key: Any) -> str:
+    """Return the key of a JSON object for an element of a function's domain."""
+    if isinstance(key, Truth):
+        return json.dumps(bool(key))
+    return key if isinstance(key, str) else show(key)
