@@ -21,6 +21,8 @@ FAILURES = (Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL, Code
 _WAITING = ("Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe")
 """For these methods, a deadline only says how long the client wanted to wait."""
 _NAMES = {OK: "OK", CANCELED: "Canceled"} | {c: c.name.title().replace("_", "") for c in Code}
+_USUAL = ("etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch")
+"""The methods of other services appear once they are called: each line delays the member."""
 _LABELS = ["grpc_service", "grpc_method", "grpc_type"]
 
 
@@ -54,6 +56,8 @@ class Counts:
         )
         for method in METHODS.values():
             labels, ended = _labels(method), self.ended[method.path]
+            if not (ended or waiting[method.path] or labels[0] in _USUAL):
+                continue
             started.add_metric(labels, sum(ended.values()) + waiting[method.path])
             # Zeros are included: Prometheus sees no increase in a first value.
             for code in sorted({OK, *FAILURES, *ended}):
