@@ -136,7 +136,9 @@ class Held:
         )
 
     def __repr__(self) -> str:
-        return f"<{self._claim}, token {self.token}{', lost' if self.lost else ''}>"
+        doubt = self._inside and self._lease is not None and self._lease.in_doubt
+        state = ", in doubt" if doubt else ", lost" if self.lost else ""
+        return f"<{self._claim}, token {self.token}{state}>"
 
     def _take(self, claim: Claim) -> None:
         self._claim, self._lease, self.token = claim, claim.lease, claim.token
@@ -265,7 +267,7 @@ class Block:
         if self._wish.on_lost is not None or self._wish.comes_back or not cancels:
             return self._entered(held, lambda: self._lost(held))
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
-        return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel, task))
+        return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel, task), True)
 
     async def _leave_aio(self, held: Held, error: BaseException | None) -> None:
         lost, task = self._left(held), asyncio.current_task()
@@ -299,16 +301,17 @@ class Block:
             )
         return held
 
-    def _entered(self, held: Held, tell: Callable[[], object]) -> Held:
+    def _entered(self, held: Held, tell: Callable[[], object], cancels: bool = False) -> Held:
         """From this moment, call `tell` if the lock is lost."""
         held._take(held._claim)
         self._runtime.held[held] = held._who[0]
-        self._runtime.home.loop.call_soon_threadsafe(self._tell, held, tell)
+        urgent = cancels or self._wish.on_lost is not None
+        self._runtime.home.loop.call_soon_threadsafe(self._tell, held, tell, urgent)
         return held
 
-    def _tell(self, held: Held, tell: Callable[[], object]) -> None:
+    def _tell(self, held: Held, tell: Callable[[], object], urgent: bool = False) -> None:
         assert held._lease is not None
-        held._lease.on_end(held._claim, lambda: _told(tell))
+        held._lease.on_end(held._claim, lambda: _told(tell), urgent)
 
     def _mine(self, task: object) -> Held:
         """Return the lock that `task`, or this thread, has acquired, or else another caller's."""

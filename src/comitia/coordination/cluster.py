@@ -1,7 +1,7 @@
 """Sessions that a Comitia cluster keeps: see `comitia.machines.coordination` for the commands.
 
 Any member accepts any command, and each command may be repeated.  So the client sends an unanswered
-command to the next member, until the session's time is over.
+command to the next member, for as long as the session's time to live.
 """
 
 from __future__ import annotations
@@ -60,6 +60,11 @@ class Opened:
         self.requests += 1
         return self.requests
 
+    def check(self) -> None:
+        """Raise Lost if the session has ended; a doubt does not matter to a program that waits."""
+        if self.lease.why:
+            self.lease.check("the session")
+
     def fail(self) -> None:
         """The session has ended: notify everyone who waits."""
         for waiter in self.waiting.values():
@@ -90,7 +95,6 @@ class Cluster(Backend):
         name: str,
         *args: str | int,
         among: Sequence[Member] = (),
-        until_s: float = 0,
         again: Callable[[], object] = lambda: None,
     ) -> Any:
         """Return the reply of any member.  Raises Unreachable, Refused.
@@ -99,7 +103,7 @@ class Cluster(Backend):
         command.
         """
         members = among or self._members
-        until_s = until_s or elapsed_s() + self._ttl_s
+        until_s = elapsed_s() + self._ttl_s
         problems: dict[str, str] = {}
         while True:
             for _ in members:
@@ -140,13 +144,16 @@ class Cluster(Backend):
 
     async def _session(self) -> Opened:
         """Return the session, a new one if there is none or it has ended."""
-        opened = self._opened
+        if (opened := self._opened) is not None:
+            await opened.lease.resolved(self._ttl_s)
+            if opened.lease.in_doubt:  # the session's locks may still last
+                raise Unreachable(self.problem or "no member of the cluster renews the session")
         return await self._opening.result() if opened is None or opened.lease.over else opened
 
     async def _begin(self) -> Opened:
         ttl_ms = round(self._ttl_s * 1000)
         while True:
-            opened = Opened(Lease(self._ttl_s, elapsed_s()))
+            opened = Opened(Lease(self._ttl_s, elapsed_s(), resumable=True))
             await self._ask("DO", "OPEN", opened.name, ttl_ms, self._title)
             if not opened.lease.over:  # the answer may arrive too late
                 break
@@ -156,13 +163,27 @@ class Cluster(Backend):
 
     async def _keep(self, opened: Opened) -> None:
         async def renew() -> None:
-            number = await self._ask("DO", "RENEW", opened.name, until_s=opened.lease.deadline_s)
+            number = await self._ask("DO", "RENEW", opened.name)
             if number <= opened.renewal:  # that state lacks all later changes
                 raise Lost("the cluster was taken back to an earlier state, as by a backup")
             opened.renewal = number
 
         opened.lease.on_end(opened, opened.fail)
         await opened.lease.keep(renew)
+        await self._abandon(opened)
+
+    async def _abandon(self, opened: Opened) -> None:
+        """End a session that the program has given up: the cluster keeps it through an outage."""
+        # Holders get as long to stop as if the cluster had ended the session by itself.
+        await asyncio.sleep(opened.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
+        while self._opened is not None:  # until the backend is closed
+            try:
+                await self._ask("DO", "CLOSE", opened.name)
+            except Unreachable:
+                continue
+            except CoordinationError as error:  # the session's time to live ends it
+                self.problem = str(error)
+            return
 
     async def stand_still(self, seconds: float) -> None:
         """Simulate a program that stands still for this long; for tests."""
@@ -182,7 +203,7 @@ class Cluster(Backend):
         """Wait until the claim of `request` has a number above the given one."""
         if (number := opened.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
-        opened.lease.check("the session")
+        opened.check()
         waiter: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         opened.waiting[request] = waiter
         if not opened.listens:
@@ -190,7 +211,7 @@ class Cluster(Backend):
             self._spawn(self._listen(opened))
         try:
             while (number := await waiter) <= above:
-                opened.lease.check("the session")  # its end passes over a waiter that is done
+                opened.check()  # its end passes over a waiter that is done
                 waiter = opened.waiting[request] = asyncio.get_running_loop().create_future()
             return number
         finally:
@@ -199,12 +220,9 @@ class Cluster(Backend):
     async def _listen(self, opened: Opened) -> None:
         """Distribute numbers as long as anybody waits for one."""
         since = 0
-        while opened.waiting and not opened.lease.over:
+        while opened.waiting and not opened.lease.why:
             try:
-                rows = await self._ask(
-                    "AWAIT", opened.name, since, AWAIT_S, among=self._listened,
-                    until_s=opened.lease.deadline_s,
-                )  # fmt: skip
+                rows = await self._ask("AWAIT", opened.name, since, AWAIT_S, among=self._listened)
             except Unreachable:
                 continue
             except CoordinationError as error:
@@ -249,6 +267,7 @@ class Cluster(Backend):
             return False
         claim.taken = not number
         claim.token = number or await self._number(opened, request)
+        await opened.lease.resolved(self._ttl_s)  # after an outage, its turn may come first
         return True
 
     async def drop(self, claim: Claim) -> None:
@@ -293,7 +312,7 @@ class Cluster(Backend):
             self._spawn(self._forget(opened, request))
 
     async def _forget(self, opened: Opened, request: int) -> None:
-        while not opened.lease.over:
+        while not opened.lease.why:
             try:
                 await self._drop(opened, request)
             except Unreachable:

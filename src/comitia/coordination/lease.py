@@ -91,28 +91,45 @@ _ending: set[asyncio.Future[None]] = set()
 
 
 class Lease:
-    """Ends `ttl_s` after the *start* of the last confirmed renewal, unless another one follows.
+    """Holds for `ttl_s` after the *start* of the last confirmed renewal.
 
     Servers count from the arrival of the renewal, which is later.  So a holder knows that its lock
-    is lost before any other program can have it, whether or not a server answers.
+    may be lost before any other program can have it, whether or not a server answers.
+
+    Beyond that time the lease is *in doubt*: the servers may have ended the session, or may only be
+    unavailable.  A program that asks for its lock then, or has a callback for the loss, is told
+    that it is lost, and the lease ends.  Otherwise a `resumable` lease holds again with the next
+    confirmed renewal, which proves that the session has lasted, and with it all its locks.
     """
 
-    def __init__(self, ttl_s: float, since_s: float) -> None:
-        self.ttl_s = ttl_s
+    def __init__(self, ttl_s: float, since_s: float, resumable: bool = False) -> None:
+        self.ttl_s, self._resumable = ttl_s, resumable
         self.deadline_s = since_s + ttl_s
         self.why = ""
         """The reason for the end, once the lease has ended."""
         self.problem = ""
         """The cause of the last failed renewal, if it was more than silence."""
         self._told: dict[object, Callable[[], object]] = {}
+        self._urgent: set[object] = set()  # the listeners that must hear of a doubt
+
+    @property
+    def in_doubt(self) -> bool:
+        """Return whether the lease has not ended, but nothing may rely on it at present."""
+        return not self.why and elapsed_s() >= self.deadline_s
 
     @property
     def over(self) -> bool:
-        """Return whether the lease has ended.  After that it never becomes valid again."""
-        if not self.why and elapsed_s() >= self.deadline_s:
+        """Return whether the lease has ended; one in doubt ends with this question, for good."""
+        if self.in_doubt:
             problem = f": {self.problem}" if self.problem else ""
             self.why = f"it was not renewed for {self.ttl_s:g} s{problem}"
         return bool(self.why)
+
+    async def resolved(self, within_s: float) -> None:
+        """Wait while the lease is in doubt, but no longer than `within_s`."""
+        until_s = elapsed_s() + within_s
+        while self._resumable and self.in_doubt and elapsed_s() < until_s:
+            await asyncio.sleep(AGAIN_S)
 
     def check(self, what: str) -> None:
         """Raise Lost if the lease has ended."""
@@ -126,19 +143,25 @@ class Lease:
         for tell in told.values():
             tell()
 
-    def on_end(self, key: object, tell: Callable[[], object]) -> None:
-        """Call `tell` in the session's loop when the lease ends, at once if it has."""
-        if self.why:
+    def on_end(self, key: object, tell: Callable[[], object], urgent: bool = False) -> None:
+        """Call `tell` in the session's loop when the lease ends, at once if it has.
+
+        With an `urgent` listener, the lease ends as soon as it is in doubt.
+        """
+        if self.why or (urgent and self.over):
             tell()
         else:
             self._told[key] = tell
+            if urgent:
+                self._urgent.add(key)
 
     def forget(self, key: object) -> None:
         """Remove the listener `key`."""
         self._told.pop(key, None)
+        self._urgent.discard(key)
 
     async def keep(self, renew: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Renew the lease after every third of its time, and end it when that fails for too long.
+        """Renew the lease after every third of its time, until it ends.
 
         `renew` raises Lost if the servers say that it has ended.
 
@@ -148,13 +171,16 @@ class Lease:
         """
         pause_s = self.ttl_s / 3
         while True:
-            next_s, shown_s = min(elapsed_s() + pause_s, self.deadline_s), ahead_s()
+            next_s, shown_s = elapsed_s() + pause_s, ahead_s()
+            if not self.in_doubt:
+                next_s = min(next_s, self.deadline_s)
             while (begin_s := elapsed_s()) < next_s and ahead_s() - shown_s < JUMP_S:
                 await asyncio.sleep(min(next_s - begin_s, LOOK_S))
-            if self.over:
+            if self.why or ((self._urgent or not self._resumable) and self.over):
                 break
+            left_s = self.deadline_s - begin_s
             try:
-                await limited(renew(), self.deadline_s - begin_s)
+                await limited(renew(), left_s if left_s > 0 else self.ttl_s)
             except Lost as error:
                 self.why = self.why or str(error)
                 break
@@ -164,5 +190,6 @@ class Lease:
                 self.problem, pause_s = f"{type(error).__name__}: {error}", AGAIN_S
             else:
                 self.problem = ""
-                self.deadline_s, pause_s = begin_s + self.ttl_s, self.ttl_s / 3
+                self.deadline_s = begin_s + self.ttl_s
+                pause_s = begin_s + self.ttl_s / 3 - elapsed_s()
         self.end(self.why)

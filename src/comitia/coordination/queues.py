@@ -148,7 +148,7 @@ class Queues(Backend):
         except (Unreachable, Lost):
             line.end()
             raise
-        return Opened(line, Lease(min(self._ttl_s, line.ttl_s), begin_s))
+        return Opened(line, Lease(min(self._ttl_s, line.ttl_s), begin_s, resumable=True))
 
     async def _keep(self, opened: Opened) -> None:
         await opened.lease.keep(lambda: self._threads.call_at_once(opened.line.renew))

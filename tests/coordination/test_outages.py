@@ -1,0 +1,126 @@
+"""A session lasts through an outage of the cluster, and so does every lock that nobody gave up."""
+
+from __future__ import annotations
+
+import threading
+import time
+
+import pytest
+
+import comitia
+from comitia.coordination import lease
+from comitia.coordination.cluster import Cluster
+from comitia.coordination.redis_client import NoAnswer, Refused
+from comitia.coordination.session import Session
+from comitia.machines.coordination import Coordination
+from comitia.machines.reply import Failure
+
+TTL_S = 1000
+LONG_S = 60
+
+
+def until(condition):
+    deadline_s = time.monotonic() + LONG_S
+    while not condition():
+        assert time.monotonic() < deadline_s
+        time.sleep(0.005)
+
+
+class Servers:
+    """A cluster that ends no session by itself, and a clock for its clients that can jump."""
+
+    def __init__(self, monkeypatch):
+        self.machine, self.down, self.refused = Coordination(), False, 0
+        self._guard, self.ahead_s, self.sessions = threading.Lock(), 0, []
+        self.now_s = lambda: time.monotonic() + self.ahead_s
+        for module in "lease", "cluster", "claims":
+            monkeypatch.setattr(f"comitia.coordination.{module}.elapsed_s", self.now_s)
+        monkeypatch.setattr(lease, "LOOK_S", 0.01)
+
+    def connect(self):
+        self.sessions.append(Session(lambda: Cluster(lambda _: [self], TTL_S, "-")))
+        return self.sessions[-1]
+
+    async def call(self, name, *args):
+        if self.down:
+            self.refused += 1
+            raise NoAnswer("no majority")
+        if name.endswith("AWAIT"):
+            await lease.asyncio.sleep(0.01)
+            args = "CLAIMS", args[0]
+        return self.execute(*args)
+
+    def execute(self, *args):
+        with self._guard:
+            (reply,) = self.machine.apply([[str(arg).encode() for arg in args]])
+        if isinstance(reply, Failure):
+            raise Refused(reply.text)
+        return reply
+
+    async def close(self):
+        pass
+
+    def fail(self):
+        """Be unavailable for twice the time to live, so far."""
+        self.down = True
+        self.ahead_s += 2 * TTL_S
+        until(lambda: self.refused > 2)
+
+    def holders(self, place="lock:x"):
+        return [row[0] for row in self.execute("AT", place)]
+
+
+@pytest.fixture
+def servers(monkeypatch):
+    made = Servers(monkeypatch)
+    yield made
+    made.down = False
+    for session in made.sessions:
+        session.close()
+
+
+def test_a_lock_a_registry_entry_and_a_place_in_the_queue_last(servers):
+    one, other, tokens = servers.connect(), servers.connect(), []
+    waiter = threading.Thread(target=lambda: tokens.append(other.lock("x").acquire().token))
+    with one.join("workers") as entry:
+        with one.lock("x") as held:
+            waiter.start()
+            until(lambda: servers.execute("PLACES", "lock:x")[0][2] == 1)
+            before = [row[0] for row in servers.execute("SESSIONS")], entry.token
+            servers.fail()
+            assert "in doubt" in repr(held)
+            servers.down = False
+            until(lambda: "in doubt" not in repr(held))
+            held.check()
+        waiter.join(LONG_S)
+        assert ([row[0] for row in servers.execute("SESSIONS")], entry.token) == before
+        assert servers.holders() == tokens and tokens[0] > held.token
+
+
+@pytest.mark.parametrize("told_by", ["check", "on_lost"])
+def test_a_program_that_must_know_during_the_outage_loses_its_lock_and_frees_it_later(
+    servers, told_by
+):
+    lost = threading.Event()
+    held = servers.connect().lock("x", on_lost=lost.set if told_by == "on_lost" else None).acquire()
+    servers.down = True
+    servers.ahead_s += 2 * TTL_S
+    if told_by == "on_lost":
+        assert lost.wait(LONG_S)
+    with pytest.raises(comitia.Lost):
+        held.check()
+    assert servers.holders() == [held.token]
+    servers.down = False
+    until(lambda: not servers.holders())
+    assert held.lost
+
+
+def test_a_program_that_was_only_cut_off_learns_that_the_cluster_has_ended_its_session(servers):
+    held = servers.connect().lock("x").acquire()
+    servers.fail()
+    ((name, renewal, _),) = servers.execute("SESSIONS")
+    servers.execute("EXPIRE", name.decode(), renewal)
+    servers.down = False
+    until(lambda: "in doubt" not in repr(held))
+    with pytest.raises(comitia.Lost, match="the cluster has ended this session"):
+        held.release()
