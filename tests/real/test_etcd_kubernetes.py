@@ -1,4 +1,4 @@
-"""The control plane of Kubernetes on three members, whose leader is killed again and again.
+"""The control plane of Kubernetes on three members, through kills of the leader and a bad day.
 
 The members have TLS and a password, and the API server has a certificate, as in docs/etcd.md.
 It needs the programs of conda-forge's package kubernetes-server on the PATH.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import socket
 import ssl
 import subprocess
 import time
@@ -16,8 +17,9 @@ import urllib.request
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Any
@@ -156,7 +158,9 @@ def killing_leaders(
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalCluster]:
+def cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> Iterator[LocalCluster]:
     certificates, password = tmp_path / "certs", tmp_path / "word"
     comitia("tls", "init", str(certificates), *(f"n{id}=127.0.0.1" for id in (1, 2, 3)))
     comitia("tls", "client", str(certificates), "kube-apiserver")
@@ -164,7 +168,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalCl
     monkeypatch.setattr(entry, "tls", trusting(certificates))
     monkeypatch.setattr(entry, "password", "sesame")
     settings = {"tls": str(certificates), "password_file": str(password), "timeout_ms": "7000"}
-    made = LocalCluster(tmp_path, Ports.free(3), settings)
+    made = LocalCluster(tmp_path, Ports.free(3), settings | getattr(request, "param", {}))
     made.doors = {"etcd": free_block(range(3))}
     try:
         made.start_all()
@@ -179,14 +183,8 @@ def endpoints_of(cluster: LocalCluster) -> list[str]:
 
 
 def stored_keys(endpoint: str, certificate: Path) -> list[bytes]:
-    tls = ssl.create_default_context(cafile=certificate / "ca.crt")
-    tls.load_cert_chain(certificate / "tls.crt", certificate / "tls.key")
-    every = b64encode(b"\0").decode()
-    body = json.dumps({"key": every, "range_end": every, "keys_only": True}).encode()
-    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)
-    opener = urllib.request.build_opener(*handlers)
-    with opener.open(f"{endpoint}/v3/kv/range", body, PATIENCE_S) as answer:
-        return [b64decode(each["key"]) for each in json.load(answer)["kvs"]]
+    found = etcd(endpoint, certificate, "kv/range", key=b"\0", range_end=b"\0", keys_only=True)
+    return [b64decode(each["key"]) for each in found["kvs"]]
 
 
 def test_a_deployment_gets_its_pods_and_its_namespace_disappears(
@@ -254,3 +252,113 @@ def test_no_request_fails_unless_its_own_member_is_killed(
                 status, answer = kubernetes.call("POST", maps, {"metadata": {"name": names[-1]}})
                 assert status == 201, answer
         assert [each["metadata"]["name"] for each in kubernetes.do("GET", maps)["items"]] == names
+
+
+def etcd(endpoint: str, certificate: Path, path: str, **request: object) -> Any:
+    """Return the answer of the JSON gateway; bytes in the request are encoded for it."""
+    tls = ssl.create_default_context(cafile=certificate / "ca.crt")
+    tls.load_cert_chain(certificate / "tls.crt", certificate / "tls.key")
+    body = json.dumps(request, default=lambda data: b64encode(data).decode()).encode()
+    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)
+    with urllib.request.build_opener(*handlers).open(
+        f"{endpoint}/v3/{path}", body, PATIENCE_S
+    ) as answer:
+        return json.load(answer)
+
+
+@contextmanager
+def flooding_redis(cluster: LocalCluster, certificate: Path) -> Iterator[list[int]]:
+    """Let 30 clients send pipelines without a pause; yield the sizes of the answered ones."""
+    answered: list[int] = []
+    enough = Event()
+
+    def flood(id: int) -> None:
+        tls = ssl.create_default_context(cafile=certificate / "ca.crt")
+        plain = socket.create_connection(("127.0.0.1", cluster.ports[id].redis), PATIENCE_S)
+        with tls.wrap_socket(plain, server_hostname="127.0.0.1") as client:
+            client.sendall(b"AUTH sesame\r\n")
+            assert client.recv(100) == b"+OK\r\n"
+            while not enough.is_set():
+                client.sendall(b"*4\r\n$4\r\nHSET\r\n$1\r\nh\r\n$1\r\nf\r\n$1\r\nv\r\n" * 8000)
+                replies = 0
+                while replies < 8000:
+                    data = client.recv(1 << 16)
+                    assert data
+                    replies += data.count(b"\n")
+                answered.append(replies)
+
+    with ThreadPoolExecutor(30) as threads:
+        floods = [threads.submit(flood, id) for id in cluster.ids * 10]
+        try:
+            yield answered
+        finally:
+            enough.set()
+            for each in floods:
+                each.result()
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("cluster", [{"etcd_quota_bytes": str(400 << 20)}], indirect=True, ids=[""])
+def test_the_watch_cache_stays_in_step_through_a_bad_day(
+    cluster: LocalCluster, tmp_path: Path
+) -> None:
+    maps, endpoints = "/api/v1/namespaces/{}/configmaps", endpoints_of(cluster)
+    ask = partial(etcd, endpoints[0], tmp_path / CLIENT)
+    large, names = {"data": {"text": "x" * 1_000_000}}, []
+
+    def cached(namespace: str) -> list[str]:
+        listed = kubernetes.do("GET", f"{maps.format(namespace)}?resourceVersion=0")
+        return [each["metadata"]["name"] for each in listed["items"]]
+
+    def write_and_find_in_the_cache() -> None:
+        names.append(f"m{len(names):04d}")
+        kubernetes.do("POST", maps.format("small"), {"metadata": {"name": names[-1]}})
+        until(lambda: cached("small") == names, "the cache")
+
+    def term() -> int:
+        return int(ask("maintenance/status")["raftTerm"])
+
+    with Kubernetes(tmp_path) as kubernetes:
+        kubernetes.start(endpoints)
+        for namespace in "small", "big":
+            kubernetes.do("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+        for number in range(150):
+            kubernetes.do("POST", maps.format("big"), {"metadata": {"name": f"b{number}"}} | large)
+        write_and_find_in_the_cache()
+
+        before, prefix = term(), b"/registry/configmaps/big"
+        assert ask("kv/deleterange", key=prefix + b"/", range_end=prefix + b"0")["deleted"] == "150"
+        write_and_find_in_the_cache()
+        assert (cached("big"), term()) == ([], before)
+
+        with flooding_redis(cluster, tmp_path / CLIENT) as answered:
+            while len(answered) < 90 or len(names) < 20:
+                write_and_find_in_the_cache()
+        assert term() == before
+
+        for id in 2, 3:
+            cluster.kill(id)
+        time.sleep(30)
+        for id in 2, 3:
+            cluster.start(id)
+        write_and_find_in_the_cache()
+
+        for number in range(1000):
+            big = {"metadata": {"name": f"q{number}"}} | large
+            status, answer = kubernetes.call("POST", maps.format("big"), big)
+            if status != 201:
+                break
+        assert b"database space exceeded" in answer
+        assert cached("small") == names
+        until(lambda: ask("maintenance/alarm", action="GET").get("alarms"), "the alarm")
+        deleted = ask("kv/deleterange", key=prefix + b"/", range_end=prefix + b"0")
+        until(lambda: cached("big") == [], "the deletion in the cache")
+        with suppress(urllib.error.HTTPError):  # the API server may have compacted already
+            ask("kv/compaction", revision=deleted["header"]["revision"], physical=True)
+        for endpoint in endpoints:
+            status_of = partial(etcd, endpoint, tmp_path / CLIENT, "maintenance/status")
+            until(lambda status_of=status_of: int(status_of()["dbSize"]) < 100 << 20, "free room")
+        for alarm in ask("maintenance/alarm", action="GET")["alarms"]:
+            ask("maintenance/alarm", action="DEACTIVATE", **alarm)
+        write_and_find_in_the_cache()
+        assert all(process.poll() is None for process in cluster.processes.values())
