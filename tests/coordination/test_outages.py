@@ -10,7 +10,7 @@ import pytest
 import comitia
 from comitia.coordination import lease
 from comitia.coordination.cluster import Cluster
-from comitia.coordination.redis_client import NoAnswer, Refused
+from comitia.coordination.redis_client import Refused
 from comitia.coordination.session import Session
 from comitia.machines.coordination import Coordination
 from comitia.machines.reply import Failure
@@ -44,7 +44,7 @@ class Servers:
     async def call(self, name, *args):
         if self.down:
             self.refused += 1
-            raise NoAnswer("no majority")
+            raise Refused("TRYAGAIN not executed: this member knows of no leader")
         if name.endswith("AWAIT"):
             await lease.asyncio.sleep(0.01)
             args = "CLAIMS", args[0]

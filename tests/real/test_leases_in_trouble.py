@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+import replicated_logs
 from kazoo.client import KazooClient
 
 from comitia.net.local import LocalCluster, Ports
@@ -18,7 +19,7 @@ from slowness import wait
 
 TTL_S = 8
 LONG = pytest.mark.campaign
-LOGS = ["raft", *(pytest.param(name, marks=LONG) for name in ("multipaxos", "viewstamped", "zab"))]
+LOGS = [pytest.param(name, marks=[] if name == "raft" else LONG) for name in replicated_logs.LOGS]
 
 pytestmark = pytest.mark.slow
 

@@ -84,6 +84,7 @@ class Cluster(Backend):
         patience_s = max(0.25, min(ttl_s / 5, 3.0))
         self._members, self._listened = reach(patience_s), reach(patience_s + AWAIT_S)
         self._at = 0  # the member that answered last
+        self._refused_s = 0.0  # when a member last said that the cluster cannot serve
         self._opened: Opened | None = None
         self._opening = Shared(self._begin)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -115,7 +116,7 @@ class Cluster(Backend):
                 except Refused as error:
                     if said(str(error)) is None:  # an error is an answer, too
                         raise self._explained(error) from error
-                    problems[str(member)] = str(error)
+                    problems[str(member)], self._refused_s = str(error), elapsed_s()
                 else:
                     self.problem = ""
                     return reply
@@ -224,6 +225,9 @@ class Cluster(Backend):
             try:
                 rows = await self._ask("AWAIT", opened.name, since, AWAIT_S, among=self._listened)
             except Unreachable:
+                # A program waits through an outage that members report, but not in silence.
+                if elapsed_s() > self._refused_s + self._ttl_s and opened.lease.over:
+                    opened.lease.end(opened.lease.why)
                 continue
             except CoordinationError as error:
                 opened.lease.end(str(error))
