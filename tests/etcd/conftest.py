@@ -14,3 +14,10 @@ def stage(tmp_path):
 @pytest.fixture
 def client(stage):
     return stage.client()
+
+
+@pytest.fixture
+def short_slices(monkeypatch):
+    """Watches do one page of work in a turn, however fast the machine is."""
+    for name in ("SLICE_S", "EVENT_S"):
+        monkeypatch.setattr(f"comitia.serve.etcd.watches.{name}", 0.0)

@@ -122,17 +122,16 @@ def test_a_quiet_watch_is_told_the_revision_regularly(client, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_long_way_behind_leaves_other_clients_their_turns(stage, client):
+def test_a_long_way_behind_leaves_other_clients_their_turns(stage, client, short_slices):
     """#13156: the watch reads the history in pages, so the keepalive is answered between them."""
     last = fill(stage, 20_000, keys=10)
     lease = client.call("LeaseGrant", TTL=600)["ID"]
-    seen = []
-    work = watches(stage)._catch_up
-    watches(stage)._catch_up = lambda *args: seen.append(work(*args)) or seen[-1]
+    turns, work = [], watches(stage)._work
+    watches(stage)._work = lambda: turns.append(1) or work()
     stream = client.watch(b"rare", start_revision=2)
     assert client.call("LeaseKeepAlive", ID=lease)["TTL"] == 600
     assert stream.send(progress_request={}).receive()["header"]["revision"] == last
-    assert max(seen) <= 1000 and sum(seen) == 20_000
+    assert len(turns) >= 10
 
 
 def test_a_thousand_watches_that_are_cut_off_leave_nothing(stage):
@@ -212,7 +211,7 @@ def test_watches_go_on_when_the_member_installs_a_snapshot(stage, client):
 
 
 def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
-    stage, client, monkeypatch
+    stage, client, monkeypatch, short_slices
 ):
     monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
     last = fill(stage, 100)
@@ -239,7 +238,7 @@ def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
 
 
 def test_a_large_revision_takes_turns_for_its_pages_and_not_for_each_watch(
-    stage, client, monkeypatch
+    stage, client, monkeypatch, short_slices
 ):
     monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
     last, stream = fill(stage, 50), client.open("Watch")
@@ -249,7 +248,7 @@ def test_a_large_revision_takes_turns_for_its_pages_and_not_for_each_watch(
     monkeypatch.setattr(watches(stage), "_work", lambda: turns.append(1) or work())
     client.call("DeleteRange", **ALL)
     assert revisions(stream.events(50)) == [last + 1] * 50
-    assert len(turns) <= 10  # five to find the events, and five to send them
+    assert len(turns) <= 15  # five to find the events, and ten to send them
 
 
 # -- leases and locks --

@@ -12,7 +12,7 @@ from comitia.cli import main
 from comitia.machines.etcd import transactions
 from comitia.machines.zookeeper.tree import Tree
 from comitia.protocols.raft.configuration import Configuration
-from comitia.serve.etcd.watches import Index
+from comitia.serve.etcd.events import Index
 from comitia.serve.zookeeper.connection import Client
 from comitia.service.deadlines import Deadlines
 

@@ -19,7 +19,7 @@ from comitia.machines.etcd.records import Record, is_deletion, key_of, mod_of, n
 from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
 from comitia.serve.etcd.call import Call, new_lease
-from comitia.serve.etcd.watches import prefix_end
+from comitia.serve.etcd.events import prefix_end
 from comitia.wire.etcd import MESSAGES
 from comitia.wire.protobuf import Values
 

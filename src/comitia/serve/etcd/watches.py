@@ -1,29 +1,32 @@
 """Watches, which live on the member that their client talks to.
 
 A watch is either *current*, and gets the events of each batch as the machine reports them, or
-*behind*, and reads them from the history, a page per turn.  It falls behind if it begins in the
-past, if its client does not read, or if this member installs a snapshot.  So a slow client costs no
-memory, and no client misses an event without being told "compacted".
+*behind*, and gets them from a pass over the history that all such watches share.  It falls behind
+if it begins in the past, if its client does not read, or if this member installs a snapshot.  So a
+slow client costs no memory, and no client misses an event without being told "compacted".
 
-Current watches get their events in the turn that applies them.  Only a revision with more than a
-page of events takes several turns, and later ones wait for it.
+Current watches get their events in the turn that applies them, unless that is more than a slice of
+work.  A revision that is too long to encode at once is sent as the client reads it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from operator import itemgetter
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from operator import attrgetter, itemgetter
+from time import perf_counter
 from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Change
-from comitia.machines.etcd.records import Record, is_deletion, key_of
-from comitia.machines.etcd.store import EVERYTHING, PAGE, Event, within
+from comitia.machines.etcd.records import key_of
+from comitia.machines.etcd.store import EVERYTHING, PAGE, Event
 from comitia.machines.etcd.users import READ
-from comitia.machines.varints import delimited, number, varint
-from comitia.serve.etcd.call import Call
+from comitia.machines.varints import delimited, number
+from comitia.serve.etcd.call import LONGEST_RESPONSE, Call
+from comitia.serve.etcd.events import Events, Found, Index, Watch
 from comitia.service.changes import Changes
 from comitia.wire.protobuf import Values
 
@@ -32,91 +35,29 @@ if TYPE_CHECKING:
 
 PROGRESS_S = 5.0
 """How often a quiet watch with `progress_notify` is told the revision."""
-RESPONSE = 512 << 10
-"""A response with this many bytes takes no further revision."""
+SLICE_S = 0.004
+"""How long current watches, and those that are behind, may each work in a turn."""
+EVENT_S, LONGEST_SLICE_S = 5e-6, 0.05
+"""Each new event lengthens the next slice, so that watches keep up with busy writers."""
 WATCHES = 100_000
 """The most watches of one stream."""
-NOPUT, NODELETE = 0, 1
 NO_WATCH = -1
 _CREATED, _CANCELED, _FRAGMENT = number(3, True), number(4, True), number(7, True)
 _events = itemgetter(1)
 
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of all keys with `prefix`."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else EVERYTHING
+Steps = Iterator[int]
+"""Work that yields after each step, with its cost: about the number of events."""
 
 
-def _event(record: Record, before: Record | None) -> bytes:
-    """Return an event as a field of a response."""
-    kind = b"\x08\x01" if is_deletion(record) else b""
-    head = b"%b\x12%b" % (kind, varint(len(record)))
-    behind = b"\x1a%b%b" % (varint(len(before)), before) if before else b""
-    return b"\x5a%b%b%b%b" % (varint(len(head) + len(record) + len(behind)), head, record, behind)
-
-
-class Watch:
-    """One watch of a client."""
-
-    def __init__(self, stream: Stream, id: int, request: Values, revision: int) -> None:
-        self.stream, self.id = stream, id
-        self.key: bytes = request.get("key") or b"\0"
-        self.end: bytes = request.get("range_end", b"")
-        self.next: int = request.get("start_revision") or revision + 1
-        """The watch wants no event before this revision."""
-        self.filters = frozenset(request.get("filters", ()))
-        self.prev_kv, self.fragment = request.get("prev_kv", False), request.get("fragment", False)
-        self.notify = request.get("progress_notify", False)
-        self.quiet = True
-        """Whether it had no event since the last regular notice of progress."""
-
-    def wants(self, record: Record) -> bool:
-        """Return whether the filters let the event pass."""
-        return (NODELETE if is_deletion(record) else NOPUT) not in self.filters
-
-
-class Index:
-    """Finds the watches of a key with one look-up, and one for each length of prefix in use."""
-
-    def __init__(self) -> None:
-        self.all: dict[Watch, None] = {}
-        self._exact: dict[bytes, dict[Watch, None]] = {}
-        self._prefixed: dict[bytes, dict[Watch, None]] = {}
-        self._lengths: Counter[int] = Counter()
-        self._others: dict[Watch, None] = {}
-
-    def add(self, watch: Watch) -> None:
-        """Add a watch."""
-        self.all[watch] = None
-        if not watch.end:
-            self._exact.setdefault(watch.key, {})[watch] = None
-        elif watch.end == prefix_end(watch.key):
-            self._prefixed.setdefault(watch.key, {})[watch] = None
-            self._lengths[len(watch.key)] += 1
-        else:
-            self._others[watch] = None
-
-    def discard(self, watch: Watch) -> None:
-        """Remove a watch, if it is there."""
-        if self.all.pop(watch, self) is self or self._others.pop(watch, self) is None:
-            return
-        by_key = self._prefixed if watch.end else self._exact
-        del by_key[watch.key][watch]
-        if not by_key[watch.key]:
-            del by_key[watch.key]
-        if watch.end:
-            self._lengths -= Counter([len(watch.key)])
-
-    def find(self, key: bytes) -> list[Watch]:
-        """Return the watches whose range has `key`."""
-        found = [*self._exact.get(key, ())]
-        for length in self._lengths:
-            if length <= len(key):
-                found += self._prefixed.get(key[:length], ())
-        if self._others:
-            found += [each for each in self._others if within(key, each.key, each.end)]
-        return found
+def _advance(steps: Steps, for_s: float) -> Steps | None:
+    """Take steps for this long, and for a page at least; return those that are left."""
+    until_s, cost = perf_counter() + for_s, 0
+    for step in steps:
+        if (cost := cost + step) >= PAGE:
+            if perf_counter() >= until_s:
+                return steps
+            cost = 0
+    return None
 
 
 class Stream:
@@ -125,6 +66,11 @@ class Stream:
     def __init__(self, watches: Watches, call: Call) -> None:
         self.call, self._watches = call, watches
         self.watches: dict[int, Watch] = {}
+        self.lagging: dict[Watch, None] = {}
+        """The watches that have fallen behind, and wait until the stream is not `congested`."""
+        self.sending: asyncio.Task[None] | None = None
+        """Sends a long revision, which no other response may interrupt."""
+        self._later: list[bytes] = []  # the responses to requests that came meanwhile
         self._next_id = 0
         self._held: list[Values] | None = None
         call.on_request = self._handle
@@ -190,9 +136,89 @@ class Stream:
 
     def send(self, id: int, fields: bytes = b"", revision: int = 0) -> None:
         """Send a response; its header has `revision`, or else the newest."""
+        message = self._head(id, revision) + fields
+        if self.sending is None:
+            self.call.send(message)
+        else:
+            self._later.append(message)
+            self.call.client.buffered += len(message)
+
+    def _head(self, id: int, revision: int) -> bytes:
         services = self._watches.services
-        header = services.header(revision or services.machine.store.revision)
-        self.call.send(header + number(2, id) + fields)
+        return services.header(revision or services.machine.store.revision) + number(2, id)
+
+    @property
+    def congested(self) -> bool:
+        """Return whether the stream takes no events now."""
+        return self.sending is not None or self.call.congested
+
+    def tell(self, watch: Watch, events: Events, until: int) -> int:
+        """Send `watch` its `events` up to the revision `until`, and return the cost.
+
+        If the client is too slow for some, the watch falls behind.  The events of a revision share
+        a response, unless the watch wants fragments.
+        """
+        revisions, cost = events.revisions, 1
+        at = bisect_left(revisions, watch.next)
+        while at < len(revisions):
+            if self.congested:
+                watch.next = revisions[at]
+                self._watches.discard(watch)
+                self.lagging[watch] = None
+                self._await_client()
+                return cost
+            end, body = events.response(at)
+            if body:
+                self.send(watch.id, body, until if end == len(revisions) else revisions[end - 1])
+                cost += end - at + len(body) // 1000
+            else:
+                end = bisect_right(revisions, revisions[at], at)
+                self.sending = self._watches.services.spawn(self._send_long(watch, events, at, end))
+            at, watch.quiet = end, False
+        if watch.next <= until:
+            watch.next = until + 1
+        return cost
+
+    async def _send_long(self, watch: Watch, events: Events, first: int, end: int) -> None:
+        """Send the events of one revision as the client reads them."""
+        call, revision = self.call, events.revisions[first]
+        head = self._head(watch.id, revision)
+        await call.turn()
+        if watch.fragment:
+            for at, page in events.pages(first, end, self._watches.services.limits.request_bytes):
+                call.send(head + _FRAGMENT * (at < end) + page)
+                await call.free()
+        else:
+            size = len(head)
+            for at in range(first, end, 4 * PAGE):
+                size += events.size(at, min(at + 4 * PAGE, end))
+                await call.turn()
+            if size <= LONGEST_RESPONSE:
+                pages = (page for _, page in events.pages(first, end))
+                await call.send_parts(chain([head], pages), size)
+            elif self.watches.get(watch.id) is watch:  # its client must read the keys again
+                self.cancel(watch, number(5, revision + 1))
+        self.sending = None
+        for message in self._take_later():
+            call.send(message)
+        self._await_client()
+        self._watches.tell_progress()
+
+    def _take_later(self) -> list[bytes]:
+        later, self._later = self._later, []
+        self.call.client.buffered -= sum(map(len, later))
+        return later
+
+    def _await_client(self) -> None:
+        """Let the lagging watches go on once the client has read."""
+        if self.lagging and self.sending is None:
+            self.call.client.blocked[self.call] = self._go_on
+            self._watches.services.touch(self.call.client)
+
+    def _go_on(self) -> None:
+        lagging, self.lagging = self.lagging, {}
+        for watch in lagging:
+            self._watches.add(watch)
 
     def _close(self) -> None:
         for watch in self.watches.values():
@@ -200,6 +226,10 @@ class Stream:
         self._watches.count -= len(self.watches)
         self.watches.clear()
         self._watches.asking.pop(self, None)
+        self._take_later()
+        if self.sending is not None:
+            self.sending.cancel()
+            self.sending = None
 
 
 class Watches:
@@ -212,11 +242,16 @@ class Watches:
         self.count = 0
         """The number of watches, for operators."""
         self.current = Index()
-        self._behind: dict[Watch, None] = {}  # except those whose calls are congested
+        self._behind: dict[Watch, None] = {}  # wait for a pass over the history
+        self._in_pass = Index()
+        self._pass: Steps | None = None
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
         self._told = services.machine.store.revision  # current watches have all events up to here
-        self._telling: deque[Iterator[None]] = deque()  # of batches that current watches still lack
+        self._reported = self._told  # the machine has reported all changes up to here
+        self._untold: list[Change] = []
+        self._telling: Steps | None = None
+        self._slice_s = SLICE_S  # of the next step of the pass
         self._working = False
         self._noticed_s = 0.0
         self._changes = Changes(services.machine)
@@ -230,122 +265,25 @@ class Watches:
         call.on_request(request)
 
     def add(self, watch: Watch) -> None:
-        """Serve a new watch."""
+        """Serve a watch from its `next` revision on."""
         if watch.next > self.services.machine.store.revision:
             self.current.add(watch)
         else:
-            self._fall_behind([watch])
+            self._behind[watch] = None
+            self._work_soon()
 
     def discard(self, watch: Watch) -> None:
-        """Forget a watch."""
+        """Serve a watch no more."""
         self.current.discard(watch)
+        self._in_pass.discard(watch)
         self._behind.pop(watch, None)
+        watch.stream.lagging.pop(watch, None)
 
     def close(self) -> None:
         """Follow the machine no more."""
         self._changes.leave(self._changed)
-        self._telling.clear()
-
-    # -- current watches --
-
-    def _changed(self, changes: Sequence[Change] | None) -> None:
-        revision = self.services.machine.store.revision
-        if changes is None:
-            told, self._told = self._told, revision
-            self._telling.clear()
-            for watch in self.current.all:
-                watch.next = max(watch.next, told + 1)
-            self._fall_behind(list(self.current.all))
-            self._wake([*self._waiting_for_any, *(f for fs in self._waiting.values() for f in fs)])
-            return
-        if self._waiting or self._waiting_for_any:
-            self._wake_for([key for _, events in changes for key, _, _ in events])
-        if not all(map(_events, changes)):
-            self._work_soon()  # frees the compacted records
-        if self.current.all or self._telling:
-            self._telling.append(self._tell(changes, revision))
-            if len(self._telling) == 1:
-                self._go_on_telling()
-        else:
-            self._told = revision
-        if self.asking:
-            self.tell_progress()
-        self.services.flush()
-
-    def _go_on_telling(self) -> None:
-        while self._telling:
-            for _ in self._telling[0]:
-                self._work_soon()
-                return
-            self._telling.popleft()
-
-    def _tell(self, changes: Sequence[Change], until: int) -> Iterator[None]:
-        """Tell current watches of a batch, which ends at `until`; yield to let others work."""
-        found: dict[Watch, list[tuple[int, bytes]]] = {}
-        large = False
-        for revision, events in changes:
-            if len(events) <= PAGE:
-                self._find(revision, events, found)
-                continue
-            large = True
-            for first in range(0, len(events), PAGE):
-                self._find(revision, events[first : first + PAGE], found)
-                yield
-        sent = 0
-        for watch, told in found.items():
-            if watch in self.current.all and not self._send(watch, told, until):
-                self._fall_behind([watch])
-            if large and (sent := sent + len(told)) >= PAGE:
-                sent = 0
-                yield
-        self._told = until
-        if not all(events for _, events in changes):
-            # A client that knows this revision can reconnect after the compaction.
-            self._notify(lambda watch: True)
-
-    def _find(
-        self, revision: int, events: Sequence[Event], found: dict[Watch, list[tuple[int, bytes]]]
-    ) -> None:
-        """Add `events` to those that were `found` for each current watch."""
-        for key, record, before in events:
-            encoded = [b"", b""]  # without and with the previous record, for all watches
-            for watch in self.current.find(key):
-                if revision >= watch.next and (not watch.filters or watch.wants(record)):
-                    full = watch.prev_kv
-                    encoded[full] = encoded[full] or _event(record, before if full else None)
-                    found.setdefault(watch, []).append((revision, encoded[full]))
-
-    def _send(self, watch: Watch, events: list[tuple[int, bytes]], until: int) -> bool:
-        """Send all `events` of `watch` up to the revision `until`; return False if its client is
-        too slow for some.  The events of a revision share a response, unless it wants fragments.
-        """
-        stream, at, longest = watch.stream, 0, self.services.limits.request_bytes
-        while at < len(events):
-            if stream.call.congested:
-                watch.next = events[at][0]
-                return False
-            parts: list[bytes] = []
-            size = revision = 0
-            while at < len(events) and (size < RESPONSE or events[at][0] == revision):
-                revision, event = events[at]
-                if watch.fragment and parts and size + len(event) > longest:
-                    stream.send(watch.id, _FRAGMENT + b"".join(parts), revision)
-                    parts, size = [], 0
-                parts.append(event)
-                size += len(event)
-                at += 1
-            stream.send(watch.id, b"".join(parts), until if at == len(events) else revision)
-            watch.quiet = False
-        watch.next = until + 1
-        return True
-
-    # -- watches that are behind --
-
-    def _fall_behind(self, watches: Iterable[Watch]) -> None:
-        for watch in watches:
-            self.current.discard(watch)
-            self._behind[watch] = None
-        self._work_soon()
+        self._telling = self._pass = None
+        self._behind.clear()
 
     def _work_soon(self) -> None:
         if not self._working:
@@ -353,45 +291,124 @@ class Watches:
             asyncio.get_running_loop().call_soon(self._work)
 
     def _work(self) -> None:
-        """Let watches catch up, and free compacted records, for about a millisecond each."""
-        self._working, left = False, PAGE
-        while self._behind and left > 0:
-            watch = next(iter(self._behind))
-            del self._behind[watch]
-            left -= 1 + self._catch_up(watch, left)
-        self._go_on_telling()
-        if self.services.machine.store.free() or self._behind:
+        """Take a slice of each kind of work, and free a page of compacted records."""
+        self._working = False
+        if self._telling is not None:
+            self._telling = _advance(self._telling, SLICE_S)
+        if self._pass is not None or self._behind:
+            self._pass = _advance(self._pass or self._catch_up(), self._slice_s)
+            self._slice_s = SLICE_S
+        if self.services.machine.store.free() or self._telling or self._pass or self._behind:
             self._work_soon()
         self.tell_progress()
         self.services.flush()
 
-    def _catch_up(self, watch: Watch, most: int) -> int:
-        """Send `watch` its events among about `most` records; return how many were looked at."""
-        store, stream = self.services.machine.store, watch.stream
-        if stream.call.congested:
-            stream.call.client.blocked[stream.call] = lambda: self._fall_behind(
-                [each for each in stream.watches.values() if each not in self.current.all]
-            )
-            return 0
-        if watch.next < store.first_event:
-            stream.cancel(watch, number(5, store.first_event or -1))
-            return 0
-        events, size, seen = [], 0, 0
-        revision = max(watch.next - 1, store.floor)
-        while revision < store.revision and seen < most and size < RESPONSE:
+    def _deliver(self, found: Found, until: int) -> Steps:
+        for group, events in found.items():
+            for watch in list(group.watches):
+                if watch in group.watches:
+                    yield watch.stream.tell(watch, events, until)
+
+    # -- current watches --
+
+    def _changed(self, changes: Sequence[Change] | None) -> None:
+        self._reported = self.services.machine.store.revision
+        if changes is None:
+            told, self._told = self._told, self._reported
+            self._telling, self._untold = None, []
+            for watch in list(self.current.all):
+                self.current.discard(watch)
+                watch.next = max(watch.next, told + 1)
+                self.add(watch)
+            self._wake([*self._waiting_for_any, *(f for fs in self._waiting.values() for f in fs)])
+            return
+        if self._waiting or self._waiting_for_any:
+            self._wake_for([key for _, events in changes for key, _, _ in events])
+        if not all(map(_events, changes)):
+            self._work_soon()  # frees the compacted records
+        if self.current.all or self._telling or self._pass:
+            more_s = EVENT_S * sum(map(len, map(_events, changes)))
+            self._slice_s = min(self._slice_s + more_s, LONGEST_SLICE_S) if self._pass else SLICE_S
+            self._untold += changes
+            slice_s = min(SLICE_S + more_s, LONGEST_SLICE_S)
+            self._telling = _advance(self._telling or self._tell(), slice_s)
+            if self._telling is not None:
+                self._work_soon()
+        else:
+            self._told = self._reported
+        if self.asking:
+            self.tell_progress()
+        self.services.flush()
+
+    def _tell(self) -> Steps:
+        """Tell current watches of all reported changes; those that come meanwhile go together."""
+        while self._untold:
+            changes, self._untold, until = self._untold, [], self._reported
+            found: Found = {}
+            for revision, events in changes if self.current.all else ():
+                if len(events) <= PAGE:
+                    yield len(events) + self.current.collect(revision, events, found)
+                    continue
+                for first in range(0, len(events), PAGE):
+                    yield PAGE + self.current.collect(revision, events[first : first + PAGE], found)
+            yield from self._deliver(found, until)
+            self._told = until
+            if not all(map(_events, changes)):
+                # A client that knows this revision can reconnect after the compaction.
+                self._notify(lambda watch: True)
+
+    # -- watches that are behind --
+
+    def _catch_up(self) -> Steps:
+        """Pass over the history once; each watch that is behind joins at its `next` revision."""
+        joining = sorted(self._behind, key=attrgetter("next"), reverse=True)
+        index, revision = self._in_pass, 0  # the watches in the pass have all events up to here
+        while joining or index.all:
+            store = self.services.machine.store
+            if index.all and not store.first_event <= revision + 1 <= store.revision:
+                # They are current, or the next pass tells them of the compaction.
+                for watch in (leaving := list(islice(index.all, PAGE))):
+                    index.discard(watch)
+                    watch.next = max(watch.next, revision + 1)
+                    self.add(watch)
+                yield len(leaving)
+            elif index.all and (not joining or joining[-1].next > revision + 1):
+                until = min(store.revision, joining[-1].next - 1) if joining else store.revision
+                revision = yield from self._read(revision, until)
+            elif self._behind.pop(watch := joining.pop(), self) is not self:
+                if watch.next < store.first_event:
+                    watch.stream.cancel(watch, number(5, store.first_event or -1))
+                else:
+                    revision = revision if index.all else max(watch.next - 1, store.floor)
+                    index.add(watch)
+                yield 2
+
+    def _read(self, begin: int, until: int) -> Generator[int, None, int]:
+        """Send the events of a page of the history after `begin`; return its last revision."""
+        machine, index = self.services.machine, self._in_pass
+        found: Found = {}
+        revision, cost = begin, 0
+        while revision < until and cost < PAGE:
             revision += 1
-            for record in store.written_at(revision):
-                seen += 1
-                key = key_of(record)
-                if within(key, watch.key, watch.end) and watch.wants(record):
-                    event = _event(record, store.at(key, revision - 1) if watch.prev_kv else None)
-                    events.append((revision, event))
-                    size += len(event)
-        if self._send(watch, events, revision) and revision >= store.revision:
-            self.current.add(watch)
-        elif not stream.call.over:
-            self._behind[watch] = None
-        return seen + size // 1000
+            records = machine.store.written_at(revision)
+            for first in range(0, len(records), PAGE):
+                if first:
+                    yield PAGE
+                    if revision < machine.store.first_event:
+                        return begin
+                events: list[Event] = []
+                for record in records[first : first + PAGE]:
+                    if groups := index.find(key := key_of(record)):
+                        full = any(group.prev_kv for group in groups)
+                        before = machine.store.at(key, revision - 1) if full else None
+                        events.append((key, record, before))
+                        cost += (len(record) + len(before or b"")) // 1000
+                if events:
+                    cost += index.collect(revision, events, found)
+            cost += len(records)
+        yield cost
+        yield from self._deliver(found, revision)
+        return revision
 
     # -- progress, which promises that all events up to its revision were sent --
 
@@ -401,9 +418,10 @@ class Watches:
 
     def tell_progress(self) -> None:
         """Answer the requests for progress whose streams have caught up."""
-        if self._telling:
+        if self._telling is not None:
             return
-        for stream in [s for s in self.asking if all(map(self._informed, s.watches.values()))]:
+        idle = [stream for stream in self.asking if stream.sending is None]
+        for stream in [s for s in idle if all(map(self._informed, s.watches.values()))]:
             del self.asking[stream]
             stream.send(NO_WATCH)
 
@@ -417,7 +435,7 @@ class Watches:
 
     def _notify(self, chosen: Callable[[Watch], bool]) -> None:
         for watch in [each for each in self.current.all if each.notify and chosen(each)]:
-            if self._informed(watch) and not watch.stream.call.congested:
+            if self._informed(watch) and not watch.stream.congested:
                 watch.stream.send(watch.id, revision=self._told)
 
     # -- for locks and elections --
