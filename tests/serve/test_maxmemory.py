@@ -175,7 +175,8 @@ def test_nothing_is_weighed_while_there_is_no_limit() -> None:
     weighed: list[object] = []
     machine = Redis(LEVEL)
     service = SimpleNamespace(machine=machine, glance=lambda command: weighed.append(command))
-    Bounds(service, refused.append).look()
+    quotas = SimpleNamespace(spare=lambda: 1 << 30, memory=1 << 31)
+    Bounds(service, refused.append, quotas).look()
     assert (weighed, refused) == ([], [False])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import logging
 import os
 import sys
@@ -132,6 +133,7 @@ def command(path: Path | None, **flags: Any) -> None:
         # (Where members may lie, no lease allows one of them to answer alone.)
         config.options.setdefault("reads", config.reads)
     logs_to_stderr(config)
+    faulthandler.enable(2)  # code in C that lacks memory may crash: the log then names the place
     try:
         run(serve(config, made, front))
     except ConfigError as error:

@@ -5,12 +5,23 @@ from __future__ import annotations
 import ctypes
 import os
 import resource
+import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
 # For each kind of file system, the files in which a control group states a limit.  Beyond
 # `memory.high` the kernel stalls the process, which for a member is as bad as an end.
 _LIMIT_FILES = {"cgroup": ("memory.limit_in_bytes",), "cgroup2": ("memory.max", "memory.high")}
+
+RESERVE = 192 << 20
+"""The memory that a member needs without any data: for its code, and for requests under way."""
+DATA_PART, LEAST_PART = 3, 16
+"""Data get one in `DATA_PART` bytes of the rest, and so does the log; the last is for messages,
+snapshots and gaps in the heap.  But each gets at least one in `LEAST_PART` of all bytes.
+"""
+STACK_BYTES = 2 << 20
+_M_ARENA_MAX = -8  # as in malloc.h
 
 
 def memory_limit() -> int:
@@ -23,6 +34,33 @@ def memory_limit() -> int:
     own = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
     limits = (machine, *own, *cgroup_limits())
     return min(limit for limit in limits if limit != resource.RLIM_INFINITY)
+
+
+def capacity(memory: int) -> int:
+    """Return the bytes of data, and of log, that a member with this much memory holds safely."""
+    return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
+
+
+def memory_left(limit: int) -> int:
+    """Return the bytes that this process may still take, if no more than `limit` may be resident.
+
+    Its limits on data and address space also count memory that it has never touched.
+    """
+    pages = _text(Path("/proc/self/statm")).split()
+    if not pages:
+        return limit - peak_bytes()
+    mapped, resident, data = (int(pages[at]) * resource.getpagesize() for at in (0, 1, 5))
+    left = limit - resident
+    for kind, used in ((resource.RLIMIT_DATA, data), (resource.RLIMIT_AS, mapped)):
+        if (most := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
+            left = min(left, most - used)
+    return left
+
+
+def peak_bytes() -> int:
+    """Return the highest memory use of this process."""
+    most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return most if sys.platform == "darwin" else most * 1024
 
 
 def cgroup_limits(process: Path = Path("/proc/self")) -> Iterator[int]:
@@ -53,6 +91,17 @@ def _text(path: Path) -> str:
         return path.read_text(errors="surrogateescape")
     except OSError:
         return ""
+
+
+def share_heap() -> None:
+    """Make threads cheap, in a process that only runs a node; call it before there are any.
+
+    The C library would give each a stack of 8 MB and a heap of its own.  A state is restored in a
+    thread, and the event loop could never use the memory that becomes free in that thread's heap.
+    """
+    threading.stack_size(STACK_BYTES)
+    if sys.platform == "linux" and (configure := getattr(ctypes.CDLL(None), "mallopt", None)):
+        configure(_M_ARENA_MAX, 1)
 
 
 def give_back() -> None:

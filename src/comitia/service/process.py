@@ -16,7 +16,7 @@ from comitia.kernel import Protocol as KernelProtocol
 from comitia.net import collector
 from comitia.net.config import Config
 from comitia.net.listening import listening
-from comitia.net.memory import give_back
+from comitia.net.memory import give_back, share_heap
 from comitia.net.operators.events import Events
 from comitia.net.operators.http import Api, HttpServer
 from comitia.net.operators.passwords import Passwords, marks
@@ -102,6 +102,7 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Fron
     """Serve until a signal says to stop.  Raises the exception that stopped the node otherwise."""
     stopped = told_to_stop()
     collector.begin()
+    share_heap()
     while not stopped.is_set():
         member = Member(config, protocol, front)
         member.host.on_settled = collector.put_aside

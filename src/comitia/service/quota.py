@@ -22,27 +22,20 @@ from comitia.machines.machine import Sized
 from comitia.machines.reply import Reply
 from comitia.machines.together import Together, part_of
 from comitia.net.journal import Journal
-from comitia.net.memory import memory_limit
+from comitia.net.memory import capacity, memory_left, memory_limit
 from comitia.net.pauses import Regularly
 from comitia.net.peers.report import Memory
 from comitia.service.outcome import GivenUp
 from comitia.service.replicated import Service
 
-RESERVE: Final = 160 << 20
-"""The memory that a member needs without any data: for its code, and for requests under way."""
-DATA_PART, LEAST_PART = 3, 16
-"""Data get one in `DATA_PART` bytes of the rest, because the log, messages to other members and
-snapshots hold copies; but at least one in `LEAST_PART` of all.
-"""
 GROWTH: Final = 2
 LOOK_S: Final = 1.0
+MARGIN, MARGIN_PART = 96 << 20, 16
+"""Data without a quota leave this much memory free, or one in so many bytes if that is more, ..."""
+PROMISED: Final = 256 << 20
+"""... and up to this much of the quotas that other services have not used up."""
 
 log = Journal("comitia")
-
-
-def capacity(memory: int) -> int:
-    """Return the bytes of data that a member with this much memory holds safely."""
-    return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
 
 
 class Quota:
@@ -110,6 +103,7 @@ class Quotas:
         """The least memory of any member."""
         self._record = part_of(machine, Inherited) or Inherited()
         self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
+        self._sharing: list[Quota] = []  # of the services that have a port or data
         self._recording = False
         self._looking = Regularly(lambda: LOOK_S, self.look)
 
@@ -139,7 +133,8 @@ class Quotas:
         members = [self.announce(), *self._service.host.memories]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
-        share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)
+        self._sharing = [quota for name, quota in self._quotas.items() if name in served | used]
+        share = capacity(self.memory) // max(len(self._sharing), 1)
         for name, quota in self._quotas.items():
             given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
             if given or (name in used and name not in held):
@@ -147,6 +142,15 @@ class Quotas:
             else:
                 quota.use_default(share, held.get(name, 0))
             quota.check()
+
+    def spare(self) -> int:
+        """Return the bytes that data without a quota may still take; it may be less than none.
+
+        All members hold the same data, so this member's use stands for that of the smallest.
+        """
+        promised = sum(max(quota.limit - quota.size, 0) for quota in self._sharing)
+        margin = max(MARGIN, self.memory // MARGIN_PART)
+        return memory_left(self.memory) - margin - min(promised, PROMISED)
 
     def _changed(self) -> None:
         used, held = self._together.used, self._record.held

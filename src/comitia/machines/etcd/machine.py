@@ -18,6 +18,7 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
+from comitia.machines.chunks import as_chunk
 from comitia.machines.etcd import errors, ranges, reads, requests, transactions
 from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.leases import Lease, Leases
@@ -410,7 +411,7 @@ class Etcd:
             self.leases.resumed,
         )
         return chain(
-            [encode(head)],
+            [as_chunk(head)],
             _chunks(_KEYS, copy.keys(copy.floor)),
             _chunks(_HISTORY, copy.history()),
             _chunks(_LOADED, islice(loading.records, len(loading.records)) if loading else ()),
@@ -457,10 +458,10 @@ def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:
         chunk.append(each)
         size += len(each)
         if size >= CHUNK or len(chunk) >= PAGE:
-            yield encode((kind, chunk))
+            yield as_chunk((kind, chunk))
             chunk, size = [], 0
     if chunk:
-        yield encode((kind, chunk))
+        yield as_chunk((kind, chunk))
 
 
 _Execute = Callable[[Etcd, bytes, Any], Any]

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from comitia.machines.chunks import as_chunk
 from comitia.machines.redis.values import KINDS, Container, Value
 
 CHUNK = 1 << 20
@@ -20,8 +21,6 @@ CHUNK = 1 << 20
 
 Values = dict[bytes, Value]
 Deadlines = dict[bytes, int]
-
-encode = msgspec.msgpack.Encoder().encode
 
 
 class Part(msgspec.Struct, array_like=True, gc=False):
@@ -61,14 +60,14 @@ def _held(value: Value) -> Iterator[bytes | tuple[str, msgspec.Raw]]:
         yield value
     else:
         for piece in value.pieces():
-            yield value.kind, msgspec.Raw(encode(piece))
+            yield value.kind, msgspec.Raw(as_chunk(piece))
 
 
 def _encoded(part: dict[bytes, Any], deadlines: Deadlines, number: int) -> bytes:
     if deadlines:
         deadlines = {key: deadlines[key] for key in part if key in deadlines}
     # Members that know only one database neither read nor expect a number.
-    return encode((part, deadlines, number) if number else (part, deadlines))
+    return as_chunk((part, deadlines, number) if number else (part, deadlines))
 
 
 def restored(values: Values, key: bytes, held: bytes | tuple[str, Any]) -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from comitia.kernel import DecodeError
+from comitia.machines.chunks import as_chunk
 from comitia.machines.coordination import Coordination
 from comitia.machines.redis import chunks, graves
 from comitia.machines.redis.command import LEVEL
@@ -205,7 +206,7 @@ class Databases:
         head: tuple[object, ...] = (FORMATS[self.level > 0], self.time_ms, self.watches.rows())
         if self.level:
             head = (*head, self.level, self._dice.drawn, *self._settings())
-        return chunks.encode(head)
+        return as_chunk(head)
 
     def _settings(self) -> Settings:
         """Return the replicated settings, in the form of the end of a `Head`."""
@@ -224,7 +225,7 @@ class Databases:
         if not self.coordination.used:
             return iter(())
         parts = self.coordination.snapshot()
-        return (chunks.encode(({b"": part}, {}, _COORDINATION)) for part in parts)
+        return (as_chunk(({b"": part}, {}, _COORDINATION)) for part in parts)
 
     @classmethod
     def of(cls, snapshot: Iterable[bytes]) -> Databases:
@@ -270,7 +271,7 @@ class Databases:
             digest.update(chunk)
         settings = self._settings()
         if settings != ("", (), NO_LIMIT, 0):  # otherwise keep the digest of the first version
-            digest.update(chunks.encode(settings))
+            digest.update(as_chunk(settings))
         return digest.digest()
 
 

@@ -27,6 +27,7 @@ from zlib import crc32
 
 from sortedcontainers import SortedList
 
+from comitia.machines.chunks import as_chunk
 from comitia.machines.redis import chunks, graves
 from comitia.machines.redis.arguments import WRONG_TYPE, Refusal
 from comitia.machines.redis.chunks import Deadlines, Part, Values
@@ -394,8 +395,8 @@ class Keyspace:
         """Return the digest of the first version, which its members and the seals of
         its backups use.
         """
-        digest = blake2b(chunks.encode(self.time_ms), digest_size=32)
+        digest = blake2b(as_chunk(self.time_ms), digest_size=32)
         for index, shard in enumerate(self._shards):
             deadlines = self._deadlines.get(index, _NONE)
-            digest.update(chunks.encode((sorted(shard.items()), sorted(deadlines.items()))))
+            digest.update(as_chunk((sorted(shard.items()), sorted(deadlines.items()))))
         return digest.digest()

@@ -23,6 +23,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from comitia.extension import USED, native
+from comitia.machines.chunks import as_chunk
 from comitia.machines.zookeeper import access
 from comitia.machines.zookeeper.access import OPEN, permissions
 from comitia.machines.zookeeper.records import (
@@ -57,7 +58,7 @@ a backup is restored, and a double holds it exactly until the year 2109.
 """
 OLD_TIME_BITS: Final = 20
 """The shift in a tree that was used before feature level 3: its zxids must never go back."""
-NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 190, 280, 200, 90
+NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 210, 260, 200, 90
 """The memory of a node besides its path and data, and what some kinds of nodes need on top."""
 CONTAINER: Final = -1
 CONTAINER_MS: Final = 10_000
@@ -112,7 +113,6 @@ Directory = dict[bytes, Node]
 """The children of one node, by name."""
 
 _NO_CHILDREN: Final[Directory] = {}
-_encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[tuple[bytes, Directory]]).decode
 
 
@@ -530,7 +530,7 @@ def _chunks(directories: Iterable[tuple[bytes, Directory]]) -> Iterator[bytes]:
             chunk.append((above, piece))
             room -= 256 + len(above) + size  # small pieces take time too
             if room < 0:
-                yield _encode(chunk)
+                yield as_chunk(chunk)
                 chunk, room = [], CHUNK
     if chunk:
-        yield _encode(chunk)
+        yield as_chunk(chunk)

@@ -6,6 +6,9 @@ work, and a thread syncs the file, so that no turn waits for it.
 Memory holds the log as well as the state.  So the snapshot of a large state comes early if it costs
 little time, and is then *brisk*: it gets its share of the time however long the clients' turns are.
 Under a load that leaves no time for this, clients come first, and the log grows longer.
+
+But the log must fit into memory.  A snapshot begins at the latest when the log has taken half of
+its `room`, and makes no more pauses when it has taken three quarters.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from comitia.net.disk import snapshots
 from comitia.net.disk.snapshots import SnapshotWriter
 from comitia.net.disk.threads import CLOSING_S, Beside
 from comitia.net.journal import Journal
-from comitia.net.memory import give_back
+from comitia.net.memory import capacity, give_back, memory_limit
 
 if TYPE_CHECKING:
     from comitia.net.condition import Condition
@@ -46,8 +49,12 @@ QUIET_S, QUIET_BYTES = 10.0, 1 << 20
 """If clients have written less than this for so long, they pause: a good moment to cut the log."""
 REST_BYTES = 8 << 20
 """This happens after so many applied bytes, or an eighth of the last snapshot."""
-SLICE_S, BRISK_S = 0.0005, 0.01
-"""How long chunks are made without a pause: usually, and at most in a brisk snapshot."""
+SLICE_S, BRISK_S, URGENT_S = 0.0005, 0.01, 0.03
+"""How long chunks are made without a pause: usually, at most in a brisk snapshot, and when the log
+is about to outgrow its room.
+"""
+SLICE_BYTES = 4 << 20
+"""A slice also ends with this many bytes, which wait in memory for the disk."""
 PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.1
 WAIT_S = 0.01
 """The pause when the application has no further chunk yet."""
@@ -70,24 +77,31 @@ async def paced(
     share: float = IDLE_SHARE,
     clock: Callable[[], float] = time.monotonic,
     longest_s: float = SLICE_S,
+    urgent: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[list[bytes]]:
     """Yield `chunks`, some at a time, with pauses that leave the loop's time to clients: `share`
     times the duration by `clock`, which may or may not include the time of the reader.
 
-    If long turns prolong a pause, the next slice grows in proportion, up to `longest_s`.
+    If long turns prolong a pause, the next slice grows in proportion, up to `longest_s`.  While
+    the work is `urgent`, slices are long and there are no pauses.
     """
     slice_s = SLICE_S
     while True:
         before_s = clock()
         some: list[bytes] = []
+        size = 0
         while chunk := next(chunks, None):
             some.append(chunk)
-            if clock() - before_s > slice_s:
+            size += len(chunk)
+            if clock() - before_s > slice_s or size >= SLICE_BYTES:
                 break
         if some:
             yield some
         if chunk is None:
             return
+        if chunk and urgent():
+            slice_s = URGENT_S
+            continue
         took_s = clock() - before_s
         pause_s = min(max(PAUSE_S, share * took_s), LONGEST_PAUSE_S)
         if not chunk and took_s < SLICE_S / 4:  # the work is done elsewhere
@@ -136,6 +150,8 @@ class Compaction:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
         """The least growth of the log before it is cut, however much a snapshot costs."""
+        self.room = capacity(memory_limit())
+        """The memory that the log may take."""
         self.early = True
         """Whether cheap snapshots come early; their cost is unknown if another process has it."""
         self._due_bytes = self._begun_bytes = 0
@@ -174,7 +190,7 @@ class Compaction:
                 self._taken = None
             return
         written = host.storage.written_bytes
-        early = written < max(self.log_bytes, self._due_bytes)
+        early = written < max(self.log_bytes, self._due_bytes) and not self._fills(1 / 2)
         if early and (written < self._early_bytes or time.monotonic() < self._early_s):
             return
         if self._busy:
@@ -188,6 +204,10 @@ class Compaction:
         elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
             self.begin(brisk=early or (self.early and not self.taken))
 
+    def _fills(self, part: float) -> bool:
+        """Return whether the applied entries take more than this part of the log's room."""
+        return self.applied_bytes > part * self.room
+
     def _is_needed(self) -> bool:
         """Return whether the log is kept for a member that catches up.  This has a limit, and does
         not apply with a full disk: then that member may need another snapshot.
@@ -198,7 +218,8 @@ class Compaction:
         if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
             return False
         grown = host.storage.written_bytes - self._begun_bytes
-        if grown < KEPT * max(self.log_bytes, self._size) and host.storage.low is None:
+        most = min(KEPT * max(self.log_bytes, self._size), self.room * 3 // 4)
+        if grown < most and host.storage.low is None:
             return True
         self.laggards.give_up()
         return False
@@ -251,8 +272,8 @@ class Compaction:
         try:
             chunks = kept[1] if kept else effort.of(host.application.snapshot)
             writer = await self._write(slot, chunks, effort, brisk)
-        except OSError as error:
-            log.error("snapshot not taken", slot=slot, error=str(error))
+        except (OSError, MemoryError) as error:
+            log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
             self._not_before_s = time.monotonic() + RETRY_S
         else:
             self.taken += 1
@@ -318,11 +339,13 @@ class Compaction:
             isinstance(node, Replica) and node.keeps
         )
         writer = await finished(lambda: SnapshotWriter(self._directory, slot, compared))
-        chunks = effort.making(chunks)
+        chunks, urgent = effort.making(chunks), partial(self._fills, 3 / 4)
         if brisk:
-            slices = paced(chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S)
+            slices = paced(
+                chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S, urgent
+            )
         else:
-            slices = paced(chunks)
+            slices = paced(chunks, urgent=urgent)
         try:
             async for some in slices:
                 await finished(partial(effort.of, writer.add_all, some))

@@ -23,6 +23,7 @@ from comitia.net.disk.papers import Gate
 from comitia.net.disk.segment import Identity
 from comitia.net.entrance import Entrance
 from comitia.net.journal import Journal
+from comitia.net.memory import memory_limit
 from comitia.net.pauses import Regularly
 from comitia.net.peers import book as books
 from comitia.net.peers import frames, greeting
@@ -36,8 +37,10 @@ from comitia.net.peers.greeting import Greeting, disk_of
 from comitia.net.peers.keyring import Keyring, Ring, name_of
 from comitia.net.peers.report import Report, ReportError
 
-QUEUE_BYTES = 64 << 20
-"""The bytes that may wait to be sent to one peer; further messages are dropped."""
+QUEUE_BYTES, QUEUE_PART = 64 << 20, 16
+"""The bytes that may wait to be sent to one peer, but at most one in so many of the process's
+memory; further messages are dropped.
+"""
 PING_S = 1.0
 UNREACHED = 3
 """A peer that was dialled in vain this many times in a row is down."""
@@ -84,6 +87,7 @@ class Links:
             keyring.on_change = self._forget_keys
         self.lies = keyring is not None and keyring.lies
         """Whether peers' statements about others are not to be believed."""
+        self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
         self.nonce = os.urandom(16)
         self.strangers: dict[Inbound, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
@@ -167,7 +171,7 @@ class Links:
     def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
         """Queue a frame for `to` until `flush`; return False if it was dropped."""
         sending: Sending | None = (self._outbound if to > 0 else self._inbound).get(to)
-        if sending is None or not sending.ready or sending.queued() > QUEUE_BYTES:
+        if sending is None or not sending.ready or sending.queued() > self._queue_bytes:
             self.dropped[to] += 1
             return False
         if not sending.waiting:

@@ -31,9 +31,9 @@ class RedisFront(Front):
         self.door = Door(application, databases=databases)
         super().__init__(application, {"redis": self.door})
         application.idle = graves.free
-        if isinstance(application, Service):
+        if isinstance(application, Service) and self.quotas is not None:
             databases_of(application).admit(self._learn)
-            self.door.bounds = Bounds(application, self.door.refuse_more)
+            self.door.bounds = Bounds(application, self.door.refuse_more, self.quotas)
 
     @classmethod
     def of_log(

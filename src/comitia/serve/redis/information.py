@@ -11,8 +11,9 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
 from comitia import __version__
+from comitia.net.memory import peak_bytes
 from comitia.serve.redis.client import REDIS_VERSION
-from comitia.serve.redis.memory import human, peak_bytes, total_bytes, used_bytes
+from comitia.serve.redis.memory import human, total_bytes, used_bytes
 
 if TYPE_CHECKING:
     from comitia.serve.redis.connection import Connection

@@ -12,8 +12,9 @@ from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command import CommandTable, text_of
 from comitia.machines.redis.transactions import limited, unpacked
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
+from comitia.net.memory import peak_bytes
 from comitia.serve.redis.answers import Answer
-from comitia.serve.redis.memory import human, peak_bytes, total_bytes, used_bytes
+from comitia.serve.redis.memory import human, total_bytes, used_bytes
 from comitia.serve.redis.subscriptions import QUESTION
 
 if TYPE_CHECKING:

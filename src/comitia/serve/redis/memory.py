@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import resource
-import sys
 from typing import Final
+
+from comitia.net.memory import peak_bytes
 
 PAGE: Final = resource.getpagesize()
 
@@ -17,12 +18,6 @@ def used_bytes() -> int:
             return int(file.read().split()[1]) * PAGE
     except OSError:
         return peak_bytes()
-
-
-def peak_bytes() -> int:
-    """Return the highest memory use of this process."""
-    most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return most if sys.platform == "darwin" else most * 1024
 
 
 def total_bytes() -> int:
