@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 import redis
+from served_member import Stage
 
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command import LEVEL
@@ -187,3 +188,21 @@ def test_a_limit_holds_for_the_next_command(client: redis.Redis) -> None:
         client.set("new", 1)
     client.config_set("maxmemory", 0)
     assert client.set("new", 1)
+
+
+def test_without_a_limit_writes_are_refused_shortly_before_memory_ends(
+    client: redis.Redis, stage: Stage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refused() -> bool:
+        try:
+            return not client.set("one more", 1)
+        except redis.OutOfMemoryError:
+            return True
+
+    fill(client, "a", 1000)
+    monkeypatch.setattr("comitia.service.quota.memory_limit", lambda: 16 << 20)
+    stage.set(lambda _: stage.front.quotas.look())
+    eventually(refused)
+    assert client.get("a1") and "add memory" in stage.front.door.summary().alarms["OOM"]
+    client.delete(*(f"a{number}" for number in range(900)))
+    eventually(lambda: not refused())  # although the process is no smaller

@@ -123,6 +123,8 @@ class Beside:
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
             summary.stored["quota_bytes"] = self.quota.limit
+        if self.quota.safe:
+            summary.stored["safe_bytes"] = self.quota.safe
         if listens and self.outdated:
             summary.alarms[reporting.OUTDATED] = (
                 "its clients are refused until every member has a version that knows the service"

@@ -33,7 +33,7 @@ LOOK_S: Final = 1.0
 MARGIN, MARGIN_PART = 96 << 20, 16
 """Data without a quota leave this much memory free, or one in so many bytes if that is more, ..."""
 PROMISED: Final = 256 << 20
-"""... and up to this much of the quotas that other services have not used up."""
+"""... and up to this much of the quotas that services with data have not used up."""
 
 log = Journal("comitia")
 
@@ -45,8 +45,8 @@ class Quota:
         self.name, self._machine = name, machine
         self.limit = 0
         """The most bytes; 0 while there is no limit."""
-        self.inherited = False
-        """Whether the limit is above the default, because the data are older than the quota."""
+        self.safe = 0
+        """The usual default, if the limit is above it because the data are older than the quota."""
         self.full = False
         """Whether writes that need memory are refused, as of the end of the last turn."""
         self.alarmed: Callable[[], bool] = lambda: False
@@ -65,15 +65,15 @@ class Quota:
     def use_default(self, share: int, held: int) -> None:
         """No member sets the limit; the service `held` this much when quotas came."""
         self.limit = max(share, GROWTH * held)
-        if self.limit > share and not self.inherited:
+        if self.limit > share and not self.safe:
             log.warning(
                 "the data are older than their quota, and may outgrow the members' memory",
                 service=self.name,
                 quota=self.limit,
-                default=share,
+                safe=share,
                 advice=f"add memory, or delete data and set {self.name}_quota_bytes",
             )
-        self.inherited = self.limit > share
+        self.safe = share if self.limit > share else 0
 
     def check(self) -> None:
         """The data or the limit may have changed."""
@@ -103,7 +103,6 @@ class Quotas:
         """The least memory of any member."""
         self._record = part_of(machine, Inherited) or Inherited()
         self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
-        self._sharing: list[Quota] = []  # of the services that have a port or data
         self._recording = False
         self._looking = Regularly(lambda: LOOK_S, self.look)
 
@@ -133,12 +132,11 @@ class Quotas:
         members = [self.announce(), *self._service.host.memories]
         self.memory = min(member.limit for member in members)
         served = {name.encode() for member in members for name in member.served}
-        self._sharing = [quota for name, quota in self._quotas.items() if name in served | used]
-        share = capacity(self.memory) // max(len(self._sharing), 1)
+        share = capacity(self.memory) // max(len(self._quotas.keys() & (served | used)), 1)
         for name, quota in self._quotas.items():
             given = [each.quotas[quota.name] for each in members if quota.name in each.quotas]
             if given or (name in used and name not in held):
-                quota.limit, quota.inherited = min(given, default=0), False
+                quota.limit, quota.safe = min(given, default=0), 0
             else:
                 quota.use_default(share, held.get(name, 0))
             quota.check()
@@ -148,7 +146,8 @@ class Quotas:
 
         All members hold the same data, so this member's use stands for that of the smallest.
         """
-        promised = sum(max(quota.limit - quota.size, 0) for quota in self._sharing)
+        used = [quota for name, quota in self._quotas.items() if name in self._together.used]
+        promised = sum(max(quota.limit - quota.size, 0) for quota in used)
         margin = max(MARGIN, self.memory // MARGIN_PART)
         return memory_left(self.memory) - margin - min(promised, PROMISED)
 

@@ -32,6 +32,7 @@ from hashlib import blake2b
 import msgspec
 
 from comitia.kernel import DecodeError
+from comitia.machines.chunks import as_chunk
 from comitia.machines.coordination.state import Claim, Kind, Place, Refused, Session, State
 from comitia.machines.machine import Command, OnReplies
 from comitia.machines.reply import Failure, Reply
@@ -169,9 +170,6 @@ class _Rows(msgspec.Struct, array_like=True):
     counters: list[tuple[bytes, int]] = []
 
 
-_encode = msgspec.msgpack.Encoder().encode
-
-
 class Coordination:
     """Sessions and their claims.  See `comitia.machines.machine.Machine` for each call."""
 
@@ -296,13 +294,13 @@ class Coordination:
         state = self._state
         rows = [_Rows(sessions=_session_rows(state)), _Rows(places=_place_rows(state))]
         rows.append(_Rows(counters=sorted(state.counters.items())))
-        chunks = [_encode(_Head(FORMAT, state.time_ms, state.last))]
+        chunks = [as_chunk(_Head(FORMAT, state.time_ms, state.last))]
         for each in rows:
             count = max(len(each.sessions), len(each.places), len(each.counters))
             for start in range(0, count, PIECE):
                 cut = slice(start, start + PIECE)
                 piece = _Rows(each.sessions[cut], each.places[cut], each.counters[cut])
-                chunks.append(_encode(piece))
+                chunks.append(as_chunk(piece))
         return iter(chunks)
 
     def restore(self, chunks: Iterable[bytes]) -> None:

@@ -255,6 +255,12 @@ class Etcd:
         self.retention.policy = request
         return b""
 
+    def _trim(self, credentials: bytes, request: requests.Request) -> bytes:
+        """Give up the events of the compacted revision, too."""
+        self.users.require_root(credentials)
+        self.store.floor = max(self.store.floor, self.store.compacted)
+        return b""
+
     def _compact_at(self, revision: int) -> None:
         self.store.compact(revision)
         self._changes.append((revision, ()))
@@ -499,6 +505,7 @@ def _commands(writing: bool = True) -> _Commands:
         b"TXN": (requests.Txn, Etcd._txn),
         b"COMPACT": (requests.Compact, Etcd._compact),
         b"RETAIN": (requests.Policy, Etcd._retain),  # from feature level 3 on
+        b"TRIM": (requests.Request, Etcd._trim),  # likewise
         b"GRANT": (requests.Lease, Etcd._grant),
         b"KEEPALIVE": (requests.Lease, Etcd._keep_alive),
         b"REVOKE": (requests.Lease, Etcd._revoke),

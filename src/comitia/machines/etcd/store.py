@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Generator, Iterator
-from itertools import chain, islice, repeat
+from itertools import accumulate, chain, islice, repeat
 from operator import itemgetter
 from weakref import WeakSet
 
@@ -289,6 +289,14 @@ class Store:
         """Give up the revisions before `revision`, which stays with its events."""
         self.compacted = revision
         self.floor = max(self.floor, revision - 1)
+
+    def retains(self, size: int) -> bool:
+        """Return whether the events of the compacted revision, with the records that they have
+        replaced, take more memory than `size`.
+        """
+        events = self.written_at(self.compacted) if self.floor < self.compacted else ()
+        sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
+        return any(total > size for total in accumulate(sizes))
 
     @property
     def unfreed(self) -> bool:

@@ -34,6 +34,7 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
+from comitia.machines.chunks import as_chunk
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
 from comitia.machines.zookeeper import legacy
@@ -85,9 +86,6 @@ class _Head(msgspec.Struct, array_like=True):
     chunks_of_sessions: int
     time_bits: int = 0
     """Missing until the tree is upgraded."""
-
-
-_encode = msgspec.msgpack.Encoder().encode
 
 
 class ZooKeeper:
@@ -346,8 +344,8 @@ class ZooKeeper:
         ]
         starts = range(0, len(rows), SESSIONS_A_CHUNK)
         fields = self.tree.zxid, len(starts)
-        head = _encode(_Head(*fields, self.tree.time_bits) if self.tree.upgraded else fields)
-        return chain((head,), (_encode(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
+        head = as_chunk(_Head(*fields, self.tree.time_bits) if self.tree.upgraded else fields)
+        return chain((head,), (as_chunk(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""

@@ -44,7 +44,9 @@ this part of that snapshot, ...
 CHEAP = 1 / 8
 """... if snapshots then take no more than this part of the time."""
 KEPT = 4
-"""While a member catches up, the log may grow to this many times as much before it is cut."""
+"""While a member catches up, the log may grow to this many times as much before it is cut, if it
+has room.
+"""
 QUIET_S, QUIET_BYTES = 10.0, 1 << 20
 """If clients have written less than this for so long, they pause: a good moment to cut the log."""
 REST_BYTES = 8 << 20
@@ -170,6 +172,7 @@ class Compaction:
         self._seen = 0  # `applied_bytes` at the last check
         self.applied_bytes = 0
         """Bytes applied since the last snapshot: memory holds them, and a restart repeats them."""
+        self._uncut_bytes = 0  # those before it, while the log is kept for a member that lags
         self._newest = 0, 0  # the slots of the last two snapshots
         self.durable: Slot = 0
         """The slot of the snapshot with which the log on disk starts."""
@@ -187,7 +190,7 @@ class Compaction:
         if self._taken is not None:
             if not self._is_needed():
                 host.request(self._taken)
-                self._taken = None
+                self._taken, self._uncut_bytes = None, 0
             return
         written = host.storage.written_bytes
         early = written < max(self.log_bytes, self._due_bytes) and not self._fills(1 / 2)
@@ -206,7 +209,7 @@ class Compaction:
 
     def _fills(self, part: float) -> bool:
         """Return whether the applied entries take more than this part of the log's room."""
-        return self.applied_bytes > part * self.room
+        return self.applied_bytes + self._uncut_bytes > part * self.room
 
     def _is_needed(self) -> bool:
         """Return whether the log is kept for a member that catches up.  This has a limit, and does
@@ -218,8 +221,8 @@ class Compaction:
         if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
             return False
         grown = host.storage.written_bytes - self._begun_bytes
-        most = min(KEPT * max(self.log_bytes, self._size), self.room * 3 // 4)
-        if grown < most and host.storage.low is None:
+        fits = grown < KEPT * max(self.log_bytes, self._size) and not self._fills(3 / 4)
+        if fits and host.storage.low is None:
             return True
         self.laggards.give_up()
         return False
@@ -280,6 +283,7 @@ class Compaction:
             self.last_s = time.monotonic() - began_s
             self._size = writer.size
             self.applied_bytes -= applied_bytes
+            self._uncut_bytes = applied_bytes
             self._plan(mark, began_s, effort.spent_s + writer.synced_s)
             log.info("snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_s, 3))
             # A node may continue with an older one for long: it needs that, and perhaps the last
@@ -391,7 +395,7 @@ class Compaction:
 
     def abandon(self) -> None:
         """Drop the snapshot being taken: the state from which it began has been replaced."""
-        self.applied_bytes = self._seen = 0
+        self.applied_bytes = self._uncut_bytes = self._seen = 0
         self._taken = None
         if self._task is not None:
             self._task.cancel()

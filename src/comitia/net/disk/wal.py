@@ -103,6 +103,7 @@ class Wal:
         ends = [header.previous_end for header in headers[1:]] + [None]
         begin, end, data = FIRST, FIRST, b""
         for id, limit in zip(ids, ends, strict=True):
+            del data  # first: memory need not hold two segments
             data, begin, end = self.path(id).read_bytes(), FIRST, FIRST
             for items, next_end in read_frames(
                 self.path(id), data, Framing(self._identity, id), limit

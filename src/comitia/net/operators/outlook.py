@@ -94,6 +94,11 @@ def _alarms(served: Iterable[Service]) -> Iterator[str]:
         size, quota = (service.figures.get(name, 0) for name in ("size_bytes", "quota_bytes"))
         if not service.alarms and 0 < NEARLY * quota < size:
             yield f"{service.name} uses {size / quota:.0%} of its quota: delete data, or raise it"
+        if size > (safe := service.figures.get("safe_bytes", size)):
+            yield (
+                f"{service.name} holds {size >> 20:,} MiB, and the members' memory is safe for "
+                f"{safe >> 20:,} MiB: add memory, or delete data and set {service.name}_quota_bytes"
+            )
 
 
 def _serves(lookout: Status, found: Mapping[int, Status]) -> bool:

@@ -12,7 +12,7 @@ from comitia.net.host import Host
 from comitia.net.reporting import Excerpt, Summary
 from comitia.serve.etcd import report
 from comitia.serve.etcd.compactor import Compactor
-from comitia.serve.etcd.quota import NoSpace
+from comitia.serve.etcd.quota import Space
 from comitia.service.beside import Beside
 from comitia.service.port import Port
 
@@ -35,7 +35,8 @@ class EtcdDoor(Port["Client"]):
         self._services: Services | None = None
         self._compactor = Compactor(backend, machine)
         backend.quota.alarmed = lambda: machine.out_of_space
-        backend.when_full = NoSpace(backend, machine).write
+        self.space = Space(backend, machine)
+        backend.when_full = self.space.write
 
     def maintain(self) -> None:
         """See `comitia.service.front.Maintaining`."""

@@ -111,8 +111,7 @@ class Maintenance:
     async def _defragment(self, call: Call, request: Values) -> tuple[int, bytes]:
         """Free all compacted records; there is no file that could have gaps."""
         await self._as_root(call)
-        while self._services.machine.store.free():
-            await asyncio.sleep(0)
+        await self._services.door.space.reclaim()
         return self._response("DefragmentResponse", {})
 
     async def _hash(self, call: Call, request: Values) -> tuple[int, bytes]:

@@ -20,7 +20,12 @@ from comitia.service.beside import Beside
 from comitia.service.outcome import Done, GivenUp
 
 PINNED_S, LOOK_S = 5.0, 0.05
-"""How long writes wait for compacted records that a snapshot or a list still reads."""
+"""How long a member waits for compacted records that a snapshot or a list still reads."""
+RETAINED: Final = 64 << 10
+"""A compaction keeps the events of its own revision for watches, with the values that they have
+replaced.  After a large deletion that is the very space which the operator wants back, so events
+that take more than this are given up when space is asked for.
+"""
 
 _NO_SPACE: Final = errors.NO_SPACE.failure()
 _decode: Final = msgspec.msgpack.Decoder(requests.Txn).decode
@@ -36,8 +41,8 @@ def needs_space(command: Command) -> bool:
         return True
 
 
-class NoSpace:
-    """Takes the writes of one member's clients while the quota is full."""
+class Space:
+    """Takes the writes of one member's clients while the quota is full, and makes room."""
 
     def __init__(self, backend: Beside, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -83,18 +88,25 @@ class NoSpace:
         machine, quota = self._machine, self._backend.quota
         if machine.out_of_space:
             return True
-        waited_s = 0.0
-        while quota.exceeded and machine.store.unfreed and waited_s < PINNED_S:
-            pause_s = 0 if machine.store.free() else LOOK_S
-            waited_s += pause_s
-            await asyncio.sleep(pause_s)
-        quota.check()
+        if quota.exceeded:
+            await self.reclaim()
         if not quota.exceeded:
             return False
         member = self._backend.facts()["member"]
         alarm = {"action": ACTIVATE, "memberID": member, "alarm": NOSPACE}
         await self._execute([[b"ALARM", OPERATOR, encode(alarm)]])  # if it fails, the next tries
         return True
+
+    async def reclaim(self) -> None:
+        """Free all memory that compactions have made needless."""
+        machine, waited_s = self._machine, 0.0
+        if self._backend.usable >= 3 and machine.store.retains(RETAINED):
+            await self._execute([[b"TRIM", OPERATOR, encode({})]])  # if it fails, they stay
+        while machine.store.unfreed and waited_s < PINNED_S:
+            pause_s = 0 if machine.store.free() else LOOK_S
+            waited_s += pause_s
+            await asyncio.sleep(pause_s)
+        self._backend.quota.check()
 
     async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | GivenUp:
         answers: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 OOM = (
     "the data exceed maxmemory, and commands that store more are refused: delete keys, or raise it"
 )
+SHORT = "memory runs out, and commands that store more are refused: delete keys, or add memory"
 
 
 def complete(summary: Summary, door: Doorway) -> Summary:
@@ -29,7 +30,7 @@ def complete(summary: Summary, door: Doorway) -> Summary:
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
     if door.tight:
-        summary.alarms["OOM"] = OOM
+        summary.alarms["OOM"] = SHORT if door.bounds is not None and door.bounds.short else OOM
     return summary
 
 

@@ -8,6 +8,7 @@
 | `logins.py` | passwords, SASL, and the identities that they give a client |
 | `watches.py` | the watches of this member's clients, of which the log knows nothing |
 | `missed.py` | the events that a client missed while it had no connection |
+| `quota.py` | refuses the writes that would make a full tree grow |
 | `renewals.py` | keeps the sessions of this member's clients alive |
 | `ensemble.py` | keeps the list of members in `/zookeeper/config` up to date |
 | `words.py` | the words of four letters, for operators and exporters |
