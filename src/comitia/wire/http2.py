@@ -156,7 +156,7 @@ class Session:
                 self._control(kind, flags, id, payload)
         if at < end:
             self._rest = data[at:]
-        return bool(self._out or self.queued)
+        return self.has_output
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
@@ -388,6 +388,11 @@ class Session:
         """The connection has ended, and with it all streams."""
         for stream in list(self.streams.values()):
             self._abandon(stream, None)
+
+    @property
+    def has_output(self) -> bool:
+        """Return whether there may be `output`."""
+        return bool(self._out or self.queued)
 
     def output(self) -> bytes:
         """Return the next bytes for the client; call again until there are none."""

@@ -107,8 +107,7 @@ class Events:
     def _page(self, first: int, end: int, most: int) -> list[bytes]:
         """Encode the `first` event, and those before `end` that fit a page and `most` bytes."""
         parts: list[bytes] = []
-        for at in range(first, min(end, first + PAGE)):
-            _, record, before = self._events[at]
+        for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
             part = _encoded(record, before if self._prev_kv else None)
             if (most := most - len(part)) < 0 and parts:
                 break

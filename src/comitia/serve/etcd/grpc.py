@@ -22,7 +22,7 @@ from comitia.serve.etcd.call import (
 from comitia.wire import hpack
 from comitia.wire.etcd import HEALTH, METHODS
 from comitia.wire.http2 import FRAME, Session, Stream
-from comitia.wire.protobuf import Malformed, Values
+from comitia.wire.protobuf import Malformed
 
 if TYPE_CHECKING:
     from comitia.serve.etcd.connection import Client
@@ -44,6 +44,10 @@ _PREFIX = 5  # a byte that marks compression, and the length
 def _trailers(status: Status) -> bytes:
     text = quote(status.text[:1000].encode(errors="replace"), _PRINTABLE)
     return hpack.encode((b"grpc-status", b"%d" % status.code), (b"grpc-message", text.encode()))
+
+
+def _undecodable(error: Malformed) -> Status:
+    return Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
 def congested(session: Session, stream: Stream) -> bool:
@@ -140,12 +144,12 @@ class GrpcCall(Stream, Call):
         except Refused as refusal:
             self.end(refusal.status)
         except Malformed as error:
-            self.end(Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}"))
+            self.end(_undecodable(error))
         else:
-            self._serve(request, len(message))
-
-    def _serve(self, request: Values, size: int) -> None:
-        self.client.begin(self, request, size)
+            if len(self.session.streams) > 1:
+                self.client.begin(self, request, len(message))
+            else:  # no other response is due or unread
+                self.client.services.handle(self, request, len(message))
 
     def check(self, now_s: float) -> float:
         if self.deadline_s <= now_s and self.queued:  # the status would wait behind these bytes
@@ -203,8 +207,13 @@ class GrpcCall(Stream, Call):
 class HealthCall(GrpcCall):
     """As in etcd, a member is SERVING while it runs, even without a leader, and tells anybody."""
 
-    def _serve(self, request: Values, size: int) -> None:
-        named = request.get("service")
+    def _request(self, message: bytes) -> None:
+        self.asked = True
+        try:
+            named = self.method.request.decode(message).get("service")
+        except Malformed as error:
+            self.end(_undecodable(error))
+            return
         if self.method.many_responses:
             self.last(lambda: None)  # until the member stops
             self.send(number(1, SERVICE_UNKNOWN if named else SERVING))

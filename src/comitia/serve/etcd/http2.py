@@ -33,10 +33,28 @@ _WRITES = {_PUT: True, _RANGE: False}
 _ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
 
 
+def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
+    """Return whether an anonymous Put or Range writes, and its timeout; None for other requests."""
+    if (
+        headers.get(b"content-type") != CONTENT_TYPE
+        or headers.get(b":method") != b"POST"
+        or b"token" in headers
+        or b"authorization" in headers
+    ):
+        return None, None
+    within_s = None
+    if b"grpc-timeout" in headers and (within_s := timeout_s(headers[b"grpc-timeout"])) is None:
+        return None, None
+    return _WRITES.get(headers.get(b":path", b"")), within_s
+
+
 class Http2:
     """The `Speech` of a connection that began with the preface of HTTP/2."""
 
-    __slots__ = ("__weakref__", "_alone", "_call", "_deadline_s", "_writes", "client", "session")
+    __slots__ = (
+        "__weakref__", "_alone", "_call", "_deadline_s", "_headers", "_plain", "_writes", "client",
+        "session",
+    )  # fmt: skip
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -45,6 +63,8 @@ class Http2:
         self._writes = False  # whether it is a Put
         self._deadline_s = inf
         self._call: GrpcCall | None = None  # its object, once it has one
+        self._headers: dict[bytes, bytes] = {}  # of the last request that has arrived alone
+        self._plain = _plain(self._headers)
 
     @property
     def unfinished(self) -> int:
@@ -86,17 +106,13 @@ class Http2:
 
     def _take_alone(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
         """Begin a call that the session has admitted; return whether there may be output."""
-        client, writes = self.client, _WRITES.get(headers.get(b":path", b""))
+        client = self.client
         services = client.services
-        backend, timeout = services.backend, headers.get(b"grpc-timeout")
-        within_s = inf if timeout is None else timeout_s(timeout)
+        if headers is not self._headers:  # the decoder returns the same object for the same block
+            self._headers, self._plain = headers, _plain(headers)
+        backend, (writes, within_s) = services.backend, self._plain
         if (
             writes is None
-            or within_s is None
-            or headers.get(b"content-type") != CONTENT_TYPE
-            or headers.get(b":method") != b"POST"
-            or b"token" in headers
-            or b"authorization" in headers
             or client.certified
             or backend.guard.protected
             or services.machine.users.secret
@@ -105,9 +121,10 @@ class Http2:
         ):
             self.session.open(id, stream := self._accept(headers))
             stream.received(body, True)
-            return True
-        self._alone, self._writes, self._deadline_s = id, writes, client.last_s + within_s
-        if timeout is not None:
+            return self.session.has_output
+        self._alone, self._writes, self._deadline_s = id, writes, inf
+        if within_s is not None:
+            self._deadline_s = client.last_s + within_s
             client.check_at(self._deadline_s)
         client.due += 1
         if writes:

@@ -24,6 +24,7 @@ class Limits:
         self._backend = backend
         self.request_bytes = backend.settings.etcd_max_request_bytes
         self.txn_ops = backend.settings.etcd_max_txn_ops
+        self._uncounted = 2 * min(self.txn_ops, MOST_OPERATIONS)  # each has two bytes or more
         self._load_bytes = max(self.request_bytes, Config().etcd_max_request_bytes) + OVERHEAD
         self.json_bytes = 2 * self._load_bytes
         """The most bytes of a request as JSON: base64 takes more room."""
@@ -43,9 +44,10 @@ class Limits:
         if method is not _TXN:
             return method.request.decode(message)
         try:
-            return self._counted(method.request.decode(message, self.txn_ops))
+            txn = method.request.decode(message, self.txn_ops)
         except TooMany:
             raise Refused(errors.TOO_MANY_OPERATIONS) from None
+        return txn if len(message) <= self._uncounted else self._counted(txn)
 
     def from_json(self, method: Method, given: object) -> tuple[Values, int]:
         """Return a request that came as JSON, and its size.  Raises Malformed or Refused."""
