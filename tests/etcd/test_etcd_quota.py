@@ -144,6 +144,7 @@ def settled(stage):
     until(lambda: stage.members[1].front.application.machine.others[b"inherited"].held)
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_make_the_default_grow(tmp_path, memory):
     with Stage(tmp_path, **QUICK) as stage:
         stage.client().put(b"first")

@@ -6,12 +6,16 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
+from functools import reduce
 from pathlib import Path
 
 import pytest
 from net_cluster import Cluster, eventually
 
+from comitia.kernel import Log, Node, Table
+from comitia.kernel.stable import StableCodec
 from comitia.net.disk import compaction
+from comitia.net.disk.rewriting import PART_BYTES, parts
 from comitia.net.host import Host
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
@@ -28,6 +32,20 @@ def test_slices_are_bounded_by_bytes_and_urgent_ones_have_no_pauses(
         return [len(some) async for some in slices]
 
     assert asyncio.run(sizes()) == [2, 2, 1]
+
+
+class Keeper(Node):
+    stable = ("log", "table")
+    log: Log[bytes]
+    table: Table[int, bytes]
+
+
+def test_large_items_behind_many_small_ones_make_no_large_part_of_a_rewritten_log() -> None:
+    items = [b"small"] * 5000 + [bytes(PART_BYTES // 2)] * 40
+    codec, state = StableCodec(Keeper), (Log(items), Table(enumerate(items)))
+    written = list(parts(codec, lambda: state))
+    assert max(map(len, written)) < 2 * PART_BYTES
+    assert reduce(codec.apply, written, None) == state
 
 
 def play(directory: Path, scene: Callable[[Cluster, Host], Awaitable[None]]) -> None:

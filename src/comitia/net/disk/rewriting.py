@@ -16,6 +16,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from msgspec import Struct
+from msgspec.structs import astuple
+
 from comitia.kernel import DecodeError, Table
 from comitia.kernel.log import Log
 from comitia.kernel.stable import StableCodec, Values
@@ -24,8 +27,8 @@ from comitia.net.disk.wal import Wal
 
 PART_BYTES = 256 << 10
 """The approximate size of one part of the full state."""
-PART_KEYS = 1000
-"""The most keys of a table in one part: small ones cost more time than bytes."""
+PART_ITEMS = 1000
+"""The most entries or keys in one part: small ones cost more time than bytes."""
 
 
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
@@ -50,35 +53,39 @@ def _emptied(value: Any) -> Any:
 
 
 def _parts_of_log(codec: StableCodec, state: Values, index: int, log: Log[Any]) -> Iterator[bytes]:
-    count = 1
     while state[index].last < log.last:
-        longer = log.cut_after(min(log.last, state[index].last + count))
-        following = (*state[:index], longer, *state[index + 1 :])
-        part = codec.difference(state, following)
-        count = _fitting(count, part)
+        last, _ = log.fitting(state[index].last + 1, _weight, PART_BYTES)
+        following = (*state[:index], log.cut_after(last), *state[index + 1 :])
+        yield codec.difference(state, following)
         state = following
-        yield part
 
 
 def _parts_of_table(
     codec: StableCodec, state: Values, index: int, now: Callable[[], Values]
 ) -> Iterator[bytes]:
-    keys, at, count = now()[index].keys(), 0, 1
+    keys, at = now()[index].keys(), 0
     while at < len(keys):
-        table = now()[index]
-        some = [(key, table[key]) for key in keys[at : at + count] if key in table]
-        part = codec.difference(state, (*state[:index], Table(some), *state[index + 1 :]))
-        at += count
-        count = min(_fitting(count, part), PART_KEYS)
-        if part:
+        table, some, room = now()[index], [], PART_BYTES
+        while at < len(keys) and room > 0:
+            item = (keys[at], table[keys[at]]) if keys[at] in table else None
+            if item is not None:
+                some.append(item)
+            at, room = at + 1, room - _weight(item)
+        if part := codec.difference(state, (*state[:index], Table(some), *state[index + 1 :])):
             yield part
 
 
-def _fitting(count: int, part: bytes) -> int:
-    """Return how many items to put into the part after `part`, which has `count`."""
-    if len(part) > PART_BYTES:
-        return max(1, count // 2)
-    return count * 2 if len(part) < PART_BYTES // 2 else count
+def _weight(item: object) -> int:
+    """Return how much of a part an item takes.  Earlier items tell nothing about later ones."""
+    return max(_size(item), PART_BYTES // PART_ITEMS)
+
+
+def _size(value: object) -> int:
+    if isinstance(value, bytes | str):
+        return len(value)
+    if isinstance(value, Struct):
+        value = astuple(value)
+    return sum(map(_size, value)) if isinstance(value, tuple | frozenset) else 8
 
 
 class _Reading:

@@ -56,6 +56,8 @@ out this many checks in a row.
 """
 PART_PAUSE_S = 0.004
 """The time between two parts, so that the accompanying turns are not slowed."""
+WAITING_BYTES = 4 << 20
+"""No further part is made while parts of this size wait for a slow disk, in memory."""
 NO_ROOM = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 )
@@ -170,7 +172,7 @@ class Storage:
         change = self._codec.difference(self.values, values)
         self.values = values
         items: list[Item] = [(CHANGE, change)] if change else []
-        if self._state is not None and time.monotonic() >= self._part_due_s:
+        if self._state is not None and self._takes_part():
             self._part_due_s = time.monotonic() + PART_PAUSE_S
             items.append(self._next_part(self._state))
         if not self._queue and not items:
@@ -190,6 +192,11 @@ class Storage:
     def _now(self) -> Values:
         assert self.values is not None
         return self.values
+
+    def _takes_part(self) -> bool:
+        """Return whether the next part of the full state is due, and few wait for the disk."""
+        waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
+        return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
 
     def _next_part(self, state: Iterator[bytes]) -> Item:
         part = next(state, None)

@@ -71,5 +71,6 @@ class EtcdDoor(Port["Client"]):
     async def close(self) -> None:
         self._compactor.stop()
         await super().close()
+        self.space.stop()
         if self._services is not None:
             await self._services.close()

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from itertools import compress
+from operator import not_
 from typing import Any, Final
 
 import msgspec
@@ -56,32 +58,42 @@ class Space:
             self._backend.write_anyway(commands, size, done)
             return
         self._backend.intake.hold(size)
-        task = asyncio.create_task(self._judge(commands, needy, size, done))
+        task = asyncio.create_task(self._serve(commands, needy, size, done))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _judge(
+    def stop(self) -> None:
+        """The clients have gone."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def _serve(
         self, commands: Sequence[Command], needy: list[bool], size: int, done: Done
     ) -> None:
+        """Calls are independent of each other, so a renewal does not wait for a put before it."""
+        parts = await asyncio.gather(
+            self._execute([*compress(commands, map(not_, needy))]),
+            self._judge([*compress(commands, needy)], size),
+        )
+        others, judged = map(iter, parts)
+        outcomes: list[Any] = [next(judged if needs else others) for needs in needy]
+        given_up = [part for part in parts if isinstance(part, GivenUp)]
+        done(GivenUp(outcomes, given_up[0].behind) if given_up else outcomes)
+
+    async def _judge(self, commands: Sequence[Command], size: int) -> Sequence[Reply] | GivenUp:
+        """Refuse commands that need space, unless there is some again."""
         try:
             # The operator may just have made room, through a member that is ahead of this one.
             synced: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
             self._backend.sync(synced.put_nowait)
             if isinstance(outcome := await synced.get(), GivenUp):
-                done(GivenUp([outcome.behind] * len(commands), outcome.behind))
-                return
+                return GivenUp([outcome.behind] * len(commands), outcome.behind)
             async with self._raising:
-                full = await self._is_full()
+                if await self._is_full():
+                    return [_NO_SPACE] * len(commands)
         finally:
             self._backend.intake.release(size)
-        if not full:
-            self._backend.write_anyway(commands, size, done)
-            return
-        others = [each for each, needs in zip(commands, needy, strict=True) if not needs]
-        replies = await self._execute(others) if others else []
-        rest = iter(replies)
-        outcomes: list[Any] = [_NO_SPACE if needs else next(rest) for needs in needy]
-        done(GivenUp(outcomes, replies.behind) if isinstance(replies, GivenUp) else outcomes)
+        return await self._execute(commands)
 
     async def _is_full(self) -> bool:
         """Return whether there is no space; if so, raise the alarm."""
@@ -109,6 +121,8 @@ class Space:
         self._backend.quota.check()
 
     async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | GivenUp:
+        if not commands:
+            return ()
         answers: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
         size = sum(len(command[2]) for command in commands)
         self._backend.write_anyway(commands, size, answers.put_nowait)
