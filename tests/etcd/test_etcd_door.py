@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gc
 import http.client
 import json
@@ -440,3 +441,19 @@ def test_a_member_that_stops_lets_a_write_that_has_half_arrived_be_repeated(stag
     client.http.state_machine.process_input = lambda input: []
     with pytest.raises(Failed, match="there is no connection available"):
         unfinished.receive()
+
+
+def test_a_renewal_that_arrives_with_a_put_succeeds_although_the_disk_is_full(stage, client):
+    lease = client.call("LeaseGrant", TTL=600)["ID"]
+    storage = stage.door().host.storage
+    until(lambda: storage._preparing is None, "a spare segment")
+    stage.inside(lambda: storage._prepared(OSError(errno.ENOSPC, "No space left on device")))
+    stage.inside(lambda: storage._retrying.cancel())
+    flush, client._flush = client._flush, lambda: None
+    put = client.start("Put", key=b"a")
+    renewal = client.open("LeaseKeepAlive").send(ID=lease)
+    client._flush = flush
+    flush()
+    assert renewal.receive()["TTL"] == 600
+    with pytest.raises(Failed, match="database space exceeded"):
+        put.receive()

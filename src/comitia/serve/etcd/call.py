@@ -31,6 +31,8 @@ SLICE = 32 << 10
 """A long response lets others have a turn once it has written this many bytes."""
 LONGEST_RESPONSE = (1 << 31) - 1
 """No client of gRPC takes more."""
+RENEWS = 2
+"""Renewals go to the backend apart from other writes, so that they can overtake them."""
 UNFINISHED_S, SLOWEST = 30.0, 16 << 10
 """A request may take this long to arrive, and a second more for each `SLOWEST` bytes."""
 

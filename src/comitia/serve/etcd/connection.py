@@ -105,8 +105,8 @@ class Client(Connection):
         self._speech: Speech | None = None
         self._first = b""
         # The commands that go to the backend together, and their calls, by whether they write.
-        self._portions: dict[bool, tuple[list[Command], list[Call]]] = {}
-        self._sizes = [0, 0]  # the bytes of each portion
+        self._portions: dict[int, tuple[list[Command], list[Call]]] = {}
+        self._sizes = [0, 0, 0]  # the bytes of each portion
         self.due = 0
         """The number of portions that await their replies."""
         self._expected = 0  # the estimated bytes of the large responses that are due
@@ -214,8 +214,11 @@ class Client(Connection):
             self.services.handle(call, request, size)
         self.hand_in()
 
-    def submit(self, call: Call, command: Command, size: int, writes: bool) -> None:
-        """Note a command for `hand_in`; its reply goes to the client."""
+    def submit(self, call: Call, command: Command, size: int, writes: int) -> None:
+        """Note a command for `hand_in`; its reply goes to the client.
+
+        `writes` is False, True or `RENEWS`, and names the portion that the command joins.
+        """
         call.due += 1
         if writes in self._portions:
             commands, calls = self._portions[writes]
@@ -234,9 +237,9 @@ class Client(Connection):
         while self._portions:
             writes, (commands, calls) = self._portions.popitem()
             self.due += 1
-            done = partial(self.answer, calls, writes)
+            done = partial(self.answer, calls, bool(writes))
             if writes:
-                backend.write(commands, self._sizes[True], done)
+                backend.write(commands, self._sizes[writes], done)
             else:
                 backend.read(commands, self._sizes[False], done)
 

@@ -17,7 +17,7 @@ from comitia.machines.varints import number, varint
 from comitia.net.operators.health import outside
 from comitia.net.pauses import Regularly
 from comitia.serve.etcd.access import Access
-from comitia.serve.etcd.call import NOT_SENT, Call, new_lease, status_of
+from comitia.serve.etcd.call import NOT_SENT, RENEWS, Call, new_lease, status_of
 from comitia.serve.etcd.counts import Counts
 from comitia.serve.etcd.limits import Limits
 from comitia.serve.etcd.locks import Locks
@@ -154,7 +154,7 @@ class Services:
     def _keep_alive(self, call: Call, request: Values, size: int) -> None:
         if call.on_end is None:
             call.last(lambda: None)
-        call.client.submit(call, [b"KEEPALIVE", call.credentials, encode(request)], size, True)
+        call.client.submit(call, [b"KEEPALIVE", call.credentials, encode(request)], size, RENEWS)
 
     # -- work that takes several turns --
 
