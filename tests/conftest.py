@@ -1,14 +1,17 @@
 """Tests that need a program of the operating system name it: `@pytest.mark.peer("redis-server")`.
 
 Where the program is missing such a test is skipped with the reason; with COMITIA_REQUIRE_PEERS set
-(as in CI, which installs them all) it fails instead.
+(as in CI, which installs them all) it fails instead.  With COMITIA_SKIPS, a file of regular
+expressions, every skip fails whose reason is not in that file.
 """
 
 from __future__ import annotations
 
 import gc
 import os
+import re
 import shutil
+from pathlib import Path
 from zlib import crc32
 
 import pytest
@@ -59,6 +62,26 @@ def pytest_collection_finish() -> None:
 def pytest_xdist_auto_num_workers() -> int:
     """`-n auto` is more than there are processors: tests often wait for processes and clocks."""
     return 3 * (os.cpu_count() or 1) // 2 or 1
+
+
+def judged(report: pytest.TestReport | pytest.CollectReport) -> object:
+    """Return `report`, as a failure if it is a skip that COMITIA_SKIPS does not allow."""
+    if report.skipped and "COMITIA_SKIPS" in os.environ and not hasattr(report, "wasxfail"):
+        reason, lines = report.longrepr[2], Path(os.environ["COMITIA_SKIPS"]).read_text()
+        allowed = [line for line in lines.splitlines() if line and not line.startswith("#")]
+        if not any(re.search(pattern, reason) for pattern in allowed):
+            report.outcome, report.longrepr = "failed", f"not in the list of skips: {reason}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return judged((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    return judged((yield))
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
