@@ -20,17 +20,19 @@ ROOT = Path(__file__).parents[2]
 OLD = "import sys; sys.path.insert(0, {!r}); from comitia.cli import main; main()"
 
 
+def program_of(commit: str, folder: Path) -> tuple[str, ...]:
+    """Return the command of a released version, which is unpacked into `folder`."""
+    archive = subprocess.run(["git", "archive", commit, "src"], cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"the history of this copy does not reach back to {commit}")
+    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
+        extract(tar, folder / "old")
+    return "-c", OLD.format(str(folder / "old" / "src"))
+
+
 @pytest.fixture(params=VERSIONS)
 def older(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
-    """The command of a released version."""
-    archive = subprocess.run(
-        ["git", "archive", request.param, "src"], cwd=ROOT, capture_output=True
-    )
-    if archive.returncode:
-        pytest.skip(f"the history of this copy does not reach back to {request.param}")
-    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
-        extract(tar, tmp_path / "old")
-    return "-c", OLD.format(str(tmp_path / "old" / "src"))
+    return program_of(request.param, tmp_path)
 
 
 @pytest.mark.slow
