@@ -28,7 +28,7 @@ from comitia.net import config as settings
 DOCS = Path(__file__).parent
 ROOT = DOCS.parent
 CONFIGURATION = ROOT / "zensical.toml"
-OUTSIDE = re.compile(r"\]\((\.\./[^)#\s]+)")
+OUTSIDE = re.compile(r"\[([^\]]+)\]\((\.\./[^)#\s]+)([^)\s]*)\)")
 
 
 def build() -> int:
@@ -39,7 +39,7 @@ def build() -> int:
     shutil.copytree(DOCS, pages, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     for page in pages.rglob("*.md"):
         where = (DOCS / page.relative_to(pages)).parent.relative_to(ROOT)
-        page.write_text(linked(page.read_text(), where.as_posix(), project["repo_url"]))
+        page.write_text(linked(page.read_text(), where.as_posix(), project.get("repo_url", "")))
     for name, title, lines in (
         ("commands", "Commands", commands()),
         ("settings", "Settings of a node", fields()),
@@ -56,11 +56,16 @@ def write(page: Path, title: str, lines: Iterable[str]) -> None:
 
 
 def linked(text: str, folder: str, repository: str) -> str:
-    """Return `text`, a page of `folder`, with links that leave docs leading to the repository."""
+    """Return `text`, a page of `folder`, with links that leave docs leading to the repository.
+
+    Without the address of a `repository`, only the words of these links remain.
+    """
 
     def absolute(link: re.Match[str]) -> str:
-        path = posixpath.normpath(posixpath.join(folder, link[1]))
-        return link[0] if path.startswith("docs/") else f"]({repository}/blob/main/{path}"
+        words, path = link[1], posixpath.normpath(posixpath.join(folder, link[2]))
+        if path.startswith("docs/"):
+            return link[0]
+        return f"[{words}]({repository}/blob/main/{path}{link[3]})" if repository else words
 
     return OUTSIDE.sub(absolute, text)
 

@@ -24,9 +24,7 @@ def test_a_quiet_protocol_opens_with_a_write_and_says_what_it_is_until_something
     playwright.expect(intro).to_contain_text("In Paxos, nodes choose one value")
     playwright.expect(intro).to_contain_text("Drag across links to cut them")
     playwright.expect(intro.get_by_role("button")).to_have_text("Lesson: Chosen once")
-    playwright.expect(intro.get_by_role("link")).to_have_attribute(
-        "href", r"https://github.com/comitia/comitia/blob/main/docs/paxos.md"
-    )
+    playwright.expect(intro).to_contain_text("More in docs/paxos.md")
     playwright.expect(tab.locator(".clients b")).to_have_text("write x = 1")
     playwright.expect(tab.locator(".dot").first).to_be_visible()
     tab.keyboard.press("x")

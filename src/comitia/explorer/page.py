@@ -23,7 +23,7 @@ FOLDER = Path(__file__).parent / "web"
 BROUGHT_ABOUT = frozenset({"send", "deliver", "answer", "refuse", "install", "ok", "violation"})
 """Events that are consequences of another event in the same moment."""
 
-DOCS = "https://github.com/comitia/comitia/blob/main/docs/{}.md"
+DOCS = "docs/{}.md"
 PAGES = {"redlock": "locks"}
 """Protocols that have no page of their own name."""
 

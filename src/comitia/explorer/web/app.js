@@ -412,7 +412,7 @@ function Intro() {
   const { name, page } = protocol()
   if (!it.live || it.lesson || it.actions.length > it.given) return null
   const lesson = about.lessons?.find(known => known.scenario.protocol === name) ?? about.lessons?.[0]
-  return html`<p class="intro"><span>${known(`about.${name}`) && html`${say(`about.${name}`)} ${page && html`<a href=${page} target="_blank" rel="noopener">${say('about.page')}</a>`} `}${say('ring.hint')}</span>
+  return html`<p class="intro"><span>${known(`about.${name}`) && html`${say(`about.${name}`)} ${page && html`${say('about.page')} <code>${page}</code>`} `}${say('ring.hint')}</span>
     ${lesson && html`<button onClick=${() => learn(lesson.name)}>${icon('lesson')}${say('lesson.first', { title: pick(lesson.title) })}</button>`}</p>`
 }
 
