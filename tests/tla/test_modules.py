@@ -146,3 +146,29 @@ def test_files_may_have_a_byte_order_mark_and_comments_in_another_encoding(write
     path.write_text(path.read_text(), encoding="utf-8-sig")
     path.with_suffix(".cfg").write_bytes(b"\xef\xbb\xbfCONSTANT a = 1 \\* caf\xe9")
     assert load(path).value("a") == 1
+
+
+def test_a_module_may_use_those_that_follow_it_in_its_file(write):
+    path = write("V == Later + 1", head="EXTENDS Second\n")
+    more = "---- MODULE Second ----\nEXTENDS Naturals\nLater == 1\n====\n---- MODULE Notes ---- ?"
+    path.write_text(path.read_text() + more)
+    assert load(path).value("V") == 2
+
+
+def test_a_part_of_a_definition_is_named_by_its_label_or_its_number(value):
+    before = (
+        "Inv == /\\ 1 > 2\n       /\\ low:: 3 + 4 > 5\nAll(n) == \\A i \\in {} : each(i):: i + n"
+    )
+    assert value("<<Inv!1, Inv!low, Inv!2!1, All(1)!each(2)>>", before) == (False, True, 7, 3)
+
+
+def test_a_configuration_replaces_an_action_by_FALSE_and_an_operator_of_one_instance(write, spec):
+    write("Op == 1", name="Inner")
+    body = "I == INSTANCE Inner\nJ == INSTANCE Inner\nTwo == 2\nOff(n) == TRUE\n"
+    found = spec(body + "V == <<I!Op, J!Op, Off(1)>>", "CONSTANTS I!Op <- Two Off <- FALSE")
+    assert found.value("V") == (2, 1, False)
+
+
+def test_formulas_that_no_checker_evaluates_may_stand_in_a_module(value):
+    before = "A == \\EE y : [](y = 1)\nB == A -+-> A\nAXIOM \\A n : n = n"
+    assert value("<(1, 2) /\\ \\cup({1}, {2}) = {1, 2}", before) is True

@@ -54,13 +54,11 @@ Next == x' = KIND[1]
         "(0 :> (1 :> 2 @@ 5 :> 2) @@ 1 :> (TRUE :> 2 @@ 5 :> 2))",
     ):
         assert spec(body.replace("KIND", kind)).check().states == 2, kind
-    assert (
-        value("<<{TRUE} = {1}, 1 \\in {TRUE}, TRUE \\in {1}, <<0>> = <<FALSE>>>>") == (False,) * 4
-    )
     assert value("Cardinality({0, 1, TRUE, FALSE} \\ {1})") == 3
     assert value("CopiesIn(TRUE, SetToBag({1, 2}))") == 0
-    with pytest.raises(SpecError, match="TRUE and 1 cannot be compared"):
-        value("TRUE = 1")
+    for question in ("TRUE = 1", "{TRUE} = {1}", "1 \\in {TRUE}", "<<0>> = <<FALSE>>"):
+        with pytest.raises(SpecError, match="cannot be compared"):
+            value(question)
 
 
 def test_truth_values_are_those_of_Python_for_programs(spec):

@@ -443,7 +443,7 @@ def _as_text(target: Target, report: Report) -> str:
     if report.property:
         lines += [f"✘ {report.property}: {report.reason}", str(report.story or "")]
     elif report.cut:
-        lines.append(f"nothing broken until {report.cut}")
+        lines += [f"nothing broken until {report.cut}", str(report.story or "")]
     else:
         lines.append("✔ everything holds")
     if target.breaks:

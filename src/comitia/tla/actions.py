@@ -35,7 +35,7 @@ from comitia.tla.expressions import (
     target,
     tuple_,
 )
-from comitia.tla.scopes import Barred, ByName, Local, Operator, Scope, Variable
+from comitia.tla.scopes import Barred, ByName, Local, Operator, Scope, Value, Variable
 from comitia.tla.values import EvalError, ordered
 
 
@@ -68,8 +68,8 @@ class Search:
 
     primes: bool
     """Are the variables written with a prime?"""
-    bars: bool = False
-    """Have the variables of an instance next values of their own, as in an ENABLED?"""
+    bars: tuple[Barred, ...] = ()
+    """The variables of an instance that have next values of their own, as in an ENABLED."""
     eager: bool = False
     """Is one way enough?  Then the code says TRUE as soon as it has found one."""
 
@@ -133,7 +133,7 @@ class Actions:
             "ways_of_each": ways_of_each,
         }
         compiler.globals |= {"VARIABLES": variables}
-        compiler.enabled = self.enabled
+        compiler.enabled, compiler.successors = self.enabled, self.successors
 
     def steps(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
         """Return code that adds the successors of `s` under the action `node` to the list `out`."""
@@ -167,7 +167,7 @@ class Actions:
 
     def enabled(self, node: s.Node, around: Around) -> ast.expr:
         """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
-        search = Search(primes=True, bars=self.compiler.has_barred(), eager=True)
+        search = Search(primes=True, bars=around.scope.barred, eager=True)
         nothing = (FREE,) * len(self.variables)
 
         def found(values: Values) -> list[ast.stmt]:
@@ -175,7 +175,13 @@ class Actions:
 
         inner = Around(around.scope, NOW, None)
         steps = self.branch(node, Here(inner, search, nothing, found))
-        body = [*steps, ast.Return(const(False))]
+        return self._called([*steps, ast.Return(const(False))], around)
+
+    def successors(self, node: s.Node, around: Around) -> ast.expr:
+        """Return code that lists the states to which an action leads."""
+        return self._called(self.searched(node, around.scope), around)
+
+    def _called(self, body: list[ast.stmt], around: Around) -> ast.expr:
         free = sorted(_free(body))
         return call(self.compiler.code(["s", *free], body), around.now.whole, *map(name, free))
 
@@ -195,7 +201,7 @@ class Actions:
             place, shown = name(slot.python), const("a variable of an instance")
             return place if slot.known is Known.YES else call("given", place, shown)
 
-        reader = Reader(_whole(values), parts, barred if search.bars else None)
+        reader = Reader(_whole(values), parts, {each: barred(each) for each in search.bars})
         if search.primes:
             return Around(around.scope, around.now, reader)
         return Around(around.scope, reader, None)
@@ -224,7 +230,7 @@ class Actions:
     def _plain_name(self, node: s.Node, scope: Scope, search: Search) -> Variable | Barred | None:
         if isinstance(node, s.Apply) and not node.arguments and not node.path:
             found = scope.get(node.name)
-            if isinstance(found, Variable) or (search.bars and isinstance(found, Barred)):
+            if isinstance(found, Variable) or (isinstance(found, Barred) and found in search.bars):
                 return found
             if isinstance(found, ByName):
                 return self._plain_name(found.node, found.scope, search)
@@ -244,7 +250,7 @@ class Actions:
                 return self._any([partial(self.branch, item) for item in node.items], here)
             case s.Quantified(universal=False):
                 return self._exists(node, here)
-            case s.Quantified() if self.may_branch(node, around.scope):
+            case s.Quantified() if self.may_branch(node, around.scope, primes):
                 return self._each(node, here)
             case s.If():
                 test = self.compiler.expression(node.test, self._around(here))
@@ -373,39 +379,39 @@ class Actions:
         begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
         return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
 
-    def may_branch(self, node: s.Node, scope: Scope) -> bool:
+    def may_branch(self, node: s.Node, scope: Scope, primes: bool) -> bool:
         """Can `node` be true in more than one way, or give a variable its value?"""
+
+        def some(*parts: s.Node | None) -> bool:
+            return any(self.may_branch(part, scope, primes) for part in parts if part)
+
         match node:
             case s.Junction():
-                return not node.conjunction or any(
-                    self.may_branch(item, scope) for item in node.items
-                )
+                return not node.conjunction or some(*node.items)
             case s.Quantified():
-                return not node.universal or self.may_branch(node.body, scope)
+                names = {name: Value(None) for names, _ in s.bound(node) for name in names}
+                return not node.universal or self.may_branch(node.body, scope.within(names), primes)
             case s.If():
-                return self.may_branch(node.then, scope) or self.may_branch(node.other, scope)
+                return some(node.then, node.other)
             case s.Case():
-                arms = [arm for _, arm in node.arms]
-                return any(self.may_branch(arm, scope) for arm in [*arms, node.other] if arm)
-            case s.Let():
-                return True
-            case s.Lambda():
-                return self.may_branch(node.body, scope)
+                return some(*(arm for _, arm in node.arms), node.other)
             case s.Apply(name="=>"):
-                return self.may_branch(node.arguments[1], scope)
+                return some(node.arguments[1])
             case s.Apply() if node.name in CONDITIONS:
-                return node.name in ("=", "\\in", "UNCHANGED") and self._mentions_next(node, scope)
-            case s.Apply() if (found := scope.get(node.name)) is not None and not node.path:
-                if isinstance(found, ByName):
-                    return self.may_branch(found.node, found.scope)
-                if isinstance(found, Operator) and not self.compiler.is_recursive(found):
-                    body = found.definition.body
-                    return isinstance(body, s.Node) and self.may_branch(body, found.scope)
-                return False
-        return isinstance(node, s.Subscripted | s.Apply)
-
-    def _mentions_next(self, node: s.Node, scope: Scope) -> bool:
-        return bool(self.compiler.traits(node, scope) & ACTION) or not scope.outer
+                unknown = ACTION if primes else STATE
+                return node.name in BINDING and bool(self.compiler.traits(node, scope) & unknown)
+            case s.Apply() if node.name not in s.OPERATORS:
+                found, _ = self.compiler.meaning(node, scope)
+                if isinstance(found, ByName) and not node.arguments:
+                    return self.may_branch(found.node, found.scope, primes)
+                called = self.compiler.resolved(found)
+                if called is None or self.compiler.is_recursive(called):
+                    return False
+                body, inner = self.compiler.inlined(
+                    called, node.arguments, Around(scope, NOW, None)
+                )
+                return self.may_branch(body, inner.scope, primes)
+        return isinstance(node, s.Subscripted | s.Let)
 
     def _choice(self, arms: list[tuple[ast.expr | None, s.Node]], here: Here) -> list[ast.stmt]:
         """IF and CASE: one arm is taken."""
@@ -423,6 +429,10 @@ class Actions:
         return [_assign(mark, number), *self._any(ways, here)]
 
     def _let(self, node: s.Let, here: Here) -> list[ast.stmt]:
+        if node.recursive[1:]:  # they may use each other
+            return self.branch(
+                node.body, here.within(self.compiler.within(node, here.around.scope))
+            )
         steps: list[ast.stmt] = []
         for count, definition in enumerate(node.definitions, 1):
             scope = here.around.scope
@@ -498,30 +508,42 @@ class Actions:
 
     def _applied(self, node: s.Apply, here: Here) -> list[ast.stmt]:
         compiler, scope, primes = self.compiler, here.around.scope, here.search.primes
-        if node.name in ("=", "\\in") and not node.path:
+        if node.name in ("=", "\\in", "\\subseteq") and not node.path:
             variable = self._variable(node.arguments[0], scope, here.search)
             if variable is not None:
                 return self._binding(node, variable, here)
         elif node.name == "UNCHANGED" and primes:
             return self._unchanged(node.arguments[0], here)
-        elif node.name == "=>" and self.may_branch(node.arguments[1], scope):
+        elif node.name == "\\cdot" and primes:
+            return self._composed(node, here)
+        elif node.name == "=>" and self.may_branch(node.arguments[1], scope, primes):
             one = compiler.expression(node.arguments[0], self._around(here))
             arms = [(one, node.arguments[1]), (None, s.Literal(node.place, True))]
             return self._choice(arms, here)
-        elif node.name not in CONDITIONS:
+        elif node.name not in CONDITIONS and node.name not in s.OPERATORS:
             meaning, _ = compiler.meaning(node, scope)
             if isinstance(meaning, ByName) and not node.arguments:
                 return self.branch(meaning.node, here.within(meaning.scope))
             meaning = compiler.resolved(meaning) or meaning
-            if isinstance(meaning, Operator) and meaning.definition.function is None:
-                body = meaning.definition.body
-                if not compiler.is_recursive(meaning) and (
+            if (
+                isinstance(meaning, Operator)
+                and meaning.definition.function is None
+                and not compiler.is_recursive(meaning)
+                and (
                     not primes
                     or compiler.traits(node, scope) & ACTION
-                    or (isinstance(body, s.Node) and self.may_branch(body, meaning.scope))
-                ):
-                    return self._inlined(meaning, node.arguments, here)
+                    or self.may_branch(node, scope, primes)
+                )
+            ):
+                return self._inlined(meaning, node.arguments, here)
         return self._test(node, here)
+
+    def _composed(self, node: s.Apply, here: Here) -> list[ast.stmt]:
+        """`A \\cdot B`: the steps of B from each state to which A leads."""
+        middle, (first, second) = self.compiler.fresh(), node.arguments
+        rest = replace(here, around=Around(here.around.scope, Reader(name(middle)), None))
+        over = self.successors(first, here.around)
+        return self._loop(target(middle), over, self.branch(second, rest), here)
 
     def _inlined(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
         """An operator's body, with arguments that are values computed once."""
@@ -532,11 +554,11 @@ class Actions:
             for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
                 depends = compiler.traits(argument, outside)
                 simple = isinstance(inner.scope.names[parameter.name], Local | Variable)
-                if parameter.arity or simple or depends & ACTION or not depends & (STATE | LOCAL):
+                open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
+                if parameter.arity or simple or depends & open_ or not depends & (STATE | LOCAL):
                     continue
                 own = compiler.fresh()
-                lazy = function([], compiler.plain(argument, now))
-                steps.append(_assign(own, call("Lazy", lazy)))
+                steps.append(_assign(own, compiler.lazy(argument, now)))
                 inner.scope.names[parameter.name] = Local(own, lazy=True)
         return [*steps, *self.branch(body, replace(here, around=inner))]
 
@@ -548,7 +570,7 @@ class Actions:
             and isinstance(
                 found := self.compiler.meaning(node, here.around.scope)[0], Operator | ByName
             )
-            and not (here.search.bars and isinstance(found, Barred))
+            and found not in here.search.bars
         ):
             if isinstance(found, ByName):
                 node, here = found.node, here.within(found.scope)
@@ -569,8 +591,10 @@ class Actions:
         return self._bound(variable, now, None, here)
 
     def _binding(self, node: s.Apply, variable: Variable | Barred, here: Here) -> list[ast.stmt]:
-        """`x' = e` or `x' \\in S`"""
+        """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
         now, given_ = self._around(here), node.arguments[1]
+        if node.name == "\\subseteq":
+            given_ = s.Apply(node.place, "SUBSET", [given_])
         if node.name == "=":
             value = self.compiler.mark(self.compiler.plain(given_, now), node.place)
             return self._bound(variable, value, None, here)
@@ -596,7 +620,7 @@ class Actions:
             choices: ast.expr = tuple_([value])
         else:
             assert over is not None
-            test = ast.Compare(name(former), [ast.In()], [over])
+            test = call("member", name(former), over)
             choices = self.compiler.ordered(over)
         if known is Known.YES:
             return [ast.If(test, here.follows(), [])]
@@ -606,6 +630,8 @@ class Actions:
         return self._loop(target(place), either, here.then(bound), here)
 
 
+BINDING = ("=", "\\in", "\\subseteq", "UNCHANGED", "\\cdot")
+"""The operators that may give a variable its value."""
 CONDITIONS = frozenset(
     [
         "=",
@@ -620,11 +646,10 @@ CONDITIONS = frozenset(
         "=<",
         ">=",
         "\\subseteq",
+        "\\cdot",
         "ENABLED",
         "UNCHANGED",
-        "[]",
-        "<>",
-        "~>",
+        *s.TEMPORAL,
         "'",
     ]
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 from comitia.check import (
@@ -18,16 +19,18 @@ from comitia.check import (
 )
 from comitia.check.ends import DEADLOCK
 from comitia.check.packing import BITS, Learning, Unlearnt
-from comitia.tla.errors import SpecError
-from comitia.tla.packed import FAILS, Packed, Questions
+from comitia.tla.errors import BeyondLimit, SpecError
+from comitia.tla.packed import Packed, Questions
 from comitia.tla.runs import Claims, Graph, Test, refuted
 from comitia.tla.spec import Spec, State
 from comitia.tla.standard import Running, as_json
 from comitia.tla.symmetry import representative
-from comitia.tla.values import EvalError, Function, show, true
+from comitia.tla.values import FAILS, EvalError, Function, show, true
 
-ERROR = "no error"
-"""The property that is broken where an expression has no value."""
+ERROR = "Error"
+"""The property that is broken where an expression in a step has no value."""
+LIMIT = "a limit of the checker"
+"""It ends a search as a violation does, but the result is "cut": nothing is known to be broken."""
 STILL = "nothing changes"
 BEGINS = "initial state"
 
@@ -90,6 +93,13 @@ class SpecSpace(SystemSpace):
 
     def __init__(self, spec: Spec) -> None:
         self.spec, config = spec, spec.config
+        if not spec.behaviour.steps:
+            raise SpecError(
+                f"{config.specification} has no part [][Next]_vars, so no step would be checked"
+                if config.specification
+                else "the configuration has INIT and no NEXT, so no step would be checked",
+                spec.module.place,
+            )
         first = spec.first()
         if not first:
             raise SpecError("no state fulfils the initial predicate", spec.module.place)
@@ -130,12 +140,12 @@ class SpecSpace(SystemSpace):
         """The steps by the names of their actions, for a story."""
         return [(step.label, after) for step, after in self.spec.named_after(state)]
 
-    def _why(self, error: BaseException) -> str:
-        """Return why an expression has no value, with the place."""
+    def _why(self, name: str, error: BaseException) -> tuple[str, str]:
+        """Return what is broken if an expression of the property `name` has no value, and why."""
         try:
             self.spec.explain(error)
         except SpecError as explained:
-            return str(explained)
+            return LIMIT if isinstance(explained, BeyondLimit) else name, str(explained)
 
     def _counts(self, state: Packed, before: Packed | None = None) -> bool:
         """Do the constraints keep this state?  If not, the invariants are asked of it here."""
@@ -144,7 +154,7 @@ class SpecSpace(SystemSpace):
                 before is None or all(test(before, state) for test in self._between)
             )
         except FAILS as error:
-            raise Guilty("constraint", self._why(error), state) from error
+            raise Guilty(*self._why("constraint", error), state) from error
         if not kept:
             self.excluded += 1
             try:
@@ -156,7 +166,13 @@ class SpecSpace(SystemSpace):
     def initial(self) -> list[Packed]:
         self.excluded = 0
         first = [self.pack(state) for state in self._first]
+        for claim in self.claims.claims:
+            for test, state in product(claim.initial, first):
+                if not test(state):
+                    raise Guilty(claim.name, "it is false at the beginning", state)
         found = [state for state in first if not self._bounded or self._counts(state)]
+        if not found:
+            raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
         return self._standing_for(found)
 
     def _standing_for(self, states: list[Packed]) -> list[Packed]:
@@ -176,8 +192,8 @@ class SpecSpace(SystemSpace):
         except FAILS as error:
             if not Learning.allowed:
                 raise Unlearnt from error  # the parent process meets it again
-            why = f"{self._why(error)}, in a step from the last state"
-            raise Violation(ERROR, why) from error
+            name, why = self._why(ERROR, error)
+            raise Violation(name, f"{why}, in a step from the last state") from error
         if not found and not self._ends:
             reason = "no step is possible; if a run may end so, configure CHECK_DEADLOCK FALSE"
             raise Violation(DEADLOCK, reason)
@@ -196,7 +212,7 @@ class SpecSpace(SystemSpace):
         try:
             return test(state, after)
         except FAILS as error:
-            raise Guilty(name, self._why(error), after) from error
+            raise Guilty(*self._why(name, error), after) from error
 
     def inspect(self, state: Packed) -> None:
         for name, holds in self._invariants:
@@ -204,14 +220,20 @@ class SpecSpace(SystemSpace):
                 if holds(state):
                     continue
             except FAILS as error:
-                raise Violation(name, self._why(error)) from error
+                raise Violation(*self._why(name, error)) from error
             raise Violation(name, "it is false in the last state")
+
+    def grown(self) -> str:
+        return ""  # `cautions` says it in the words of TLA+
 
     def cautions(self) -> list[str]:
         config = self.spec.config
         notes = [note for each in self.spec.algorithms for note in each.notes]
         if not config.invariants and not config.properties:
-            notes.append("no invariant and no property was given: only deadlocks were looked for")
+            sought = "errors and false assertions" if self._ends else "deadlocks"
+            notes.append(f"no invariant and no property was given: only {sought} were looked for")
+        if self.spec.unused:
+            notes.append(f"{self.spec.module.name} has no constant {', '.join(self.spec.unused)}")
         if config.symmetry and not self.symmetric:
             notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
         if config.view and self.asks_of_runs:
@@ -293,21 +315,18 @@ class SpecSearch(ParallelBreadthFirst):
         """Has the search met a state that looks the same?"""
         return self._view is not None and self._seen.setdefault(self._view(state), state) != state
 
+    def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
+        if violation is None or violation.property != LIMIT:
+            return super().report(outcome, violation)
+        report = super().report(Outcome.CUT)
+        report.cut, report.reason = f"{LIMIT}: {violation.reason}", violation.reason
+        return report
+
     def verdict(self) -> Report:
         report = super().verdict()
         if report.outcome != Outcome.HOLDS:
             return report
-        return self._beginnings() or self._runs() or report
-
-    def _beginnings(self) -> Report | None:
-        """Return the report of an initial state that a property forbids."""
-        for claim in self.space.claims.claims:
-            for test in claim.initial:
-                for number, state in enumerate(self.space.initial()):
-                    if not test(state):
-                        wrong = Violation(claim.name, "it is false at the beginning", number)
-                        return self.broken([], wrong)
-        return None
+        return self._runs() or report
 
     def _runs(self) -> Report | None:
         """Return the report of a fair run that breaks a property."""
@@ -337,6 +356,8 @@ class SpecSearch(ParallelBreadthFirst):
         )
         try:
             holds, why = true(spec.run(spec.predicate(name), ())), "it is false after the search"
+        except BeyondLimit:
+            raise
         except (SpecError, EvalError) as error:
             holds, why = False, str(error)
         if not holds and report.outcome == Outcome.HOLDS:
@@ -348,6 +369,19 @@ class SpecSearch(ParallelBreadthFirst):
         return state if self._view is None else self._seen[self._view(state)]
 
 
+def _without_states(spec: Spec) -> Report:
+    """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
+    config, name = spec.config, spec.module.name
+    if config.properties or not (config.invariants or spec.has_assumptions):
+        raise SpecError(f"there is nothing to check: {name} has no variables", spec.module.place)
+    for invariant, holds in spec.invariants.items():
+        if not spec.run(true, spec.run(holds, ())):
+            return Report(Outcome.BROKEN, property=invariant, reason="it is false")
+    lacks = "no SPECIFICATION is configured" if spec.variables else f"{name} has no variables"
+    checked = "assumptions and invariants" if config.invariants else "assumptions"
+    return Report(Outcome.HOLDS, cautions=[f"{lacks}: only the {checked} were checked"])
+
+
 def check(
     spec: Spec,
     limits: Limits | None = None,
@@ -355,9 +389,8 @@ def check(
     jobs: int | None = 1,
 ) -> Report:
     """Explore every state of `spec`, and judge its invariants and properties."""
-    if not spec.variables:
-        note = f"{spec.module.name} has no variables: only its assumptions were checked"
-        return Report(Outcome.HOLDS, cautions=[note])
+    if not spec.variables or not spec.behaviour.initial:
+        return _without_states(spec)
     with spec.running:
         space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.

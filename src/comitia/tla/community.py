@@ -8,6 +8,7 @@ from functools import reduce
 from itertools import combinations, permutations, product
 from typing import Any
 
+from comitia.tla.comparison import same
 from comitia.tla.standard import (
     as_dict,
     bag_sum,
@@ -28,7 +29,6 @@ from comitia.tla.values import (
     no_value,
     ordered,
     plain,
-    same,
     size,
     true,
 )

@@ -105,6 +105,7 @@ class _Reader:
             elif found["word"]:
                 self.words.append((found["word"], place))
         self.at = 0
+        self.seen: set[str] = set()
 
     def peek(self, ahead: int = 0) -> str:
         at = self.at + ahead
@@ -130,11 +131,21 @@ class _Reader:
                 while self.peek() and not self.keyword():
                     getattr(config, LISTS[word]).append(self.take())
             elif word in SINGLE:
-                setattr(config, SINGLE[word], self.take())
+                self.single(config, word)
             else:
                 self.at -= 1
                 raise self.fail("expected INVARIANT, CONSTANT or another keyword")
         return config
+
+    def single(self, config: Config, word: str) -> None:
+        if word in self.seen and self.peek() != getattr(config, SINGLE[word]):
+            raise self.fail(f"expected only one {word}")
+        if word == "CHECK_DEADLOCK" and self.peek() not in ("TRUE", "FALSE"):
+            raise self.fail("expected TRUE or FALSE")
+        if not self.peek() or self.keyword():
+            raise self.fail(f"expected a name after {word}")
+        self.seen.add(word)
+        setattr(config, SINGLE[word], self.take())
 
     def keyword(self) -> bool:
         word, after = self.peek(), self.peek(1)
@@ -142,6 +153,8 @@ class _Reader:
 
     def constant(self, config: Config) -> None:
         name, mark = self.take(), self.take()
+        if mark == "<-" and re.fullmatch(r'TRUE|FALSE|-?[0-9]+|".*', self.peek()):
+            mark = "="
         if mark == "=" and self.peek() == "[":
             self.take()
             module = self.take()

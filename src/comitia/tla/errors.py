@@ -22,3 +22,7 @@ class SpecError(ValueError):
     def __init__(self, text: str, place: Place | None = None) -> None:
         super().__init__(f"{place}: {text}" if place else text)
         self.text, self.place = text, place
+
+
+class BeyondLimit(SpecError):
+    """The specification may be right, but the checker cannot evaluate this part of it."""

@@ -9,9 +9,11 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import pairwise, zip_longest
 from typing import Any
 
+from comitia.tla import comparison, sets
 from comitia.tla import syntax as s
 from comitia.tla import values as v
 from comitia.tla.errors import Place, SpecError
@@ -22,12 +24,14 @@ from comitia.tla.scopes import (
     Meaning,
     Namespace,
     Operator,
+    Passing,
     Scope,
     Unknown,
     Value,
     Variable,
 )
-from comitia.tla.standard import Builtin
+from comitia.tla.standard import PRELUDE, Builtin
+from comitia.tla.strictness import Strictness
 
 FILE = "<TLA+>"
 STATE, ACTION, TEMPORAL, LOCAL, IMPURE = 1, 2, 4, 8, 16
@@ -37,13 +41,9 @@ FIRST = 5
 NEVER = 1 << 30
 FEW = 64
 """Parts of smaller sets are written out at once."""
+MANY = 1 << 16
+"""A function on a larger set computes its values when they are asked for."""
 BUILT_IN = {"BOOLEAN": v.BOOLEAN, "STRING": v.STRING}
-COMPARED = {
-    "\\subseteq": "included",
-    "\\subset": "within",
-    "\\supseteq": "covers",
-    "\\supset": "exceeds",
-}
 
 EVERYTHING = "a checker needs a set here: write \\in"
 ANYTHING = (
@@ -52,15 +52,7 @@ ANYTHING = (
 )
 """Both are errors only where the expression is evaluated: most such definitions are replaced."""
 
-UNFOLDED = (
-    v.EvalError,
-    SpecError,
-    ArithmeticError,
-    LookupError,
-    TypeError,
-    RecursionError,
-    NameError,  # a recursive operator that is being compiled
-)
+UNFOLDED = (*v.FAILS, NameError)  # the last: a recursive operator being compiled
 """Errors by which a constant expression is found to have no value, or none yet."""
 
 
@@ -73,12 +65,15 @@ class Unbound:
     def __hash__(self) -> int:
         raise v.EvalError("a primed variable is read before the action gives it a value")
 
+    def __repr__(self) -> str:
+        return "a primed variable that has no value yet"
+
 
 UNBOUND = Unbound()
 
 
 class Lazy:
-    """A value of LET that is computed when it is first needed."""
+    """An argument, or a value of LET, that is computed when it is first needed."""
 
     __slots__ = ("_make", "_value")
 
@@ -101,14 +96,14 @@ def choose(values: Any, test: Callable[[Any], Any]) -> Any:
 
 def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
     """`[x \\in over |-> rule(x)]`"""
-    if v.is_infinite(over):
+    if type(over) is not frozenset and v.most(v.as_set(over)) > MANY:
         return v.Computed(over, rule)
     return v.function({key: v.plain(rule(key)) for key in v.ordered(over)})
 
 
 def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.Computed:
     """A function whose rule uses the function itself."""
-    found = v.Computed(over, lambda argument: rule(argument))
+    found = v.Computed(v.as_set(over), lambda argument: rule(argument))
     rule = make(found)
     return found
 
@@ -123,55 +118,38 @@ def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
     return call
 
 
-def union(one: Any, other: Any) -> Any:
-    if type(one) is frozenset and type(other) is frozenset:
-        return one | other
-    if v.is_infinite(one) or v.is_infinite(other):
-        name = f"({v.show(one)} \\cup {v.show(other)})"
-        return v.Combined(name, lambda item: item in one or item in other)
-    return _set(one) | _set(other)
+def unpacked(item: Any, count: int) -> Any:
+    """Return a value for the pattern `<<a, b>>`."""
+    if type(item) is not tuple or len(item) != count:
+        raise v.EvalError(f"{v.show(item)} is no tuple of {count} values")
+    return item
 
 
-def intersection(one: Any, other: Any) -> Any:
-    if v.is_infinite(one):
-        one, other = other, one
-    if v.is_infinite(other):
-        return frozenset([item for item in v.elements(one) if item in other])
-    return _set(one) & _set(other)
-
-
-def difference(one: Any, other: Any) -> Any:
-    if v.is_infinite(one):
-        name = f"({v.show(one)} \\ {v.show(other)})"
-        return v.Combined(name, lambda item: item in one and item not in other)
-    if v.is_infinite(other):
-        return frozenset([item for item in v.elements(one) if item not in other])
-    return _set(one) - _set(other)
-
-
-def _set(value: Any) -> frozenset[Any]:
-    return value if type(value) is frozenset else frozenset(v.elements(value))
-
-
-def big_union(sets: Any) -> frozenset[Any]:
-    return frozenset().union(*map(v.elements, v.elements(sets)))
+def tuples(over: Any, count: int) -> Any:
+    """Return the elements of a set for such a pattern."""
+    for item in (found := v.elements(over)):
+        unpacked(item, count)
+    return found
 
 
 RUNTIME = {
     "plain": v.plain,
-    "same": v.same,
+    "held": sets.held,
+    "same": comparison.same,
+    "becomes": comparison.becomes,
+    "member": comparison.member,
+    "subset": comparison.subset,
     "at": v.apply,
     "domain": v.domain,
     "changed": v.changed,
     "function": v.function,
     "Function": v.Function,
-    "included": v.included,
-    "within": lambda a, b: v.included(a, b) and not v.same(a, b),
-    "covers": lambda a, b: v.included(b, a),
-    "exceeds": lambda a, b: v.included(b, a) and not v.same(a, b),
     "ordered": v.ordered,
     "elements": v.elements,
     "no_value": v.no_value,
+    "beyond": v.beyond,
+    "unpacked": unpacked,
+    "tuples": tuples,
     "Subsets": v.Subsets,
     "Functions": v.Functions,
     "Records": v.Records,
@@ -180,10 +158,11 @@ RUNTIME = {
     "mapping": mapping,
     "recursive": recursive,
     "fixed": fixed,
-    "union": union,
-    "intersection": intersection,
-    "difference": difference,
-    "big_union": big_union,
+    "union": sets.union,
+    "intersection": sets.intersection,
+    "difference": sets.difference,
+    "big_union": sets.big_union,
+    "union_of": sets.union_of,
     "Filtered": v.Filtered,
     "true": v.true,
     "TRUE": v.TRUE,
@@ -231,8 +210,8 @@ class Reader:
     """The state, as a tuple."""
     parts: dict[int, ast.expr] | None = None
     """Variables that are found elsewhere: a successor that is not complete yet."""
-    barred: Callable[[Barred], ast.expr] | None = None
-    """Reads a variable of an instance in an ENABLED."""
+    barred: dict[Barred, ast.expr] = field(default_factory=dict)
+    """The variables of an instance, in an ENABLED of that instance."""
 
     def variable(self, variable: Variable) -> ast.expr:
         if self.parts is not None:
@@ -262,7 +241,11 @@ class Compiler:
         self.globals: dict[str, Any] = dict(RUNTIME)
         self.places: list[Place] = []
         self._fresh = 0
-        self._functions: dict[Operator, tuple[str, int]] = {}
+        self._functions: dict[tuple[Operator, tuple[Passing, ...]], str] = {}
+        self._strictness = Strictness(lambda node, scope: self.meaning(node, scope)[0])
+        self._recursive: dict[s.Definition, bool] = {}
+        self._held: set[str] = set()
+        """The variables of the generated code whose values need not be plain."""
         self._traits: dict[Operator, int] = {}
         self._touched: dict[Operator, int] = {}
         self._open: dict[Operator, int] = {}
@@ -275,12 +258,12 @@ class Compiler:
         self._truths: set[str] = set()
         """Operators that are certain to say TRUE or FALSE."""
         self.replaced: dict[Any, Meaning] = {}
-        """Definitions for which the configuration gives others, wherever they are used."""
+        """Definitions for which the configuration gives others, wherever they are used; those of an
+        instance by their names, such as I!Op."""
         self.inner: Callable[[s.Definition, Scope], dict[str, Meaning]] = lambda *_: {}
-        """Makes the meaning of an INSTANCE within a LET."""
+        """Makes the meanings of a definition within a LET, which may be an INSTANCE."""
         self.enabled: Callable[[s.Node, Around], ast.expr] = _no_enabled
-        self.has_barred: Callable[[], bool] = lambda: False
-        """Has an instance variables for which expressions stand?"""
+        self.successors: Callable[[s.Node, Around], ast.expr] = _no_enabled
 
     # Names and places.
 
@@ -300,10 +283,24 @@ class Compiler:
 
     def ordered(self, over: ast.expr) -> ast.expr:
         """Return the elements of a set in their order, once and for all if they are known."""
-        known = self.globals.get(over.id) if isinstance(over, ast.Name) else None
-        if isinstance(known, frozenset | range) and len(known) < FEW:
+        known = self.known(over)
+        if isinstance(known, frozenset | range) and v.size(known) < FEW:
             return self.constant(tuple(v.ordered(known)))
+        if isinstance(over, ast.Call) and getattr(over.func, "id", "") == "elements":
+            over = over.args[0]
         return call("ordered", over)
+
+    def known(self, found: ast.expr) -> Any:
+        """Return the value of a constant that is no literal; None for other code."""
+        is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
+        return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
+
+    def elements(self, over: ast.expr, pattern: s.Pattern) -> ast.expr:
+        """Return what a loop runs through; Python would also run through a function."""
+        if not isinstance(pattern, str):
+            return call("tuples", over, const(len(pattern)))
+        known = self.known(over)
+        return over if v.is_set(known) and not sets.is_large(known) else call("elements", over)
 
     def mark(self, node: ast.expr, place: Place) -> ast.expr:
         """Give `node` the line number that stands for `place`."""
@@ -354,21 +351,22 @@ class Compiler:
                 found = self.traits(node.action, scope) | self.traits(node.subscript, scope)
                 return found | ACTION | (TEMPORAL if node.kind in ("WF", "SF") else 0)
             case s.Let():
-                inner = scope.within({})
-                for definition in node.definitions:
-                    if isinstance(definition.body, s.Instance):
-                        inner.names.update(self.inner(definition, inner))
-                    else:
-                        inner.names[definition.name] = Operator(definition, inner)
-                return self.traits(node.body, inner)
+                return self.traits(node.body, self.within(node, scope))
         found, inner = 0, scope
-        for bound, over in _bound(node):
+        for bound, over in s.bound(node):
             if over is not None:
                 found |= self.traits(over, scope)
             inner = inner.within(dict.fromkeys(bound, Value(None)))
-        for part in _parts(node):
+        for part in s.parts(node):
             found |= self.traits(part, inner)
         return found
+
+    def within(self, node: s.Let, scope: Scope) -> Scope:
+        """Return the scope of the body of a LET, whose definitions are put in by name."""
+        inner = scope.within({})
+        for definition in node.definitions:
+            inner.names.update(self.inner(definition, inner))
+        return inner
 
     def touched(self, node: s.Node, scope: Scope) -> int:
         """Return the same for an action, without the variables that it only leaves unchanged."""
@@ -411,11 +409,13 @@ class Compiler:
             found |= self.traits(argument, scope)
         if node.name == "'":
             return found & ~STATE | (ACTION if found & STATE else 0)
+        if node.name == "\\cdot":
+            return found | STATE | ACTION
         if node.name == "UNCHANGED":
             return found | ACTION
         if node.name == "ENABLED":
             return found & ~ACTION | STATE
-        if node.name in ("[]", "<>", "~>"):
+        if node.name in s.TEMPORAL:
             return found | TEMPORAL
         try:
             meaning, arguments = self.meaning(node, scope)
@@ -456,7 +456,7 @@ class Compiler:
             return 0
         depth = self._open[meaning] = len(self._open)
         outside, self._deepest = self._deepest, NEVER
-        bound = dict.fromkeys(_parameters(meaning.definition), Value(None))
+        bound = dict.fromkeys(s.parameter_names(meaning.definition), Value(None))
         assert isinstance(meaning.definition.body, s.Node)
         try:
             found = self.traits(meaning.definition.body, meaning.scope.within(bound))
@@ -473,9 +473,16 @@ class Compiler:
         return found
 
     def is_recursive(self, operator: Operator) -> bool:
-        """Does the operator use itself?"""
-        body = operator.definition.body
-        return isinstance(body, s.Node) and _mentions(body, operator.definition.name)
+        """Does the operator use itself, directly or through others?"""
+        definition = operator.definition
+        if definition not in self._recursive:
+            found = [definition]
+            for each in found if definition.recursive else ():  # grows while it is read
+                for other in map(operator.scope.get, _names(each.body)):
+                    if isinstance(other, Operator) and other.definition not in found:
+                        found.append(other.definition)
+            self._recursive[definition] = any(definition.name in _names(d.body) for d in found)
+        return self._recursive[definition]
 
     # A value that is computed once belongs to one state.  So an argument or a definition of LET
     # that stands under a prime is put in by name.
@@ -523,7 +530,7 @@ class Compiler:
             scope.names.update({d.name: Operator(d, scope) for d in node.definitions})
             found = self._primed(node.body, scope, under)
             for definition in reversed(node.definitions):
-                own, body = _parameters(definition), definition.body
+                own, body = s.parameter_names(definition), definition.body
                 parts = [bound.over for bound in definition.function or () if bound.over]
                 parts += [body] if isinstance(body, s.Node) else []
                 inner = scope.within(dict.fromkeys(own, Value(None)))
@@ -536,16 +543,16 @@ class Compiler:
         if isinstance(node, s.Apply):
             if under and not node.path:
                 found.add(node.name)
-            if node.name in ("'", "UNCHANGED", "ENABLED"):
+            if node.name in ("'", "UNCHANGED", "ENABLED", "\\cdot"):
                 under = True
             elif node.arguments and node.name not in CORE:
                 with suppress(SpecError):
                     places = self.primes(self.meaning(node, scope)[0], node.arguments, scope)
             # The arguments of an instance follow, and may stand for its variables.
-            places = places.union(range(len(node.arguments), len(_all_parts(node))))
+            places = places.union(range(len(node.arguments), len(s.all_parts(node))))
         under = under or isinstance(node, s.Subscripted)
         changes = node.changes if isinstance(node, s.Except) else ()
-        for at, part in enumerate(_all_parts(node)):
+        for at, part in enumerate(s.all_parts(node)):
             has_own = any(part is value for _, value in changes)
             found |= self._primed(part, scope, under or at in places) - {"@" if has_own else ""}
         return found
@@ -556,18 +563,21 @@ class Compiler:
         """Return what the name of `node` stands for, and the arguments of a parametrized instance
         that stand before its own."""
         names = scope
-        for step, arguments in node.path:
+        for at, (step, arguments) in enumerate(node.path):
             space = names.get(step)
             while isinstance(space, ByName) and isinstance(space.node, s.Apply):
                 space = space.scope.get(space.node.name)
-            if node.name.isdigit() and isinstance(space, Operator | ByName):
-                return _numbered(space, int(node.name), node.place), []
+            if isinstance(space, Operator):
+                steps = [*node.path[at:], (node.name, node.arguments)]
+                return _selected(space, steps, scope, node.place), []
             if not isinstance(space, Namespace):
                 raise SpecError(f"{step} is no instance of a module", node.place)
             names = space.names(arguments, scope)
-        found = names.get(node.name)
-        if self.replaced and found is not None and not node.path:
-            key = found.definition if isinstance(found, Operator) else found
+        found = names.get(node.name) or PRELUDE.get(node.name)
+        if self.replaced and found is not None:
+            key: Any = found.definition if isinstance(found, Operator) else found
+            if node.path:
+                key = "!".join([*(step for step, _ in node.path), node.name])
             found = self.replaced.get(key, found)
         if found is None:
             if node.name in BUILT_IN:
@@ -588,24 +598,13 @@ class Compiler:
     def _folded(self, node: s.Node, around: Around) -> ast.expr | None:
         """Return the value of a constant expression; None where it has none, which is an error only
         if it is asked for."""
-        if isinstance(node, s.Lambda) or (
-            isinstance(node, s.Apply) and self._is_operator(node, around.scope)
-        ):
-            return None
         try:
             body = self.mark(self._expression(node, around), node.place)
+            if isinstance(body, ast.Lambda):
+                return body
             return self.constant(self.globals[self.code((), body)]())
         except UNFOLDED:
             return None
-
-    def _is_operator(self, node: s.Apply, scope: Scope) -> bool:
-        """Is it an operator by itself, to be handed to another?"""
-        if node.arguments:
-            return False
-        meaning = scope.get(node.name)
-        if isinstance(meaning, Operator):
-            return bool(meaning.definition.parameters)
-        return isinstance(meaning, Builtin) and meaning.arity > 0
 
     def truth(self, node: s.Node, around: Around) -> ast.expr:
         """As `expression`; whatever is neither TRUE nor FALSE raises EvalError."""
@@ -636,12 +635,41 @@ class Compiler:
             return ast.IfExp(found, name("TRUE"), name("FALSE"))
         if isinstance(found, ast.Constant):
             return found
-        if isinstance(found, ast.Name) and found.id.startswith("K_"):
-            value = v.plain(self.globals[found.id])
-            return self.constant(value)
-        if isinstance(node, s.SetOf | s.TupleOf | s.Image) or _is_read(found):
+        if (known := self.known(found)) is not None:
+            with suppress(*v.FAILS):  # an error only if the code gets here
+                return self.constant(v.plain(known))
+        if self._is_plain(node, found):
             return found
-        return call("plain", found)
+        return self.mark(call("plain", found), node.place)
+
+    def _is_plain(self, node: s.Node, found: ast.expr) -> bool:
+        """Is it certain that the code for `node` gives a plain value?"""
+        match found:
+            case ast.Name(id=python) if python.startswith(("v_", "p_")):
+                return python not in self._held
+            case ast.Constant() | ast.Subscript() | ast.BinOp() | ast.Call(func=ast.Name(id="at")):
+                return True
+        if isinstance(node, s.RecordOf):
+            return not node.of_sets
+        return isinstance(node, s.SetOf | s.TupleOf | s.Image) or type(self.known(found)) in v.PLAIN
+
+    def held(self, node: s.Node, around: Around) -> tuple[ast.expr, bool]:
+        """Return the value that a name is to hold, and whether it is certain to be plain."""
+        found = self.expression(node, around)
+        if (known := self.known(found)) is not None:
+            with suppress(*v.FAILS):
+                found = self.constant(sets.held(known))
+        if self.is_truth(found):
+            return ast.IfExp(found, name("TRUE"), name("FALSE")), True
+        if self._is_plain(node, found):
+            return found, True
+        if self.known(found) is not None or isinstance(found, ast.Name):
+            return found, False
+        return self.mark(call("held", found), node.place), False
+
+    def lazy(self, node: s.Node, around: Around) -> ast.expr:
+        """Return a function that computes such a value when it is first called."""
+        return _delayed(self.held(node, around)[0])
 
     def _expression(self, node: s.Node, around: Around) -> ast.expr:
         reader: Callable[[Compiler, Any, Around], ast.expr] = READERS[type(node)]
@@ -670,8 +698,12 @@ class Compiler:
 
     def apply(self, node: s.Apply, around: Around) -> ast.expr:
         if not node.path and (core := CORE.get(node.name)) is not None:
+            if not node.arguments:
+                return self.lambda_(_as_lambda(node, s.OPERATORS[node.name]), around)
             return core(self, node, around)
         meaning, _ = self.meaning(node, around.scope)
+        if not node.arguments and (arity := _arity(meaning)):
+            return self.lambda_(_as_lambda(node, arity), around)
         return self.applied(meaning, node.arguments, around, node)
 
     def applied(
@@ -682,15 +714,16 @@ class Compiler:
             case Variable():
                 return around.now.variable(meaning)
             case Value():
-                found = self.constant(meaning.value)
-                return self._called(found, arguments, around) if arguments else found
+                return self.constant(
+                    meaning.value
+                )  # in the place of an operator, for all arguments
             case Local():
                 found = name(meaning.python)
                 if meaning.lazy:
                     found = call(found)
-                return self._called(found, arguments, around) if arguments else found
-            case Barred() if around.now.barred is not None:
-                return around.now.barred(meaning)
+                return self._called(meaning, arguments, around) if arguments else found
+            case Barred() if meaning in around.now.barred:
+                return around.now.barred[meaning]
             case ByName():
                 inner = around.inside(meaning.scope)
                 if not arguments:
@@ -707,8 +740,17 @@ class Compiler:
                 )
         raise SpecError(f"{node.name} is an instance of a module, and no value", node.place)
 
-    def _called(self, found: ast.expr, arguments: list[s.Node], around: Around) -> ast.expr:
-        return call(found, *(self.plain(argument, around) for argument in arguments))
+    def _called(self, meaning: Local, arguments: list[s.Node], around: Around) -> ast.expr:
+        """Apply an operator of LET, or a parameter."""
+        given = []
+        for argument, passing in zip_longest(arguments, meaning.passing or ()):
+            if passing is Passing.LAZY:
+                given.append(self.lazy(argument, around))
+            elif passing is Passing.HELD:
+                given.append(self.held(argument, around)[0])
+            else:
+                given.append(self.plain(argument, around))
+        return call(meaning.python, *given)
 
     def _by_name(
         self, meaning: ByName, arguments: list[s.Node], around: Around, node: s.Apply
@@ -722,6 +764,8 @@ class Compiler:
             }
             return self.expression(handed.body, around.inside(meaning.scope.within(given)))
         if isinstance(handed, s.Apply) and not handed.arguments:
+            if handed.name in CORE and not handed.path:
+                return self.apply(s.Apply(node.place, handed.name, arguments), around)
             target, _ = self.meaning(handed, meaning.scope)
             return self.applied(target, arguments, around, node)
         raise SpecError(f"{node.name} is no operator", node.place)
@@ -730,16 +774,19 @@ class Compiler:
         self, meaning: Builtin, arguments: list[s.Node], around: Around, node: s.Apply
     ) -> ast.expr:
         if len(arguments) != meaning.arity:
-            if not arguments:
-                return self.constant(meaning.call)  # an operator that is handed over
             raise SpecError(f"{node.name} takes {meaning.arity} arguments", node.place)
         found = [self.expression(argument, around) for argument in arguments]
+        if meaning.lazy:
+            found = [function([], each) for each in found]
         if meaning.code and all(map(self.is_number, arguments, found)):
             if meaning.code in ARITHMETIC:
                 return ast.BinOp(found[0], ARITHMETIC[meaning.code], found[1])
             if meaning.code in COMPARISONS:
                 return ast.Compare(found[0], [COMPARISONS[meaning.code]], [found[1]])
-        return call(self.constant(meaning.call), *found)
+        called = self.constant(meaning.call)
+        if meaning.code in COMPARISONS and isinstance(called, ast.Name):
+            self._truths.add(called.id)
+        return call(called, *found)
 
     def is_number(self, node: s.Node, found: ast.expr) -> bool:
         """Is it certain that this is a number?  Else the operator looks."""
@@ -752,7 +799,7 @@ class Compiler:
     ) -> ast.expr:
         definition = meaning.definition
         if not arguments and definition.parameters:
-            return self.handed(meaning)(self, around)
+            return self.handed(meaning, around)
         if len(arguments) != len(definition.parameters):
             raise SpecError(
                 f"{definition.name} takes {len(definition.parameters)} arguments, and is given "
@@ -767,24 +814,49 @@ class Compiler:
                 "define it outside of LET and without primes, and give it primed arguments",
                 node.place,
             )
-        if traits & LOCAL or primes or self._reads_barred(around, traits):
+        by_name = traits & LOCAL or primes or self._reads_barred(around, traits)
+        if by_name or self._hands_over_lazy(meaning, arguments, around.scope):
             return self.expression(*self.inlined(meaning, arguments, around))
-        key, traits = self.function_of(meaning, traits)
         states = []
         if traits & STATE:
             states.append(around.now.whole)
         if traits & ACTION:
             states.append(self._next(around, node).whole)
-        given = [
-            self.handed_over(argument, around) if parameter.arity else self.plain(argument, around)
-            for parameter, argument in zip(definition.parameters, arguments, strict=True)
-        ]
-        return call(key, *states, *given)
+        given, passing = [], []
+        strict = self._strictness.of(meaning)
+        for parameter, argument, needed in zip(
+            definition.parameters, arguments, strict, strict=True
+        ):
+            if parameter.arity:
+                found, is_plain = self.expression(argument, around), True
+            else:
+                found, is_plain = self.held(argument, around)
+            if parameter.arity or needed or _is_at_hand(found):
+                given.append(found)
+                passing.append(Passing.PLAIN if is_plain else Passing.HELD)
+            else:
+                given.append(_delayed(found))
+                passing.append(Passing.LAZY)
+        return call(self.function_of(meaning, traits, tuple(passing)), *states, *given)
+
+    def _hands_over_lazy(self, meaning: Operator, arguments: list[s.Node], scope: Scope) -> bool:
+        """Is one of the arguments an operator that may leave an argument of its own unused?"""
+        for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+            handed = self.resolved(ByName(argument, scope)) if parameter.arity else None
+            if handed is not None and not all(self._strictness.of(handed)):
+                return not self.is_recursive(meaning)
+        return False
+
+    def _parameter(self, parameter: s.Parameter, passing: Passing) -> Local:
+        local = Local(self.fresh(), parameter.arity, lazy=passing is Passing.LAZY)
+        if passing is Passing.HELD:
+            self._held.add(local.python)
+        return local
 
     def _reads_barred(self, around: Around, traits: int) -> bool:
         """Has the code to read variables that no state has?"""
-        then = around.then is not None and around.then.barred is not None
-        return bool(traits & (STATE | ACTION)) and (then or around.now.barred is not None)
+        barred = around.now.barred or (around.then is not None and around.then.barred)
+        return bool(traits & (STATE | ACTION) and barred)
 
     def _next(self, around: Around, node: s.Node) -> Reader:
         if around.then is None:
@@ -805,13 +877,13 @@ class Compiler:
             body = s.FunctionOf(meaning.definition.place, meaning.definition.function, body)
         return body, around.inside(meaning.scope.within(given))
 
-    def function_of(self, meaning: Operator, traits: int) -> tuple[str, int]:
-        """Return the name of the Python function for an operator, and what it depends on."""
-        if meaning not in self._functions:
+    def function_of(self, meaning: Operator, traits: int, passing: tuple[Passing, ...]) -> str:
+        """Return the name of the Python function for an operator that gets its arguments so."""
+        if (meaning, passing) not in self._functions:
             definition = meaning.definition
-            key = self.fresh("O")
-            self._functions[meaning] = key, traits
-            names = {p.name: Local(self.fresh(), p.arity) for p in definition.parameters}
+            key = self._functions[meaning, passing] = self.fresh("O")
+            pairs = zip(definition.parameters, passing, strict=True)
+            names = {p.name: self._parameter(p, how) for p, how in pairs}
             states = ["s"] * bool(traits & STATE) + ["t"] * bool(traits & ACTION)
             around = Around(meaning.scope.within(dict(names)), NOW, THEN)
             assert isinstance(definition.body, s.Node)
@@ -821,13 +893,13 @@ class Compiler:
                 else:
                     body = self.defined(definition, around)
             except SpecError:
-                del self._functions[meaning]
+                del self._functions[meaning, passing]
                 raise
             made = self.code([*states, *(local.python for local in names.values())], body)
             if self.is_truth(body):
                 self._truths.add(key)
             self.globals[key] = self.globals[made]
-        return self._functions[meaning]
+        return self._functions[meaning, passing]
 
     def defined(self, definition: s.Definition, around: Around) -> ast.expr:
         """`f[x \\in S] == e`, where e may use f."""
@@ -841,26 +913,26 @@ class Compiler:
         self, bounds: list[s.Bound], body: s.Node, around: Around, inner: Around
     ) -> tuple[ast.expr, ast.expr]:
         """Return the domain of a function, and a Python function of one argument for its values."""
-        sets: list[ast.expr] = []
+        overs: list[ast.expr] = []
         parameters: list[str | tuple[str, ...]] = []
         names: dict[str, Meaning] = {}
         for bound in bounds:
             assert bound.over is not None
             for pattern in bound.patterns:
-                sets.append(self.expression(bound.over, around))
+                overs.append(self.expression(bound.over, around))
                 parameters.append(self._local(pattern, names))
         value = self.plain(body, inner.inside(inner.scope.within(names)))
         if len(parameters) == 1 and isinstance(parameters[0], str):
-            return sets[0], function([parameters[0]], value)
+            return overs[0], function([parameters[0]], value)
         flat = [p if isinstance(p, str) else self.fresh() for p in parameters]
         for parameter, outer in zip(parameters, flat, strict=True):
             if not isinstance(parameter, str):
-                value = call(function(parameter, value), ast.Starred(name(outer), ast.Load()))
+                value = _spread(parameter, value, outer)
         if len(flat) == 1:
-            return sets[0], function(flat, value)
+            return overs[0], function(flat, value)
         key = self.fresh()
         given = ast.Starred(name(key), ast.Load())
-        return call("Tuples", *sets), function([key], call(function(flat, value), given))
+        return call("Tuples", *overs), function([key], call(function(flat, value), given))
 
     def _local(self, pattern: s.Pattern, names: dict[str, Meaning]) -> str | tuple[str, ...]:
         """Return Python's names for the variables of `pattern`, and note them in `names`."""
@@ -872,32 +944,14 @@ class Compiler:
         names.update({part: Local(local) for part, local in zip(pattern, found, strict=True)})
         return found
 
-    def handed(self, meaning: Operator) -> Callable[[Compiler, Around], ast.expr]:
-        """Return what makes a Python function of an operator that is handed to another."""
-
-        def make(_: Compiler, around: Around) -> ast.expr:
-            parameters = meaning.definition.parameters
-            locals_ = [Local(self.fresh(), p.arity) for p in parameters]
-            names = {p.name: local for p, local in zip(parameters, locals_, strict=True)}
-            body = meaning.definition.body
-            assert isinstance(body, s.Node)
-            inner = around.inside(meaning.scope.within(dict(names)))
-            return function([local.python for local in locals_], self.plain(body, inner))
-
-        return make
-
-    def handed_over(self, node: s.Node, around: Around) -> ast.expr:
-        """An argument that is an operator, as a Python function."""
-        if isinstance(node, s.Lambda):
-            return self.lambda_(node, around)
-        if isinstance(node, s.Apply) and not node.arguments:
-            if (core := CORE_FUNCTIONS.get(node.name)) is not None and not node.path:
-                return name(core)
-            meaning, _ = self.meaning(node, around.scope)
-            while isinstance(meaning, ByName):
-                return self.handed_over(meaning.node, around.inside(meaning.scope))
-            return self.applied(meaning, [], around, node)
-        raise SpecError("expected an operator here", node.place)
+    def handed(self, meaning: Operator, around: Around) -> ast.expr:
+        """Return an operator that is handed to another as a Python function."""
+        definition = meaning.definition
+        assert isinstance(definition.body, s.Node)
+        whole = s.Lambda(definition.place, definition.parameters, definition.body)
+        if self.is_recursive(meaning):  # its body may hand it over again
+            whole = _as_lambda(s.Apply(definition.place, definition.name), len(whole.parameters))
+        return self.lambda_(whole, around.inside(meaning.scope))
 
     def lambda_(self, node: s.Lambda, around: Around) -> ast.expr:
         names = {p.name: Local(self.fresh(), p.arity) for p in node.parameters}
@@ -912,9 +966,9 @@ class Compiler:
         for bound in bounds:
             for pattern in bound.patterns:
                 if bound.over is None:
-                    over = self.mark(call("no_value", const(EVERYTHING)), place)
+                    over = self.mark(call("beyond", const(EVERYTHING)), place)
                 else:
-                    over = self.expression(bound.over, around)
+                    over = self.elements(self.expression(bound.over, around), pattern)
                 local = target(self._local(pattern, names))
                 found.append(ast.comprehension(local, over, [], 0))
         return found, around.inside(around.scope.within(names))
@@ -926,7 +980,7 @@ class Compiler:
 
     def choose(self, node: s.Choose, around: Around) -> ast.expr:
         if node.over is None:
-            return call("no_value", const(ANYTHING))
+            return call("beyond", const(ANYTHING))
         bound = [s.Bound([node.pattern], node.over)]
         over, rule = self.rule(bound, node.body, around, around)
         return call("choose", over, rule)
@@ -940,16 +994,15 @@ class Compiler:
         loop.ifs = [test]
         item = _loaded(loop.target)
         made = call("frozenset", ast.ListComp(item, [loop]))
-        if isinstance(loop.iter, ast.Name) and loop.iter.id.startswith("K_"):
-            whole = self.globals[loop.iter.id]
-            if isinstance(whole, frozenset | range) and len(whole) < FEW:
-                return made
+        whole = self.known(loop.iter)
+        if isinstance(whole, frozenset | range) and v.size(whole) < FEW:
+            return made
         if isinstance(item, ast.Name):
             asks = function([item.id], test)
         else:
             assert isinstance(item, ast.Tuple)
             names, one = [part.id for part in item.elts if isinstance(part, ast.Name)], self.fresh()
-            asks = function([one], call(function(names, test), ast.Starred(name(one), ast.Load())))
+            asks = function([one], _spread(names, test, one))
         over = self.expression(node.over, around)
         return call("Filtered", over, asks, function([], made))
 
@@ -959,8 +1012,9 @@ class Compiler:
 
     def function_like(self, node: s.FunctionOf, around: Around) -> ast.expr:
         over, rule = self.rule(node.bounds, node.body, around, around)
-        keys = self.globals.get(over.id) if isinstance(over, ast.Name) else None
-        if isinstance(keys, frozenset | range) and isinstance(rule, ast.Lambda) and len(keys):
+        keys = self.known(over)
+        is_small = isinstance(keys, frozenset | range) and 0 < v.size(keys) <= MANY
+        if is_small and isinstance(rule, ast.Lambda):
             # The domain is known: no need to look at it each time.
             items, parameter = v.ordered(keys), rule.args.args[0].arg
             loop = ast.comprehension(target(parameter), self.constant(tuple(items)), [], 0)
@@ -1020,6 +1074,8 @@ class Compiler:
     def let(self, node: s.Let, around: Around) -> ast.expr:
         if not node.definitions:
             return self.expression(node.body, around)
+        if node.recursive[1:]:  # they may use each other
+            return self.expression(node.body, around.inside(self.within(node, around.scope)))
         first, rest = node.definitions[0], s.Let(node.place, node.definitions[1:], node.body)
         if isinstance(first.body, s.Instance):
             inner = around.scope.within({})
@@ -1053,26 +1109,31 @@ class Compiler:
         ):
             return None
         own = self.fresh()
-        uses = _mentions(definition.body, definition.name)
         if definition.function is not None:
             made = self.defined(definition, around)
             return Local(own, lazy=True), call("Lazy", function([], made))
         if not definition.parameters:
-            value = self.plain(definition.body, around)
-            return Local(own, lazy=True), call("Lazy", function([], value))
-        names: dict[str, Meaning] = {
-            p.name: Local(self.fresh(), p.arity) for p in definition.parameters
+            return Local(own, lazy=True), self.lazy(definition.body, around)
+        passing = tuple(
+            Passing.PLAIN if parameter.arity else Passing.HELD if needed else Passing.LAZY
+            for parameter, needed in zip(
+                definition.parameters, self._strictness.of(operator), strict=True
+            )
+        )
+        names = {
+            p.name: self._parameter(p, how)
+            for p, how in zip(definition.parameters, passing, strict=True)
         }
-        parameters = [local.python for local in names.values() if isinstance(local, Local)]
-        itself = Local(own, len(parameters))
+        itself = Local(own, len(names), passing=passing)
         scope = around.scope.within({definition.name: itself}).within(names)
-        made = function(parameters, self.plain(definition.body, around.inside(scope)))
-        return itself, call("fixed", function([own], made)) if uses else made
+        body = self.expression(definition.body, around.inside(scope))
+        made = function([local.python for local in names.values()], body)
+        return itself, call("fixed", function([own], made)) if self.is_recursive(operator) else made
 
     def subscripted(self, node: s.Subscripted, around: Around) -> ast.expr:
         if node.kind not in ("[]", "<>"):
             raise SpecError("fairness is no state predicate: name it in PROPERTY", node.place)
-        action = self.expression(node.action, around)
+        action = self.truth(node.action, around)
         still = self.unchanged(node.subscript, around)
         if node.kind == "[]":
             return ast.BoolOp(ast.Or(), [action, still])
@@ -1080,7 +1141,7 @@ class Compiler:
 
     def unchanged(self, node: s.Node, around: Around) -> ast.expr:
         after = Around(around.scope, self._next(around, node), None)
-        return call("same", self.plain(node, around), self.plain(node, after))
+        return ast.Compare(self.plain(node, around), [ast.Eq()], [self.plain(node, after)])
 
     # Operators of the language itself.
 
@@ -1090,13 +1151,34 @@ class Compiler:
 
     def equal(self, node: s.Apply, around: Around) -> ast.expr:
         one, other = (self.expression(argument, around) for argument in node.arguments)
-        found = call("same", one, other)
+        assigns = node.name == "=" and isinstance(one, ast.Subscript) and one.value is THEN.whole
+        found = call("becomes" if assigns else "same", one, other)
         return ast.UnaryOp(ast.Not(), found) if node.name == "#" else found
 
     def member(self, node: s.Apply, around: Around) -> ast.expr:
-        kind: ast.cmpop = ast.In() if node.name == "\\in" else ast.NotIn()
         item, whole = node.arguments
-        return ast.Compare(self.plain(item, around), [kind], [self.expression(whole, around)])
+        found = call("member", self.plain(item, around), self.expression(whole, around))
+        return found if node.name == "\\in" else ast.UnaryOp(ast.Not(), found)
+
+    def connected(self, node: s.Apply, around: Around) -> ast.expr:
+        return self.junction(s.Junction(node.place, node.name == "/\\", node.arguments), around)
+
+    def composed(self, node: s.Apply, around: Around) -> ast.expr:
+        """`A \\cdot B`: B leads to the next state from some state to which A leads."""
+        middle, (first, second) = self.fresh(), node.arguments
+        loop = ast.comprehension(target(middle), self.successors(first, around), [], 0)
+        rest = Around(around.scope, Reader(name(middle)), self._next(around, node))
+        return call("any", ast.GeneratorExp(self.truth(second, rest), [loop]))
+
+    def big_union(self, node: s.Apply, around: Around) -> ast.expr:
+        """The sets in `UNION {S, T}` and `UNION {S(x) : x \\in X}` need not be written out."""
+        match node.arguments[0]:
+            case s.SetOf(items=items):
+                return call("union_of", tuple_([self.expression(item, around) for item in items]))
+            case s.Image() as image:
+                loops, inner = self.loops(image.bounds, around, image.place)
+                return call("union_of", ast.ListComp(self.expression(image.item, inner), loops))
+        return call("big_union", self.expression(node.arguments[0], around))
 
     def negated(self, node: s.Apply, around: Around) -> ast.expr:
         return ast.UnaryOp(ast.Not(), self.truth(node.arguments[0], around))
@@ -1130,11 +1212,24 @@ def _no_enabled(node: s.Node, around: Around) -> ast.expr:
     raise SpecError("ENABLED has no meaning here", node.place)
 
 
-def _is_read(found: ast.expr) -> bool:
-    """Is this the value of a variable, which is plain already?"""
-    return isinstance(found, ast.Subscript) or (
-        isinstance(found, ast.Name) and found.id.startswith(("v_", "p_"))
-    )
+def _is_at_hand(found: ast.expr) -> bool:
+    """Does this code only read a value that is there already?"""
+    return isinstance(found, ast.Name | ast.Constant | ast.Subscript)
+
+
+def _delayed(found: ast.expr) -> ast.expr:
+    """Return a function without arguments that computes `found` once."""
+    match found:
+        case ast.Call(func=ast.Name(id="held"), args=[ast.Call(func=ast.Name() as lazy, args=[])]):
+            if lazy.id.startswith("v_"):  # it is one already
+                return lazy
+    return function([], found) if _is_at_hand(found) else call("Lazy", function([], found))
+
+
+def _spread(names: Sequence[str], body: ast.expr, whole: str) -> ast.expr:
+    """Return `body`, in which `names` are the parts of the tuple `whole`."""
+    parts = call("unpacked", name(whole), const(len(names)))
+    return call(function(names, body), ast.Starred(parts, ast.Load()))
 
 
 def _loaded(node: ast.expr) -> ast.expr:
@@ -1153,96 +1248,46 @@ def _forwarded(node: s.Node, scope: Scope) -> Meaning:
     return ByName(node, scope)
 
 
-def _parameters(definition: s.Definition) -> list[str]:
-    names = [parameter.name for parameter in definition.parameters]
-    for bound in definition.function or ():
-        for pattern in bound.patterns:
-            names += [pattern] if isinstance(pattern, str) else pattern
-    return names
+def _selected(
+    whole: Operator, steps: Sequence[tuple[str, list[s.Node]]], scope: Scope, place: Place
+) -> Operator:
+    """`Inv!2` or `Op(a)!label`: `steps` has the name of the whole, and then those of its parts."""
+    definition, inner = whole.definition, whole.scope
+    for (_, arguments), (step, _) in pairwise(steps):
+        pairs = zip(definition.parameters, arguments, strict=True)
+        inner = inner.within({p.name: ByName(argument, scope) for p, argument in pairs})
+        definition = s.selected(definition, step, place)
+    return Operator(definition, inner)
 
 
-def _bound(node: s.Node) -> list[tuple[list[str], s.Node | None]]:
-    """The names that `node` binds in its body, and the sets they come from."""
-    match node:
-        case s.Quantified() | s.Image() | s.FunctionOf():
-            bounds = node.bounds
-        case s.Choose() | s.Filter():
-            bounds = [s.Bound([node.pattern], node.over)]
-        case s.Lambda():
-            return [([parameter.name for parameter in node.parameters], None)]
-        case _:
-            return []
-    found: list[tuple[list[str], s.Node | None]] = []
-    for bound in bounds:
-        names: list[str] = []
-        for pattern in bound.patterns:
-            names += [pattern] if isinstance(pattern, str) else pattern
-        found.append((names, bound.over))
-    return found
+def _names(node: s.Node | s.Instance) -> set[str]:
+    """Return the names that `node` uses, and that mean what surrounds it."""
+    if isinstance(node, s.Instance):
+        return set()
+    found = {name for part in s.all_parts(node) for name in _names(part)}
+    if isinstance(node, s.Apply) and not node.path:
+        found.add(node.name)
+    own = [name for names, _ in s.bound(node) for name in names]
+    return found.difference(
+        own, [d.name for d in node.definitions] if isinstance(node, s.Let) else ()
+    )
 
 
-def _parts(node: s.Node) -> list[s.Node]:
-    """The expressions directly in `node`, in which the names of `_bound` are bound."""
-    match node:
-        case s.Junction() | s.SetOf() | s.TupleOf():
-            return node.items
-        case s.Quantified() | s.Choose() | s.Filter() | s.FunctionOf() | s.Lambda():
-            return [node.body]
-        case s.Image():
-            return [node.item]
-        case s.FunctionSet():
-            return [node.domain, node.range]
-        case s.RecordOf():
-            return [value for _, value in node.fields]
-        case s.At():
-            return [node.function, *node.arguments]
-        case s.Except():
-            found = [node.function]
-            for path, value in node.changes:
-                found += [*path, value]
-            return found
-        case s.If():
-            return [node.test, node.then, node.other]
-        case s.Case():
-            arms = [part for arm in node.arms for part in arm]
-            return [*arms, node.other] if node.other is not None else arms
-    return []
+def _arity(meaning: Meaning) -> int:
+    """Return how many arguments an operator takes; 0 for one that is a Python function already."""
+    match meaning:
+        case Builtin():
+            return meaning.arity
+        case Local(passing=tuple() as passing):
+            return len(passing)
+    return 0
 
 
-def _all_parts(node: s.Node) -> list[s.Node]:
-    """Every expression directly in `node`, with those in its bounds and definitions."""
-    found = _parts(node) + [over for _, over in _bound(node) if over is not None]
-    match node:
-        case s.Apply():
-            found += node.arguments
-            for _, arguments in node.path:
-                found += arguments
-        case s.Subscripted():
-            found += [node.action, node.subscript]
-        case s.Let():
-            found.append(node.body)
-            found += [d.body for d in node.definitions if isinstance(d.body, s.Node)]
-    return found
-
-
-def _numbered(space: Operator | ByName, number: int, place: Place) -> ByName:
-    """`Inv!2`, the second part of a definition."""
-    body = space.definition.body if isinstance(space, Operator) else space.node
-    parts = body.arguments if isinstance(body, s.Apply) else _parts(body)  # type: ignore[arg-type]
-    if not 0 < number <= len(parts):
-        raise SpecError(f"there is no part {number} here", place)
-    return ByName(parts[number - 1], space.scope)
-
-
-def _mentions(node: s.Node, named: str) -> bool:
-    """Does `node` use the name, and mean what surrounds it?"""
-    if isinstance(node, s.Apply) and node.name == named and not node.path:
-        return True
-    if any(named in names for names, _ in _bound(node)):
-        return any(over is not None and _mentions(over, named) for _, over in _bound(node))
-    if isinstance(node, s.Let) and any(d.name == named for d in node.definitions):
-        return False
-    return any(_mentions(part, named) for part in _all_parts(node))
+def _as_lambda(node: s.Apply, arity: int) -> s.Lambda:
+    """Return an operator that is handed over by its name as `LAMBDA a, b : name(a, b)`."""
+    parameters = [s.Parameter(f"argument {at}", 0) for at in range(arity)]
+    given: list[s.Node] = [s.Apply(node.place, parameter.name) for parameter in parameters]
+    return s.Lambda(node.place, parameters, s.Apply(node.place, node.name, given, node.path))
 
 
 ARITHMETIC: dict[str, ast.operator] = {"+": ast.Add(), "-": ast.Sub(), "*": ast.Mult()}
@@ -1251,9 +1296,9 @@ COMPARISONS: dict[str, ast.cmpop] = {
 }  # fmt: skip
 CORE_FUNCTIONS = {
     "\\cup": "union", "\\cap": "intersection", "\\": "difference", "SUBSET": "Subsets",
-    "UNION": "big_union", "DOMAIN": "domain", **COMPARED,
+    "DOMAIN": "domain", "\\subseteq": "subset",
 }  # fmt: skip
-TRUTHS = frozenset(["all", "any", "same", "true", *COMPARED.values()])
+TRUTHS = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
 """Functions of the generated code that say TRUE or FALSE."""
 CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {
     "'": Compiler.primed,
@@ -1261,15 +1306,17 @@ CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {
     "#": Compiler.equal,
     "\\in": Compiler.member,
     "\\notin": Compiler.member,
+    "/\\": Compiler.connected,
+    "\\/": Compiler.connected,
+    "\\cdot": Compiler.composed,
+    "UNION": Compiler.big_union,
     "~": Compiler.negated,
     "=>": Compiler.implied,
     "<=>": Compiler.equivalent,
     "\\X": Compiler.product,
     "UNCHANGED": Compiler.still,
     "ENABLED": Compiler.is_enabled,
-    "[]": Compiler.temporal,
-    "<>": Compiler.temporal,
-    "~>": Compiler.temporal,
+    **dict.fromkeys(s.TEMPORAL, Compiler.temporal),
     **dict.fromkeys(CORE_FUNCTIONS, Compiler.by_function),
 }
 READERS: dict[type[s.Node], Callable[[Compiler, Any, Around], ast.expr]] = {

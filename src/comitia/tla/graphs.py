@@ -7,6 +7,7 @@ from itertools import combinations, product
 from typing import Any
 
 from comitia.kernel.components import components
+from comitia.tla.comparison import same
 from comitia.tla.standard import (
     table,
 )
@@ -21,7 +22,6 @@ from comitia.tla.values import (
     no_value,
     ordered,
     plain,
-    same,
     size,
     true,
 )

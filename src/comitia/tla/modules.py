@@ -14,7 +14,16 @@ from comitia.tla.community import (
 )
 from comitia.tla.files import CSV, IO_UTILS, JSON, SVG
 from comitia.tla.graphs import GRAPHS, RELATION, UNDIRECTED
-from comitia.tla.standard import BAGS, FINITE_SETS, INTEGERS, SEQUENCES, STANDARD, TLC, table
+from comitia.tla.standard import (
+    BAGS,
+    FINITE_SETS,
+    INTEGERS,
+    NATURALS,
+    SEQUENCES,
+    STANDARD,
+    TLC,
+    table,
+)
 
 FINITE = INTEGERS | FINITE_SETS | FUNCTIONS | FINITE_SETS_EXT
 MODULES = STANDARD | {
@@ -33,6 +42,15 @@ MODULES = STANDARD | {
     "IOUtils": IO_UTILS,
     "SVG": SVG,
 }
+RESERVED = {
+    "Naturals": NATURALS,
+    "Integers": INTEGERS,
+    "Sequences": SEQUENCES,
+    "FiniteSets": FINITE_SETS,
+    "TLC": TLC,
+    "Bags": BAGS,
+}
+"""The names that a specification which extends one of these modules may not define again."""
 EMPTY = frozenset(
     [
         "TLAPS",

@@ -18,10 +18,9 @@ from comitia.tla.expressions import FIRST, IMPURE
 from comitia.tla.scopes import ByName, Operator
 from comitia.tla.spec import Spec
 from comitia.tla.standard import Running
-from comitia.tla.values import EvalError, plain, true
+from comitia.tla.values import plain, true
 
 Packed = int
-FAILS = (EvalError, RecursionError)
 LEAST = 1 << 15
 """A memory keeps this many answers before it considers whether they are worth their place.  Early
 in a search nearly all questions are new, even those that are repeated often later."""

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar
 
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.tokens import Token, tokens
+from comitia.tla.tokens import HEADER, Token, tokens
 
 T = TypeVar("T")
 
@@ -32,7 +32,7 @@ PREFIX = {
     )
 }  # fmt: skip
 INFIX = {
-    "=>": Binding(1, 1), "-+>": Binding(2, 2), "<=>": Binding(2, 2), "~>": Binding(2, 2),
+    "=>": Binding(1, 1), "-+->": Binding(2, 2), "<=>": Binding(2, 2), "~>": Binding(2, 2),
     "/\\": Binding(3, 3, True), "\\/": Binding(3, 3, True), "@@": Binding(6, 6, True),
     ":>": Binding(7, 7), "<:": Binding(7, 7), "\\": Binding(8, 8), "\\cap": Binding(8, 8, True),
     "\\cup": Binding(8, 8, True), "..": Binding(9, 9), "...": Binding(9, 9),
@@ -73,9 +73,15 @@ def parse(text: str, file: str) -> s.Module:
     """Return the module in `text`.  Raises SpecError, with the place and what was expected."""
     parser = Parser(tokens(text, file))
     try:
-        return parser.module()
+        module = parser.module()
     except RecursionError:
         raise SpecError("this expression is nested too deeply", parser.peek().place) from None
+    # Anything may follow a module, so another one is read only if somebody uses it.
+    for header in HEADER.finditer(text):
+        before = text.count("\n", 0, header.start())
+        if before >= parser.peek().place.line:
+            module.appended.setdefault(header[1], "\n" * before + text[header.start() :])
+    return module
 
 
 class Parser:
@@ -86,6 +92,8 @@ class Parser:
         self.columns = [0]
         """The bullets of the lists around here: what stands at such a column or before it ends the
         item."""
+        self.labels: dict[str, s.Definition] = {}
+        """Those that were read since the present definition or label began."""
 
     # Tokens.
 
@@ -160,33 +168,41 @@ class Parser:
         token = self.peek()
         if token.kind == "rule":
             if self.peek(1).text == "MODULE":
-                inner = self.module()
-                module.modules[inner.name] = inner
+                module.units.append(self.module())
             else:
                 self.take()
-        elif self.skip("CONSTANT") or self.skip("CONSTANTS"):
-            module.constants += self.several(self.parameter)
-        elif self.skip("VARIABLE") or self.skip("VARIABLES"):
-            module.variables += self.several(lambda: self.name("a variable's name"))
-        elif self.sees("ASSUME", "ASSUMPTION", "AXIOM"):
+        elif self.sees("CONSTANT", "CONSTANTS", "VARIABLE", "VARIABLES", "RECURSIVE"):
+            module.units += self.declarations()
+        elif self.sees("ASSUME", "ASSUMPTION"):
             self.take()
-            name = self.theorem_name()
-            module.assumptions.append(self.expression())
+            name, says = self.theorem_name(), self.expression()
+            module.units.append(says)
             if name:
-                self.note(module, name, module.assumptions[-1])
-        elif self.sees(*THEOREMS, "USE", "HIDE"):
+                self.note(module, name, says)
+        elif self.sees(*THEOREMS, "AXIOM", "USE", "HIDE"):
             at = self.at
             self.take()
-            if (name := self.theorem_name()) and (says := self.maybe(self.expression)):
-                self.note(module, name, says)
+            if name := self.theorem_name():
+                at, claim = self.at - 1, self.maybe(self.expression)
+                self.note(module, name, claim or s.Apply(token.place, "ASSUME ... PROVE"))
             self.at = at
             self.skip_theorem(token)
-        elif self.skip("RECURSIVE"):
-            self.several(self.parameter)
         elif token.kind == STOP:
             self.fail("expected ==== at the end of the module")
         else:
-            module.definitions.append(self.definition())
+            module.units.append(self.definition())
+
+    def declarations(self) -> list[s.Declaration]:
+        kind = self.take().text.removesuffix("S")
+
+        def declaration() -> s.Declaration:
+            place = self.peek().place
+            if kind == "VARIABLE":
+                return s.Declaration(place, kind, self.name("a variable's name"), 0)
+            found = self.parameter()
+            return s.Declaration(place, kind, found.name, found.arity)
+
+        return self.several(declaration)
 
     def theorem_name(self) -> str:
         """Read `Name ==`, if it is there."""
@@ -197,7 +213,7 @@ class Parser:
 
     def note(self, module: s.Module, name: str, says: s.Node) -> None:
         """A statement with a name can be referred to as a definition can."""
-        module.definitions.append(s.Definition(says.place, name, [], says))
+        module.units.append(s.Definition(says.place, name, [], says, theorem=True))
 
     def skip_theorem(self, begin: Token) -> None:
         """Go to the next unit that begins at the column of this one or before it."""
@@ -272,8 +288,18 @@ class Parser:
             return s.Definition(place, "", [], self.instance(), local)
         name, parameters, function = self.head()
         self.expect("==")
-        body = self.instance() if self.sees("INSTANCE") else self.expression()
-        return s.Definition(place, name, parameters, body, local, function)
+        if self.sees("INSTANCE"):
+            return s.Definition(place, name, parameters, self.instance(), local)
+        body, labels = self.labelled()
+        return s.Definition(place, name, parameters, body, local, function, labels)
+
+    def labelled(self) -> tuple[s.Node, dict[str, s.Definition]]:
+        """Read an expression, and return it with the labels in it."""
+        outer, self.labels = self.labels, {}
+        try:
+            return self.expression(), self.labels
+        finally:
+            self.labels = outer
 
     def instance(self) -> s.Instance:
         place = self.expect("INSTANCE").place
@@ -331,6 +357,9 @@ class Parser:
         token = self.peek()
         if token.kind == "symbol" and token.text in ("/\\", "\\/"):
             return self.junction()
+        if token.kind == "symbol" and self.is_nonfix(token):
+            self.take()
+            return self.suffixes(s.Apply(token.place, token.text, self.arguments()))
         if token.kind in ("symbol", "keyword") and token.text in PREFIX:
             self.take()
             name = "-." if token.text == "-" else token.text
@@ -351,6 +380,11 @@ class Parser:
         self.at -= token.kind != STOP
         self.fail("expected an expression")
         raise AssertionError
+
+    def is_nonfix(self, token: Token) -> bool:
+        """Does an operator stand before its arguments that usually does not, as in `<(a, b)`?"""
+        usual = token.text in INFIX or token.text in POSTFIX
+        return usual and token.text not in PREFIX and self.peek(1).text == "("
 
     def junction(self) -> s.Node:
         """A list whose bullets stand below each other; what is not to their right ends an item."""
@@ -405,7 +439,10 @@ class Parser:
         name, path = token.text, list[tuple[str, list[s.Node]]]()
         arguments = self.arguments()
         if self.skip("::"):
-            return self.expression()
+            body, labels = self.labelled()
+            bound = [s.Parameter(each.name, 0) for each in arguments if isinstance(each, s.Apply)]
+            self.labels[name] = s.Definition(token.place, name, bound, body, labels=labels)
+            return body
         if self.sees("!") and self.peek(1).text == ":":
             self.at += 2  # what a theorem says
         while self.sees("!") and self.peek(1).kind in ("name", "symbol", "number"):
@@ -590,12 +627,13 @@ class Parser:
 
     def let(self, place: Place) -> s.Node:
         definitions: list[s.Definition] = []
+        recursive: list[s.Declaration] = []
         while not self.skip("IN"):
-            if self.skip("RECURSIVE"):
-                self.several(self.parameter)
+            if self.sees("RECURSIVE"):
+                recursive += self.declarations()
             else:
                 definitions.append(self.definition())
-        return s.Let(place, definitions, self.expression())
+        return s.Let(place, definitions, self.expression(), recursive)
 
     def function(self, place: Place) -> s.Node:
         parameters = self.several(self.parameter)
@@ -611,6 +649,8 @@ WORDS: dict[str, Callable[[Parser, Place], s.Node]] = {
     "@": lambda _, place: s.Former(place),
     "\\A": lambda parser, place: parser.quantified(place, True),
     "\\E": lambda parser, place: parser.quantified(place, False),
+    "\\AA": lambda parser, place: s.Apply(place, "\\AA", [parser.function(place)]),
+    "\\EE": lambda parser, place: s.Apply(place, "\\EE", [parser.function(place)]),
     "CHOOSE": Parser.choose,
     "LAMBDA": Parser.function,
     "IF": Parser.conditional,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -30,6 +31,15 @@ class Value:
     value: Any
 
 
+class Passing(Enum):
+    """How the generated code hands an argument to an operator."""
+
+    PLAIN = auto()
+    HELD = auto()
+    """Computed before the call, but a large set or function is not written out."""
+    LAZY = auto()
+
+
 @dataclass(eq=False, slots=True)
 class Local:
     """A variable of the generated Python code: a bound one, or a parameter."""
@@ -38,6 +48,8 @@ class Local:
     arity: int = 0
     lazy: bool = False
     """Is it a function without arguments that computes the value when it is first asked for?"""
+    passing: tuple[Passing, ...] | None = None
+    """For an operator of LET: how it gets each of its arguments."""
 
 
 @dataclass(eq=False, slots=True)
@@ -94,7 +106,7 @@ class Namespace:
             parameter.name: ByName(node, scope)
             for parameter, node in zip(self.definition.parameters, arguments, strict=True)
         }
-        return self.make(self.definition.body, Scope(dict(given), self.scope))
+        return self.make(self.definition.body, self.scope.within(given))
 
 
 Meaning: TypeAlias = Variable | Value | Local | ByName | Operator | Unknown | Namespace | Builtin
@@ -106,6 +118,8 @@ class Scope:
 
     names: dict[str, Meaning] = field(default_factory=dict)
     outer: Scope | None = None
+    barred: tuple[Barred, ...] = ()
+    """Those variables of the instances around it for which expressions stand."""
 
     def get(self, name: str) -> Meaning | None:
         scope: Scope | None = self
@@ -116,7 +130,7 @@ class Scope:
         return None
 
     def within(self, names: Mapping[str, Meaning]) -> Scope:
-        return Scope(dict(names), self)
+        return Scope(dict(names), self, self.barred)
 
 
 class Library:
@@ -125,14 +139,24 @@ class Library:
     def __init__(self, folders: Iterable[Path]) -> None:
         self.folders = list(folders)
         self.known: dict[str, s.Module | None] = {}
+        self._appended: dict[str, tuple[str, str]] = {}
+
+    def add_appended(self, module: s.Module) -> None:
+        """Let others use the modules that follow `module` in its file."""
+        for name, text in module.appended.items():
+            self._appended.setdefault(name, (text, module.place.file))
 
     def load(self, name: str, place: Place | None = None) -> s.Module | None:
         """Return the module, or None for one whose definitions are built in."""
         if name not in self.known:
-            self.known[name] = self._found(name, place)
+            found = self.known[name] = self._found(name, place)
+            if found is not None:
+                self.add_appended(found)
         return self.known[name]
 
     def _found(self, name: str, place: Place | None) -> s.Module | None:
+        if name in self._appended:
+            return read_module(*self._appended[name])
         path = next((p for f in self.folders if (p := f / f"{name}.tla").exists()), None)
         if name in MODULES and (path is None or name in ("Naturals", "Integers", "Sequences")):
             return None
@@ -172,47 +196,66 @@ class Assembly:
         self.barred = 0
         """The number of variables of instances that are expressions."""
         self.scope = Scope()
-        self._extend(root, self.scope, set(), None, {})
+        self._extend(root, self.scope, {}, None, {})
 
     def _extend(
         self,
         module: s.Module,
         shared: Scope,
-        done: set[str],
+        done: dict[str, Scope],
         given: Callable[[str], Meaning] | None,
         inner: Mapping[str, s.Module],
     ) -> None:
         """Put the definitions of `module` into `shared`.
 
-        `given` says what the constants and variables of an instance stand for; None in the root.
+        `done` has the scopes of the modules that are there already.  `given` says what the
+        constants and variables of an instance stand for; None in the root.
         """
         if module.name in done:
             return
-        done.add(module.name)
         inner = {**inner, **module.modules}
         for name in module.extends:
             extended = inner.get(name) or self.library.load(name, module.place)
             if extended is not None:
                 self._extend(extended, shared, done, given, inner)
             else:
-                for operator, meaning in MODULES.get(name, {}).items():
-                    shared.names.setdefault(operator, meaning)  # a definition comes before it
-        for constant in module.constants:
+                for operator, built_in in MODULES.get(name, {}).items():
+                    shared.names.setdefault(operator, built_in)  # a definition comes before it
+
+        def define(name: str, meaning: Meaning, into: Scope) -> None:
+            """Of two imports that are alike the first stays.  An operator that is built in gives
+            way, except in the modules that use it already."""
+            former = shared.names.get(name)
+            if isinstance(former, Builtin) and not isinstance(meaning, Builtin):
+                for earlier in done.values():
+                    earlier.names.setdefault(name, former)
+                del shared.names[name]
+            into.names.setdefault(name, meaning)
+
+        declared = shared if given is None else shared.outer  # an instance does not export them
+        assert declared is not None
+        for constant in module.declared("CONSTANT"):
             if given is not None:
-                shared.names[constant.name] = given(constant.name)
+                define(constant.name, given(constant.name), declared)
             else:
                 self.unknown[constant.name] = constant.arity
-                shared.names.setdefault(constant.name, self._constant(constant.name, module))
-        for variable in module.variables:
+                define(constant.name, self._constant(constant.name, module), declared)
+        for name in (variable.name for variable in module.declared("VARIABLE")):
             if given is not None:
-                shared.names[variable] = self._stands_for(given(variable), variable, module)
-            elif variable not in self.variables:
-                shared.names[variable] = Variable(len(self.variables), variable)
-                self.variables.append(variable)
-        own = Scope({}, shared)
+                found = self._stands_for(given(name), name, module, declared)
+                shared.barred += (found,) if isinstance(found, Barred) else ()
+                define(name, found, declared)
+            elif name not in self.variables:
+                define(name, Variable(len(self.variables), name), declared)
+                self.variables.append(name)
+        own = shared.within({})
         for definition in module.definitions:
-            target = own if definition.local else shared
-            target.names.update(self._meanings(definition, own, inner))
+            for name, meaning in self._meanings(definition, own, inner):
+                if not definition.local:
+                    define(name, meaning, shared)
+                elif isinstance(own.names.get(name), Builtin | None):
+                    own.names[name] = meaning
+        done[module.name] = own
         if given is None:
             self.assumptions += [ByName(node, own) for node in module.assumptions]
         for name, other in self.overrides.get(module.name, {}).items():
@@ -223,8 +266,9 @@ class Assembly:
             else:
                 target.names[name] = Value(other)
 
-    def _stands_for(self, found: Meaning, name: str, module: s.Module) -> Meaning:
-        """Return the meaning of a variable of an instance."""
+    def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
+        """Return the meaning of a variable of an instance.  It remains a variable of its own if
+        the same one stands for it as for one of the `others`."""
         while isinstance(found, ByName) and not isinstance(found, Barred):
             node = found.node
             if not isinstance(node, s.Apply) or node.arguments or node.path:
@@ -233,7 +277,7 @@ class Assembly:
             if not isinstance(other, Variable | ByName):
                 break
             found = other
-        if isinstance(found, Variable | Barred):
+        if isinstance(found, Variable | Barred) and found not in others.names.values():
             return found
         self.barred += 1
         if isinstance(found, ByName):
@@ -274,14 +318,10 @@ class Assembly:
         def given(name: str) -> Meaning:
             if (node := instance.substitutions.get(name)) is not None:
                 return ByName(node, scope)
-            if (found := scope.get(name)) is None:
-                raise SpecError(
-                    f"{name} of module {module.name} has no meaning here: add WITH {name} <- ...",
-                    instance.place,
-                )
-            return found
+            return scope.get(name) or Unknown(name)
 
         # A module within another one also sees what surrounds it.
-        names = Scope(outer=scope if instance.module in inner else None)
-        self._extend(module, names, set(), given, inner)
+        declared = Scope(outer=scope if instance.module in inner else None)
+        names = Scope({}, declared, scope.barred)
+        self._extend(module, names, {}, given, inner)
         return names

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from comitia.tla import syntax as s
 from comitia.tla.actions import Actions
 from comitia.tla.config import Config, read_config
-from comitia.tla.errors import SpecError
-from comitia.tla.expressions import ACTION, NOW, STATE, TEMPORAL, THEN, Around, Compiler
+from comitia.tla.errors import BeyondLimit, SpecError
+from comitia.tla.expressions import ACTION, NOW, TEMPORAL, THEN, Around, Compiler
 from comitia.tla.parser import parse
 from comitia.tla.scopes import (
     Assembly,
@@ -28,16 +28,36 @@ from comitia.tla.scopes import (
     Scope,
     Unknown,
     Value,
+    Variable,
     read,
 )
+from comitia.tla.semantics import Level, Semantics
 from comitia.tla.standard import Running
 from comitia.tla.steps import Named, Step, by_variables
-from comitia.tla.values import EvalError, Function, as_python, plain, true, value_of
+from comitia.tla.values import (
+    FAILS,
+    LIMITS,
+    EvalError,
+    Function,
+    ModelValue,
+    as_python,
+    plain,
+    true,
+    value_of,
+)
 
 if TYPE_CHECKING:
     from comitia.check import Limits, OnProgress, Report
 
 State = tuple[Any, ...]
+OF_STEPS = "to check every step, name [][A]_vars in PROPERTY"
+HINTS = {
+    ("INVARIANT", Level.TEMPORAL): "name it in PROPERTY",
+    ("INVARIANT", Level.ACTION): OF_STEPS,
+    ("PROPERTY", Level.ACTION): OF_STEPS,
+    ("CONSTRAINT", Level.ACTION): "name it in ACTION_CONSTRAINT",
+}
+"""What people mostly mean when they name a formula in the wrong statement."""
 
 
 @dataclass
@@ -59,22 +79,20 @@ class Spec:
         self.folders, self._library = library.folders, library
         if module.algorithm is not None:
             config.properties += sorted({*module.algorithm.properties} - {*config.properties})
+        library.add_appended(module)
+        try:
+            self._semantics = Semantics(module, library)
+        except RecursionError:
+            raise SpecError("an expression is nested too deeply", module.place) from None
         constants = {name: Value(value) for name, value in config.values.items()}
         assembly = Assembly(module, library, constants | config.replaced, config.overrides)
         self.variables, self.scope = assembly.variables, assembly.scope
         self.compiler = Compiler()
         self.compiler.inner = assembly.inner
-        self.compiler.has_barred = lambda: assembly.barred > 0
-        for name in {*config.replaced, *constants} - assembly.unknown.keys():
-            former = self.scope.get(name)
-            if former is None and name in constants:
-                continue  # a model value that only the configuration speaks of
-            if former is None:
-                raise SpecError(f"{name} of the configuration is not defined", module.place)
-            key = former.definition if isinstance(former, Operator) else former
-            self.compiler.replaced[key] = constants.get(name) or ByName(
-                s.Apply(module.place, config.replaced[name]), self.scope
-            )
+        self.unused: list[str] = []
+        """The constants of the configuration that the specification does not know."""
+        for name in sorted({*config.replaced, *constants} - assembly.unknown.keys()):
+            self._replace(name)
         missing = [n for n in assembly.unknown if isinstance(self.scope.get(n), Unknown)]
         if missing:
             raise SpecError(
@@ -87,7 +105,9 @@ class Spec:
         """The values that TLCGet returns."""
         with self.running:
             self._check_assumptions(assembly.assumptions)
+        self.has_assumptions = bool(assembly.assumptions)
         self.behaviour = self._behaviour()
+        self._check_levels()
         self.invariants = {n: self.predicate(n) for n in config.invariants}
         if config.alias:
             self.named(config.alias)
@@ -106,17 +126,66 @@ class Spec:
 
     # Names in the configuration.
 
-    def named(self, name: str) -> ByName:
-        """Return a definition by its name, or what an expression says.  Raises SpecError."""
-        if not re.fullmatch(r"[\w!]+", name):
-            return ByName(_expression(name), self.scope)
+    def _replace(self, name: str) -> None:
+        """Put what the configuration says in the place of a definition."""
+        config, former = self.config, self.scope.get(name.split("!")[0])
+        if former is None and name in config.values:
+            if config.values[name] is not ModelValue(name):  # the way to introduce a model value
+                self.unused.append(name)
+            return
+        if former is None:
+            raise SpecError(f"{name} of the configuration is not defined", self.module.place)
+        if isinstance(former, Variable):
+            raise SpecError(f"{name} is a variable, and no constant", self.module.place)
+        key: Any = former.definition if isinstance(former, Operator) else former
+        if "!" in name:
+            self.compiler.meaning(self._name(name), self.scope)
+            key = name
+        self.compiler.replaced[key] = (
+            Value(config.values[name])
+            if name not in config.replaced
+            else ByName(self._name(config.replaced[name]), self.scope)
+        )
+
+    def _name(self, name: str) -> s.Apply:
+        """Return `Op` or `I!Op` as an expression.  Raises SpecError."""
+        *path, last = name.split("!")
         if self.scope.get(name.split("!")[0]) is None:
             alike = get_close_matches(name, self.scope.names, 3, 0.5)
             hint = f"; it defines {', '.join(alike)}" if alike else ""
             raise SpecError(f"{name} is not defined in {self.module.name}{hint}")
-        path: tuple[tuple[str, list[s.Node]], ...]
-        path = tuple((step, []) for step in name.split("!")[:-1])
-        return ByName(s.Apply(self.module.place, name.split("!")[-1], [], path), self.scope)
+        found = self.scope.get(last) if not path else None
+        place = found.definition.place if isinstance(found, Operator) else self.module.place
+        return s.Apply(place, last, [], tuple((step, []) for step in path))
+
+    def named(self, name: str) -> ByName:
+        """Return a definition by its name, or what an expression says.  Raises SpecError."""
+        if re.fullmatch(r"[\w!]+", name):
+            return ByName(self._name(name), self.scope)
+        node = _expression(name)
+        self._semantics.level(node)
+        return ByName(node, self.scope)
+
+    def _check_levels(self) -> None:
+        """Refuse a formula that speaks of more than its statement in the configuration allows."""
+        config = self.config
+        for statement, names, most in (
+            ("INIT", [config.init], Level.STATE),
+            ("NEXT", [config.next], Level.ACTION),
+            ("INVARIANT", config.invariants, Level.STATE),
+            ("CONSTRAINT", config.constraints, Level.STATE),
+            ("ACTION_CONSTRAINT", config.action_constraints, Level.ACTION),
+            ("VIEW", [config.view], Level.STATE),
+            ("SYMMETRY", config.symmetry, Level.CONSTANT),
+            ("POSTCONDITION", [config.postcondition], Level.CONSTANT),
+            ("PROPERTY", config.properties, Level.TEMPORAL),
+        ):
+            for name in filter(None, names):
+                node = self.named(config.replaced.get(name, name)).node
+                level = self._semantics.level(node)
+                if level > most or (statement, level) == ("PROPERTY", Level.ACTION):
+                    hint = HINTS.get((statement, level), f"it must be {most!s}")
+                    raise SpecError(f"{statement} {name} is {level!s}: {hint}", node.place)
 
     def predicate(self, what: str | ByName) -> Callable[[State], Any]:
         """Return a function of a state."""
@@ -127,7 +196,7 @@ class Spec:
 
     def value(self, name: str) -> Any:
         """Return the value of a definition that speaks of no variable."""
-        return as_python(plain(self.run(lambda: self.predicate(name)(()))))
+        return as_python(self.run(lambda: plain(self.predicate(name)(()))))
 
     def relation(self, what: str | ByName) -> Callable[[State, State], Any]:
         """Return a function of two states: is this a step that the action allows?"""
@@ -139,11 +208,9 @@ class Spec:
 
     def _check_assumptions(self, assumptions: list[ByName]) -> None:
         for assumption in assumptions:
-            if self.compiler.traits(assumption.node, assumption.scope) & (STATE | ACTION):
-                continue
             try:
                 holds = true(self.predicate(assumption)(()))
-            except EvalError as error:
+            except FAILS as error:
                 self.explain(error)
             if not holds:
                 raise SpecError("this assumption is false", assumption.node.place)
@@ -166,6 +233,8 @@ class Spec:
                 config.specification = "Spec"
             elif self.scope.get("Init") is not None and self.scope.get("Next") is not None:
                 config.init, config.next = "Init", "Next"
+        if config.specification and (config.init or config.next):
+            raise SpecError("the configuration has SPECIFICATION, and also INIT or NEXT: keep one")
         if config.specification:
             self.take_apart(self.named(config.specification), found)
         else:
@@ -176,7 +245,11 @@ class Spec:
                     self.module.place, [s.Apply(self.module.place, v) for v in self.variables]
                 )
                 found.steps.append((self.named(config.next), ByName(everything, self.scope)))
-        if self.variables and not found.initial:
+        # The Toolbox writes such a model to evaluate an expression.
+        evaluates = self.module.assumptions and not (
+            config.specification or config.next or config.invariants or config.properties
+        )
+        if self.variables and not found.initial and not evaluates:
             raise SpecError(
                 "nothing says how runs begin: configure SPECIFICATION, or INIT and NEXT",
                 self.module.place,
@@ -235,7 +308,7 @@ class Spec:
         """Return the successors of `state`, one for every way in which the action is true."""
         try:
             return [after for _, steps in self.parts for after in steps(state)]
-        except (EvalError, RecursionError) as error:
+        except FAILS as error:
             self.explain(error)
 
     @cached_property
@@ -325,13 +398,22 @@ class Spec:
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         try:
             return function(*arguments)
-        except (EvalError, RecursionError) as error:
+        except FAILS as error:
             self.explain(error)
 
     def explain(self, error: BaseException) -> NoReturn:
         """Raise SpecError with the place at which `error` was raised."""
-        text = "too deep a recursion" if isinstance(error, RecursionError) else str(error)
-        raise SpecError(text, self.compiler.place_of(error)) from error
+        if isinstance(error, SpecError):
+            raise error
+        place, text = self.compiler.place_of(error), str(error)
+        if isinstance(error, LIMITS):
+            text = "too deep a recursion" if isinstance(error, RecursionError) else text
+            raise BeyondLimit(text or "there is not memory enough", place) from error
+        if not isinstance(error, EvalError):
+            if place is None:  # no operator has raised it
+                raise error
+            text = f"an operator here cannot take its arguments ({error!r})"
+        raise SpecError(text, place) from error
 
 
 def _expression(text: str) -> s.Node:

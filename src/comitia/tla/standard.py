@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import random
 import time
 from collections.abc import Callable, Mapping
@@ -10,25 +11,28 @@ from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
+from comitia.tla.comparison import same, subset
 from comitia.tla.values import (
     INT,
+    MISUSE,
     NAT,
     TRUE,
     EvalError,
     Function,
     Infinite,
+    LimitError,
     ModelValue,
     Sequences,
     Truth,
+    as_set,
+    beyond,
     domain,
     elements,
     function,
     is_infinite,
-    is_set,
     no_value,
     ordered,
     plain,
-    same,
     show,
     size,
     true,
@@ -44,6 +48,8 @@ class Builtin:
     code: str = ""
     pure: bool = True
     """Does it say the same whenever it is asked?"""
+    lazy: bool = False
+    """Does it get its arguments as functions that compute them?"""
 
 
 def is_finite(values: Any) -> bool:
@@ -53,8 +59,9 @@ def is_finite(values: Any) -> bool:
     if isinstance(values, Sequences):
         return is_finite(values.of) and size(values.of) == 0
     if is_infinite(values):
-        raise EvalError(f"a checker cannot tell whether {show(values)} is finite")
-    return is_set(values)
+        beyond(f"Comitia cannot tell whether {show(values)} is finite")
+    as_set(values)
+    return True
 
 
 def number(value: Any) -> int:
@@ -70,6 +77,11 @@ def sequence(value: Any) -> tuple[Any, ...]:
     return value
 
 
+def sliceable(value: Any) -> Any:
+    """Return a sequence or a string: TLC can cut a string, but has no value for one character."""
+    return value if type(value) is str else sequence(value)
+
+
 def power(base: Any, exponent: Any) -> int:
     if number(exponent) < 0:
         raise EvalError(f"{base} ^ {exponent} is no whole number")
@@ -77,32 +89,34 @@ def power(base: Any, exponent: Any) -> int:
 
 
 def divided(one: Any, other: Any) -> int:
-    return number(one) // number(other) if other else no_value(f"{one} is divided by 0")
+    return number(one) // number(other) if number(other) else no_value(f"{one} is divided by 0")
 
 
 def remainder(one: Any, other: Any) -> int:
-    return number(one) % number(other) if other > 0 else no_value(f"{one} % {other}: not above 0")
+    return (
+        number(one) % int(other) if number(other) > 0 else no_value(f"{one} % {other}: not above 0")
+    )
 
 
 def head(items: Any) -> Any:
-    return sequence(items)[0] if items else no_value("Head of an empty sequence")
+    return sequence(items)[0] if plain(items) != () else no_value("Head of an empty sequence")
 
 
 def tail(items: Any) -> Any:
-    return sequence(items)[1:] if items else no_value("Tail of an empty sequence")
+    return sliceable(items)[1:] if length(items) else no_value("Tail of an empty sequence")
 
 
 def part(items: Any, first: Any, last: Any) -> Any:
-    items = sequence(items)
-    if first > last:
-        return ()
+    items = sliceable(items)
+    if number(first) > number(last):
+        return items[:0]
     if first < 1 or last > len(items):
         raise EvalError(f"SubSeq({show(items)}, {first}, {last}) is outside of the sequence")
     return items[first - 1 : last]
 
 
 def length(items: Any) -> int:
-    return len(items) if type(items) is str else len(sequence(items))
+    return len(items if type(items) is tuple else sliceable(items))
 
 
 def joined(one: Any, other: Any) -> Any:
@@ -127,10 +141,24 @@ def values_of(value: Any) -> frozenset[Any]:
     return frozenset(as_dict(value).values())
 
 
-def asserted(holds: Any, text: Any) -> bool:
-    if not true(holds):
-        raise EvalError(f"Assert: {text if type(text) is str else show(text)}")
-    return True
+def asserted(holds: Callable[[], Any], text: Callable[[], Any]) -> bool:
+    return true(holds()) or no_value(f"Assert: {text_of(text())}")
+
+
+def asserted_equal(one: Any, other: Any) -> bool:
+    """`AssertEq(one, other)`"""
+    return same(one, other) or bool(printed(f"{show(one)} is not {show(other)}", False))
+
+
+def fails(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
+    """`AssertError(text, value)`; the text is one of TLC's, so any error counts."""
+    try:
+        plain(value())
+    except LimitError:
+        raise
+    except MISUSE:
+        return True
+    return False
 
 
 def printed(text: Any, value: Any = True) -> Any:
@@ -149,7 +177,7 @@ def orders(values: Any) -> frozenset[Any]:
 def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]:
     found: list[Any] = []
     for item in sequence(items):
-        place = next((i for i, other in enumerate(found) if before(item, other)), len(found))
+        place = next((i for i, other in enumerate(found) if true(before(item, other))), len(found))
         found.insert(place, item)
     return tuple(found)
 
@@ -201,6 +229,8 @@ def got(name: Any) -> Any:
         return now.registers[name]
     if name == "level":
         return now.level
+    if name == "-Dtlc2.tool.impl.Tool.cdot":  # it makes TLC evaluate A \cdot B
+        return "true"
     if name == "config":
         return CONFIGURATION
     if name == "stats":
@@ -280,18 +310,37 @@ def constant(value: Any) -> Callable[[], Any]:
     return lambda: value
 
 
+def unsupported(name: str) -> Callable[..., Any]:
+    return lambda *_: beyond(f"Comitia cannot evaluate {name}")
+
+
+def _of_numbers(rule: Callable[[int, int], Any]) -> Callable[[Any, Any], Any]:
+    def apply(one: Any, other: Any) -> Any:
+        if type(one) is int and type(other) is int:
+            return rule(one, other)
+        return rule(number(one), number(other))
+
+    return apply
+
+
+PRELUDE = table(
+    ("\\subset", lambda a, b: subset(a, b) and not same(a, b), 2),
+    ("\\supseteq", lambda a, b: subset(b, a), 2),
+    ("\\supset", lambda a, b: subset(b, a) and not same(a, b), 2),
+)
+"""TLA+ leaves these symbols to the author.  Until then they have their usual meaning."""
 ANY = Infinite("Any", lambda _: True)
 
 NATURALS = table(
     ("Nat", constant(NAT), 0),
-    ("+", lambda a, b: number(a) + number(b), 2, "+"),
-    ("-", lambda a, b: number(a) - number(b), 2, "-"),
-    ("*", lambda a, b: number(a) * number(b), 2, "*"),
+    ("+", _of_numbers(operator.add), 2, "+"),
+    ("-", _of_numbers(operator.sub), 2, "-"),
+    ("*", _of_numbers(operator.mul), 2, "*"),
     ("^", power, 2),
-    ("<", lambda a, b: number(a) < number(b), 2, "<"),
-    (">", lambda a, b: number(a) > number(b), 2, ">"),
-    ("=<", lambda a, b: number(a) <= number(b), 2, "<="),
-    (">=", lambda a, b: number(a) >= number(b), 2, ">="),
+    ("<", _of_numbers(operator.lt), 2, "<"),
+    (">", _of_numbers(operator.gt), 2, ">"),
+    ("=<", _of_numbers(operator.le), 2, "<="),
+    (">=", _of_numbers(operator.ge), 2, ">="),
     ("\\div", divided, 2),
     ("%", remainder, 2),
     ("..", lambda a, b: range(number(a), number(b) + 1), 2),
@@ -310,7 +359,7 @@ SEQUENCES = table(
     ("SubSeq", part, 3),
     (
         "SelectSeq",
-        lambda items, test: tuple([item for item in sequence(items) if test(item)]),
+        lambda items, test: tuple([item for item in sequence(items) if true(test(item))]),
         2,
     ),
 )
@@ -321,7 +370,7 @@ FINITE_SETS = table(
 TLC = table(
     ("Print", printed, 2, "", False),
     ("PrintT", printed, 1, "", False),
-    ("Assert", asserted, 2),
+    ("Assert", asserted, 2, "", True, True),
     ("JavaTime", lambda: int(time.time()), 0, "", False),
     ("TLCGet", got, 1, "", False),
     ("TLCSet", stored, 2, "", False),
@@ -358,13 +407,21 @@ BAGS = table(
 STANDARD: dict[str, dict[str, Builtin]] = {
     "Naturals": NATURALS,
     "Integers": INTEGERS,
-    "Reals": INTEGERS | table(("Real", constant(INT), 0)),
+    "Reals": INTEGERS
+    | table(
+        ("Real", constant(INT), 0),
+        ("/", unsupported("fractions"), 2),
+        ("Infinity", unsupported("Infinity"), 0),
+    ),
     "Sequences": NATURALS | SEQUENCES,
     "FiniteSets": NATURALS | SEQUENCES | FINITE_SETS,
     "TLC": NATURALS | SEQUENCES | FINITE_SETS | TLC,
     "Bags": NATURALS | BAGS,
     "TLCExt": table(
-        ("AssertEq", lambda a, b: asserted(same(a, b), f"{show(a)} is not {show(b)}"), 2),
+        ("AssertEq", asserted_equal, 2),
+        ("AssertError", fails, 2, "", True, True),
+        ("PickSuccessor", lambda _: True, 1, "", True, True),
+        *((name, unsupported(name), 1) for name in ("TLCDefer", "TLCFP", "TLCEvalDefinition")),
         ("TLCModelValue", lambda text: ModelValue(text), 1),
         ("TLCGetOrDefault", got_or, 2, "", False),
         ("TLCGetAndSet", got_and_set, 4, "", False),
@@ -372,7 +429,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
         ("TLCCache", lambda value, _: plain(value), 2),
         ("CounterExample", counterexample, 0, "", False),
         ("ToTrace", lambda found: function(dict(found["state"])), 1),
-        ("Trace", lambda: no_value("Trace is not supported"), 0, "", False),
+        ("Trace", unsupported("Trace"), 0, "", False),
     ),
     "Randomization": table(
         (
@@ -396,7 +453,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
         ),
         (
             "TestRandomSetOfSubsets",
-            lambda *_: no_value("TestRandomSetOfSubsets is not supported"),
+            unsupported("TestRandomSetOfSubsets"),
             3,
         ),
     ),

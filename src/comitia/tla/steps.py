@@ -147,7 +147,8 @@ class Apart:
                     locals_.append(python)
                     chosen.append((variable, python))
                 own = tuple(locals_[-len(split) :])
-                loops.append((target(own[0] if split is not pattern else own), over))
+                each = over if split is not pattern else self.compiler.elements(over, pattern)
+                loops.append((target(own[0] if split is not pattern else own), each))
         return replace(
             part,
             scope=part.scope.within(names),

@@ -5,7 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
-from comitia.tla.errors import Place
+from comitia.tla.errors import Place, SpecError
+
+TEMPORAL = {"[]": 1, "<>": 1, "~>": 2, "-+->": 2, "\\EE": 1, "\\AA": 1}
+OPERATORS = {
+    **dict.fromkeys(["BOOLEAN", "STRING"], 0),
+    **dict.fromkeys(["'", "~", "DOMAIN", "ENABLED", "SUBSET", "UNCHANGED", "UNION"], 1),
+    **dict.fromkeys(["=", "#", "=>", "<=>", "/\\", "\\/", "\\in", "\\notin", "\\subseteq"], 2),
+    **dict.fromkeys(["\\cup", "\\cap", "\\", "\\X", "\\cdot"], 2),
+    **TEMPORAL,
+}
+"""The operators of the language itself, with how many arguments they take."""
 
 
 @dataclass(slots=True, eq=False)
@@ -181,6 +191,7 @@ class Case(Node):
 class Let(Node):
     definitions: list[Definition]
     body: Node
+    recursive: list[Declaration] = field(default_factory=list)
 
 
 @dataclass(slots=True, eq=False)
@@ -216,6 +227,21 @@ class Definition:
     local: bool = False
     function: list[Bound] | None = None
     """The bounds of a function's definition, whose body may use its own name."""
+    labels: dict[str, Definition] = field(default_factory=dict)
+    """The parts of the body that have a label."""
+    theorem: bool = False
+    recursive: bool = False
+    """Is it declared as RECURSIVE?"""
+
+
+@dataclass(slots=True, eq=False)
+class Declaration:
+    """A name without a body; `kind` is CONSTANT, VARIABLE or RECURSIVE."""
+
+    place: Place
+    kind: str
+    name: str
+    arity: int
 
 
 @dataclass(slots=True, eq=False)
@@ -246,9 +272,112 @@ class Module:
     name: str
     place: Place
     extends: list[str] = field(default_factory=list)
-    constants: list[Parameter] = field(default_factory=list)
-    variables: list[str] = field(default_factory=list)
-    definitions: list[Definition] = field(default_factory=list)
-    assumptions: list[Node] = field(default_factory=list)
-    modules: dict[str, Module] = field(default_factory=dict)
     algorithm: Algorithm | None = None
+    units: list[Unit] = field(default_factory=list)
+    appended: dict[str, str] = field(default_factory=dict)
+    """The text of the modules that follow it in its file, by their names."""
+
+    def declared(self, kind: str) -> list[Declaration]:
+        return [unit for unit in self.units if isinstance(unit, Declaration) and unit.kind == kind]
+
+    @property
+    def definitions(self) -> list[Definition]:
+        return [unit for unit in self.units if isinstance(unit, Definition)]
+
+    @property
+    def assumptions(self) -> list[Node]:
+        return [unit for unit in self.units if isinstance(unit, Node)]
+
+    @property
+    def modules(self) -> dict[str, Module]:
+        return {unit.name: unit for unit in self.units if isinstance(unit, Module)}
+
+
+Unit: TypeAlias = Declaration | Definition | Module | Node
+"""What a module is made of; an expression is an assumption."""
+
+
+def parameter_names(definition: Definition) -> list[str]:
+    """The names that `definition` binds in its body."""
+    names = [parameter.name for parameter in definition.parameters]
+    for each in definition.function or ():
+        for pattern in each.patterns:
+            names += [pattern] if isinstance(pattern, str) else pattern
+    return names
+
+
+def bound(node: Node) -> list[tuple[list[str], Node | None]]:
+    """The names that `node` binds in its body, and the sets they come from."""
+    match node:
+        case Quantified() | Image() | FunctionOf():
+            bounds = node.bounds
+        case Choose() | Filter():
+            bounds = [Bound([node.pattern], node.over)]
+        case Lambda():
+            return [([parameter.name for parameter in node.parameters], None)]
+        case _:
+            return []
+    found: list[tuple[list[str], Node | None]] = []
+    for each in bounds:
+        names: list[str] = []
+        for pattern in each.patterns:
+            names += [pattern] if isinstance(pattern, str) else pattern
+        found.append((names, each.over))
+    return found
+
+
+def parts(node: Node) -> list[Node]:
+    """The expressions directly in `node`, in which the names of `bound` are bound."""
+    match node:
+        case Junction() | SetOf() | TupleOf():
+            return node.items
+        case Quantified() | Choose() | Filter() | FunctionOf() | Lambda():
+            return [node.body]
+        case Image():
+            return [node.item]
+        case FunctionSet():
+            return [node.domain, node.range]
+        case RecordOf():
+            return [value for _, value in node.fields]
+        case At():
+            return [node.function, *node.arguments]
+        case Except():
+            found = [node.function]
+            for path, value in node.changes:
+                found += [*path, value]
+            return found
+        case If():
+            return [node.test, node.then, node.other]
+        case Case():
+            arms = [part for arm in node.arms for part in arm]
+            return [*arms, node.other] if node.other is not None else arms
+    return []
+
+
+def all_parts(node: Node) -> list[Node]:
+    """Every expression directly in `node`, with those in its bounds and definitions."""
+    found = parts(node) + [over for _, over in bound(node) if over is not None]
+    match node:
+        case Apply():
+            found += node.arguments
+            for _, arguments in node.path:
+                found += arguments
+        case Subscripted():
+            found += [node.action, node.subscript]
+        case Let():
+            found.append(node.body)
+            found += [d.body for d in node.definitions if isinstance(d.body, Node)]
+    return found
+
+
+def selected(whole: Definition, step: str, place: Place) -> Definition:
+    """Return a part of a definition, by its label or its number.  Raises SpecError."""
+    if step in whole.labels:
+        return whole.labels[step]
+    body = whole.body
+    found = (
+        body.arguments if isinstance(body, Apply) else parts(body) if isinstance(body, Node) else []
+    )
+    if not step.isdigit() or not 0 < int(step) <= len(found):
+        raise SpecError(f"{whole.name} has no part {step}", place)
+    return Definition(whole.place, f"{whole.name}!{step}", [], found[int(step) - 1])

@@ -30,11 +30,12 @@ SAME = {  # several ways to write one operator
     "⊕": "\\oplus", "⊖": "\\ominus", "⊙": "\\odot", "⊘": "\\oslash", "⊗": "\\otimes",
     "⊓": "\\sqcap", "⊔": "\\sqcup", "⊎": "\\uplus", "⊑": "\\sqsubseteq", "⊒": "\\sqsupseteq",
     "≺": "\\prec", "≻": "\\succ", "≼": "\\preceq", "≽": "\\succeq", "÷": "\\div", "⋅": "\\cdot",
-    "●": "\\bullet", "★": "\\star", "∼": "\\sim", "≃": "\\simeq", "≈": "\\approx", "≅": "\\cong",
+    "⇸": "-+->", "●": "\\bullet", "★": "\\star", "∼": "\\sim", "≃": "\\simeq", "≈": "\\approx",
+    "≅": "\\cong",
 }  # fmt: skip
 
 SYMBOLS = [
-    "-+->", "<=>", "::=", "-+>", "|->", "...", "]_", ">>_", "==", "=<", "=>", "=|", "<=", "<<",
+    "-+->", "<=>", "::=", "|->", "...", "]_", ">>_", "==", "=<", "=>", "=|", "<=", "<<",
     "<-", "<:", "<>", ">>", ">=", "~>", "::", ":=", ":>", "..", "!!", "##", "$$", "%%", "&&",
     "**", "++", "->", "-|", "-.", "--", "//", "/=", "/\\", "\\/", "??", "@@", "^^", "^+", "^*",
     "^#", "||", "|-", "|=", "(+)", "(-)", "(.)", "(/)", "(\\X)", "[]", "=", "<", ">", "~", ":",
@@ -61,6 +62,7 @@ PART = re.compile(
     + ")",
     re.X,
 )
+HEADER = re.compile(r"^[ \t]*-{4,}[ \t]*MODULE\b\s*(\w*)", re.M)
 BASES = {"b": 2, "o": 8, "h": 16}
 ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
 TAB = 8
@@ -89,7 +91,7 @@ def tokens(text: str, file: str) -> list[Token]:
 
 def module_text(text: str) -> int:
     """Return where the first module of a file begins: anything may stand before it."""
-    found = re.search(r"^[ \t]*-{4,}[ \t]*MODULE\b", text, re.M)
+    found = HEADER.search(text)
     return found.start() if found else 0
 
 

@@ -10,17 +10,31 @@ plain.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, lru_cache
-from itertools import combinations, product
+from itertools import combinations, product, repeat
 from typing import Any, ClassVar, NoReturn
 
 MOST = 20_000_000
 """A larger set is not written out."""
+REMEMBERED = 1 << 16
+LISTED = 12
+"""A message does not list the values of a larger function."""
 
 
 class EvalError(ValueError):
     """An expression has no value, as TLC would say; the text says why."""
+
+
+class LimitError(EvalError):
+    """An expression may have a value, but the checker cannot compute it."""
+
+
+MISUSE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+"""What the operators raise when they get values that they cannot take."""
+LIMITS = (LimitError, RecursionError, MemoryError, OverflowError)
+FAILS = (*MISUSE, *LIMITS)
 
 
 class Truth(bytes):
@@ -113,6 +127,11 @@ def function(pairs: Mapping[Any, Any]) -> Any:
     return Function(pairs)
 
 
+Demands = Iterable[tuple[Any, Any]] | None
+"""The parts of a function, each with the set in which it must be for the function to belong to a
+set of functions; None if it has another domain."""
+
+
 class Described:
     """A set that is known by its description."""
 
@@ -123,7 +142,11 @@ class Described:
 
     def each(self) -> Iterable[Any]:
         """Every element, once."""
-        raise EvalError(f"{self!r} is infinite and cannot be enumerated")
+        raise LimitError(f"{self!r} is infinite and cannot be enumerated")
+
+    def most(self) -> float:
+        """Return a number of elements that it does not exceed, without much work."""
+        return math.inf
 
     def size(self) -> int:
         return len(self.plain)
@@ -145,7 +168,7 @@ class Described:
             return repr(self) == repr(other)
         if type(self) is type(other) and self._description() == other._description():
             return True
-        raise EvalError(f"a checker cannot tell whether {self!r} equals {show(other)}")
+        raise LimitError(f"Comitia cannot tell whether {self!r} equals {show(other)}")
 
     def _description(self) -> dict[str, Any]:
         return {name: plain(part) for name, part in vars(self).items()}
@@ -159,8 +182,9 @@ class Infinite(Described):
 
     infinite = True
 
-    def __init__(self, name: str, has: Callable[[Any], bool]) -> None:
-        self.name, self.has = name, has
+    def __init__(self, name: str, has: Callable[[Any], bool], of: type | None = None) -> None:
+        """`of`: the type of the only values that can be compared with its elements."""
+        self.name, self.has, self.of = name, has, of
 
     def __contains__(self, value: Any) -> bool:
         return bool(self.has(value))
@@ -169,9 +193,9 @@ class Infinite(Described):
         return self.name
 
 
-NAT = Infinite("Nat", lambda value: type(value) is int and value >= 0)
-INT = Infinite("Int", lambda value: type(value) is int)
-STRING = Infinite("STRING", lambda value: type(value) is str)
+NAT = Infinite("Nat", lambda value: type(value) is int and value >= 0, int)
+INT = Infinite("Int", lambda value: type(value) is int, int)
+STRING = Infinite("STRING", lambda value: type(value) is str, str)
 BOOLEAN = frozenset((FALSE, TRUE))
 
 
@@ -179,7 +203,7 @@ class Subsets(Described):
     """`SUBSET S`"""
 
     def __init__(self, of: Any) -> None:
-        self.of = of
+        self.of = as_set(of)
         self.infinite = is_infinite(of)
 
     def __contains__(self, value: Any) -> bool:
@@ -187,6 +211,9 @@ class Subsets(Described):
 
     def size(self) -> int:
         return 1 << size(self.of)
+
+    def most(self) -> float:
+        return _power(2, most(self.of))
 
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
@@ -202,19 +229,27 @@ class Functions(Described):
     """`[S -> T]`"""
 
     def __init__(self, domain: Any, range_: Any) -> None:
-        self.domain, self.range = domain, range_
+        self.domain, self.range = as_set(domain), as_set(range_)
         self.infinite = is_infinite(domain) or is_infinite(range_)
 
     def __contains__(self, value: Any) -> bool:
         if not isinstance(value, tuple | Function | Computed):
             return False
-        if domain(value) != plain(self.domain):
+        if plain(domain(value)) != plain(self.domain):
             return False
         values = value if isinstance(value, tuple) else value.values()
         return all(item in self.range for item in values)
 
     def size(self) -> int:
         return int(size(self.range) ** size(self.domain))
+
+    def most(self) -> float:
+        return _power(most(self.range), most(self.domain))
+
+    def demands(self, value: Any) -> Demands:
+        if domain(value) != plain(self.domain):
+            return None
+        return zip(value if type(value) is tuple else value.values(), repeat(self.range))
 
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
@@ -230,7 +265,7 @@ class Records(Described):
     """`[a : S, b : T]`"""
 
     def __init__(self, fields: Mapping[str, Any]) -> None:
-        self.fields = fields
+        self.fields = {name: as_set(kind) for name, kind in fields.items()}
         self.infinite = any(map(is_infinite, fields.values()))
 
     def __contains__(self, value: Any) -> bool:
@@ -241,10 +276,15 @@ class Records(Described):
         )
 
     def size(self) -> int:
-        total = 1
-        for kind in self.fields.values():
-            total *= size(kind)
-        return total
+        return math.prod(map(size, self.fields.values()))
+
+    def most(self) -> float:
+        return math.prod(max(most(kind), 1.0) for kind in self.fields.values())
+
+    def demands(self, value: Any) -> Demands:
+        if type(value) is not Function or value.keys() != self.fields.keys():
+            return None
+        return [(value[name], kind) for name, kind in self.fields.items()]
 
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
@@ -259,7 +299,7 @@ class Tuples(Described):
     """`S \\X T`"""
 
     def __init__(self, *factors: Any) -> None:
-        self.factors = factors
+        self.factors = tuple(map(as_set, factors))
         self.infinite = any(map(is_infinite, factors))
 
     def __contains__(self, value: Any) -> bool:
@@ -270,10 +310,14 @@ class Tuples(Described):
         )
 
     def size(self) -> int:
-        total = 1
-        for kind in self.factors:
-            total *= size(kind)
-        return total
+        return math.prod(map(size, self.factors))
+
+    def most(self) -> float:
+        return math.prod(max(most(kind), 1.0) for kind in self.factors)
+
+    def demands(self, value: Any) -> Demands:
+        fits = type(value) is tuple and len(value) == len(self.factors)
+        return zip(value, self.factors, strict=True) if fits else None
 
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
@@ -289,7 +333,10 @@ class Sequences(Described):
     infinite = True
 
     def __init__(self, of: Any) -> None:
-        self.of = of
+        self.of = as_set(of)
+
+    def demands(self, value: Any) -> Demands:
+        return zip(value, repeat(self.of)) if type(value) is tuple else None
 
     def __contains__(self, value: Any) -> bool:
         return isinstance(value, tuple) and all(item in self.of for item in value)
@@ -304,7 +351,7 @@ class Filtered(Described):
     def __init__(
         self, of: Any, test: Callable[[Any], Any], make: Callable[[], frozenset[Any]]
     ) -> None:
-        self.of, self.test, self.make = of, test, make
+        self.of, self.test, self.make = as_set(of), test, make
         self.infinite = is_infinite(of)
 
     def __contains__(self, value: Any) -> bool:
@@ -319,23 +366,41 @@ class Filtered(Described):
     def each(self) -> Iterable[Any]:
         return self.plain
 
+    def most(self) -> float:
+        return most(self.of)
+
     def __repr__(self) -> str:
         return f"a part of {show(self.of)}"
 
 
-class Combined(Described):
-    """A union, intersection or difference in which an infinite set takes part."""
+class Union(Described):
+    """A union in which a large set takes part."""
 
-    infinite = True
-
-    def __init__(self, name: str, has: Callable[[Any], bool]) -> None:
-        self.name, self.has = name, has
+    def __init__(self, parts: list[Any]) -> None:
+        self.parts = parts
+        self.infinite = any(map(is_infinite, parts))
+        self.found: set[Any] = set()
+        """Elements that were asked for: state after state has the same messages."""
 
     def __contains__(self, value: Any) -> bool:
-        return self.has(value)
+        if value not in self.found:
+            if not any(value in part for part in self.parts):
+                return False
+            if len(self.found) < REMEMBERED:
+                self.found.add(value)
+        return True
+
+    def each(self) -> Iterable[Any]:
+        return frozenset[Any]().union(*map(elements, self.parts))
+
+    def most(self) -> float:
+        return sum(map(most, self.parts))
+
+    def _description(self) -> dict[str, Any]:
+        return {"parts": self.parts}
 
     def __repr__(self) -> str:
-        return self.name
+        return "({})".format(" \\cup ".join(map(show, self.parts)))
 
 
 class Computed:
@@ -361,15 +426,19 @@ class Computed:
         return whole if isinstance(whole, tuple) else whole.values()
 
 
+SETS = (frozenset, range, Described)
+PLAIN = frozenset([frozenset, int, tuple, Function, str, ModelValue, Truth])
+
+
 def plain(value: Any) -> Any:
     """Return `value` as it may be part of a state: written out."""
     kind = type(value)
-    if kind is frozenset or kind is int or kind is tuple or kind is Function or kind is str:
+    if kind in PLAIN:
         return value
     if kind is bool:
         return TRUE if value else FALSE
     if kind is range:
-        return frozenset(value)
+        return frozenset(elements(value))
     if isinstance(value, Described):
         return value if value.infinite else value.plain
     return value.plain if isinstance(value, Computed) else value
@@ -412,7 +481,21 @@ def value_of(value: Any) -> Any:
 
 
 def is_set(value: Any) -> bool:
-    return isinstance(value, frozenset | range | Described)
+    return isinstance(value, SETS)
+
+
+def as_set(value: Any) -> Any:
+    """Return `value`; Python would also search a function or a string.  Raises EvalError."""
+    return value if isinstance(value, SETS) else no_value(f"{show(value)} is no set")
+
+
+def most(value: Any) -> float:
+    """Return a number of elements that a set does not exceed."""
+    return value.most() if isinstance(value, Described) else float(size(value))
+
+
+def _power(base: float, exponent: float) -> float:
+    return float(base**exponent) if base <= 1 or exponent * math.log2(base) < 64 else math.inf
 
 
 def is_infinite(value: Any) -> bool:
@@ -421,19 +504,26 @@ def is_infinite(value: Any) -> bool:
 
 def check_size(count: int, what: Any) -> None:
     if count > MOST:
-        raise EvalError(f"{what!r:.200} has {count:,} elements, too many to enumerate")
+        many = f"{count:,}" if count < 10**18 else f"about 2^{count.bit_length() - 1}"
+        raise LimitError(f"{show(what):.200} has {many} elements, too many to enumerate")
 
 
 def size(value: Any) -> int:
-    if isinstance(value, frozenset | range):
+    if type(value) is frozenset:
         return len(value)
-    if isinstance(value, Described) and not value.infinite:
-        return value.size()
-    return no_value(f"{show(value)} is no finite set")
+    if type(value) is range:
+        return max(value.stop - value.start, 0)
+    if as_set(value).infinite:
+        raise LimitError(f"{show(value)} is infinite and cannot be enumerated")
+    return int(value.size())
 
 
 def no_value(text: str) -> NoReturn:
     raise EvalError(text)
+
+
+def beyond(text: str) -> NoReturn:
+    raise LimitError(text)
 
 
 def included(value: Any, whole: Any) -> bool:
@@ -444,12 +534,18 @@ def included(value: Any, whole: Any) -> bool:
         return True
     if value is NAT and whole is INT:
         return True
+    if type(whole) is Union and type(value) is frozenset and value <= whole.found:
+        return True
     return all(item in whole for item in elements(value))
 
 
 def elements(value: Any) -> Iterable[Any]:
     """Return the elements of a finite set, in any order."""
-    if type(value) is frozenset or type(value) is range:
+    if type(value) is frozenset:
+        return value
+    if type(value) is range:
+        if value.stop - value.start > MOST:
+            check_size(size(value), value)
         return value
     if isinstance(value, Described):
         return value.each() if value.infinite else value.plain
@@ -459,7 +555,7 @@ def elements(value: Any) -> Iterable[Any]:
 def ordered(value: Any) -> list[Any]:
     """Return the elements of a finite set in an order that depends on nothing but the set."""
     if type(value) is range:
-        return list(value)
+        return list(elements(value))
     if type(value) is not frozenset:
         value = elements(value)
     items = list(value)
@@ -497,22 +593,6 @@ def _rank_of_function(value: Function) -> tuple[Any, ...]:
     return 5, len(value), tuple(sorted([(rank(key), rank(item)) for key, item in value.items()]))
 
 
-def same(one: Any, other: Any) -> bool:
-    """`one = other`.  Raises EvalError for values that TLA+ cannot compare, as 1 and "a"."""
-    kind, another = type(one), type(other)
-    if kind is another and kind is not range and (kind is not Computed or one is other):
-        return bool(one == other)
-    if kind is ModelValue or another is ModelValue:
-        return False
-    one, other = plain(one), plain(other)
-    kind, another = type(one), type(other)
-    if kind is another or {kind, another} == {tuple, Function}:
-        return bool(one == other)
-    if isinstance(one, Described) or isinstance(other, Described):
-        return bool(one == other)
-    raise EvalError(f"{show(one)} and {show(other)} cannot be compared")
-
-
 def apply(what: Any, argument: Any) -> Any:
     """`what[argument]`"""
     kind = type(what)
@@ -526,7 +606,8 @@ def apply(what: Any, argument: Any) -> Any:
         return what(argument)
     else:
         raise EvalError(f"{show(what)} is no function, and is applied to {show(argument)}")
-    raise EvalError(f"{show(argument)} is outside the domain of {show(what)}")
+    shown = show(what) if len(what) <= LISTED else f"a function on {show(domain(what))}"
+    raise EvalError(f"{show(argument)} is outside the domain of {shown}")
 
 
 def domain(what: Any) -> Any:
@@ -536,13 +617,22 @@ def domain(what: Any) -> Any:
     if type(what) is Function:
         return frozenset(what)
     if type(what) is Computed:
-        return plain(what.domain)
+        return what.domain
     return no_value(f"{show(what)} is no function")
 
 
 def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
     """`[what EXCEPT !path = new(@)]`; what is outside the domain stays away, as in TLA+."""
-    what, key = plain(what), path[0]
+    key = path[0]
+    if type(what) is Computed:
+        former = what
+
+        def rule(argument: Any) -> Any:
+            if argument != key:
+                return former(argument)
+            return changed(former(key), path[1:], new) if len(path) > 1 else plain(new(former(key)))
+
+        return Computed(what.domain, rule)
     if type(what) is tuple:
         if type(key) is not int or not 0 < key <= len(what):
             return what
@@ -579,6 +669,8 @@ def show(value: Any) -> str:
         return f"{{{', '.join(map(show, ordered(value)))}}}"
     if isinstance(value, range):
         return f"{value.start}..{value.stop - 1}"
+    if isinstance(value, Computed):
+        return f"a function on {show(value.domain)}"
     if isinstance(value, int) and value.bit_length() > 14_000:  # Python refuses so many digits
         return f"{value:#x}".replace("0x", "\\h")
     return repr(value)

@@ -67,7 +67,7 @@ def _written_by_hand(source: Source) -> s.Module | None:
     if source.stored:
         return None
     module = parse(source.text, source.file)
-    own = module.variables and any(each.name == "Next" for each in module.definitions)
+    own = module.declared("VARIABLE") and any(each.name == "Next" for each in module.definitions)
     return module if own else None
 
 

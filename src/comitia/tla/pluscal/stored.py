@@ -35,7 +35,7 @@ def _formulas(translation: str) -> dict[str, Hashable]:
         for each in module.definitions
         if each.name not in ("Terminating", "vars")
     }
-    return found | {"VARIABLES": frozenset(module.variables)}
+    return found | {"VARIABLES": frozenset(each.name for each in module.declared("VARIABLE"))}
 
 
 def _shape(node: Any, known: dict[str, Hashable]) -> Hashable:

@@ -1,0 +1,172 @@
+"""Equality and membership, which TLA+ defines only for some values.
+
+Nobody knows whether 1 equals "1", so a formula that asks has no value.  Values that Python finds
+equal are equal.  Others must *differ*: a model value differs from everything else, and two
+functions or sets differ if some part of them does.  So the work is done only for the answer "no",
+and mostly by looking up the shapes of the two values.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Any, NoReturn
+
+from comitia.tla import values as v
+from comitia.tla.values import EvalError, Function, ModelValue, Truth, plain, show
+
+SCALARS = frozenset([int, str, Truth, ModelValue])
+SHORT = 4
+SHAPES = 1 << 14
+"""The most values whose shapes are remembered."""
+
+
+def same(one: Any, other: Any) -> bool:
+    """`one = other`.  Raises EvalError where TLA+ does not say."""
+    kind = type(one)
+    if kind is type(other) and kind in SCALARS:
+        return one == other  # type: ignore[no-any-return]
+    one, other = plain(one), plain(other)
+    if one == other:
+        return True
+    if not differ(one, other):
+        _undefined(f"{show(one)} and {show(other)} cannot be compared")
+    return False
+
+
+def becomes(one: Any, other: Any) -> bool:
+    """`x' = other` for a step that is known.  Another action may have given x' its value, so the
+    parts of the two need not be comparable."""
+    return bool(one == other) if type(one) is type(other) else same(one, other)
+
+
+def member(item: Any, whole: Any) -> bool:
+    """`item \\in whole`, for a plain item.  Raises EvalError where TLA+ does not say."""
+    if type(whole) is not frozenset:
+        whole = v.as_set(whole)
+    if item in whole:
+        return True
+    if whole and type(item) is not ModelValue and not is_outside(item, whole):
+        _undefined(f"{show(item)} cannot be compared with the elements of {show(whole)}")
+    return False
+
+
+def subset(part: Any, whole: Any) -> bool:
+    """`part \\subseteq whole`.  Raises EvalError where TLA+ does not say."""
+    if v.included(part, v.as_set(whole)):
+        return True
+    if not _exceeds(part, whole):
+        _undefined(f"the elements of {show(part)} and {show(whole)} cannot be compared")
+    return False
+
+
+def must_be_comparable(items: frozenset[Any], whole: frozenset[Any]) -> None:
+    """Raise EvalError unless TLA+ says of each item whether it is in `whole`."""
+    if items and whole and _clash(_shapes[items], _shapes[whole]):
+        for item in v.ordered(items):
+            member(item, whole)
+
+
+def differ(one: Any, other: Any) -> bool:
+    """Does TLA+ say that two plain values are different, which are not equal for Python?"""
+    kind, another = type(one), type(other)
+    if kind is ModelValue or another is ModelValue:
+        return True
+    if kind is not another:
+        return {kind, another} == {tuple, Function} or (v.is_set(one) and v.is_set(other))
+    if kind is tuple:
+        return len(one) != len(other) or any(map(_unequal, one, other))
+    if kind is Function:
+        if one.keys() != other.keys():
+            return True
+        return any(map(_unequal, one.values(), map(other.__getitem__, one)))
+    if kind is frozenset and one and other and _clash(_shapes[one], _shapes[other]):
+        return _exceeds(one, other) or _exceeds(other, one)
+    return True
+
+
+def _unequal(one: Any, other: Any) -> bool:
+    return one != other and differ(one, other)
+
+
+def _exceeds(part: Any, whole: Any) -> bool:
+    """Does TLA+ say of some element of `part` that it is not in `whole`?"""
+    return any(item not in whole and is_outside(item, whole) for item in v.elements(part))
+
+
+def is_outside(item: Any, whole: Any) -> bool:
+    """Does TLA+ say that `item` is not in a set in which Python has not found it?"""
+    kind = type(item)
+    if kind is ModelValue:
+        return True
+    if type(whole) is frozenset:
+        shape: Any = kind if kind in SCALARS else _shapes[item]
+        if not _clash_within(shape, _shapes[whole]):
+            return True
+        return all(differ(item, other) for other in whole)
+    match whole:
+        case range():
+            return kind is int or not whole
+        case v.Infinite():
+            return whole.of is None or kind is whole.of
+        case v.Subsets():
+            return v.is_set(item) and _exceeds(item, whole.of)
+        case v.Filtered():
+            return item in whole.of or is_outside(item, whole.of)
+        case v.Union():
+            return all(is_outside(item, part) for part in whole.parts)
+        case v.Functions() | v.Records() | v.Tuples() | v.Sequences():
+            if kind is not tuple and kind is not Function:
+                return kind is v.Computed
+            pairs = whole.demands(item)
+            return pairs is None or any(i not in s and is_outside(i, s) for i, s in pairs)
+    return True
+
+
+def _undefined(text: str) -> NoReturn:
+    raise EvalError(f"{text}: TLA+ does not say whether values of different kinds are equal")
+
+
+class _Shapes(dict[Any, Any]):
+    """The shapes of values: the type of a scalar, and else the type with the shapes of the parts.
+
+    Those of a function or a short tuple stand with their keys; a long tuple counts as a `list`.
+    """
+
+    def __missing__(self, value: Any) -> Any:
+        kind, of = type(value), self.__getitem__
+        found: Any = kind
+        if kind is frozenset:
+            found = frozenset, frozenset(map(of, value))
+        elif kind is Function or (kind is tuple and len(value) <= SHORT):
+            pairs = value.items() if kind is Function else enumerate(value)
+            found = kind, frozenset([(key, of(item)) for key, item in pairs])
+        elif kind is tuple:
+            found = list, frozenset(map(of, value))
+        if len(self) >= SHAPES:
+            self.clear()
+        self[value] = found
+        return found
+
+
+_shapes = _Shapes()
+
+
+@lru_cache(maxsize=SHAPES)
+def _clash(one: Any, other: Any) -> bool:
+    """May two values of these shapes be such that TLA+ cannot compare them?"""
+    if one is ModelValue or other is ModelValue:
+        return False
+    if type(one) is not tuple or type(other) is not tuple:
+        return one is not other
+    (kind, mine), (another, its) = one, other
+    if kind is not another:
+        return frozenset in (kind, another)  # else they are functions on different domains
+    if kind is frozenset or kind is list:
+        return any(_clash(a, b) for a in mine for b in its)
+    mine, its = dict(mine), dict(its)
+    return mine.keys() == its.keys() and any(_clash(mine[key], its[key]) for key in mine)
+
+
+@lru_cache(maxsize=SHAPES)
+def _clash_within(item: Any, whole: Any) -> bool:
+    return any(_clash(item, other) for other in whole[1])

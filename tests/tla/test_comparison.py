@@ -1,0 +1,112 @@
+"""A comparison that TLA+ leaves undefined is an error, and no other one is."""
+
+from itertools import product
+from random import Random
+
+import pytest
+
+from comitia.tla import Function, ModelValue, SpecError
+from comitia.tla.comparison import member, same
+from comitia.tla.values import TRUE, EvalError
+
+
+@pytest.mark.parametrize(
+    "question",
+    [
+        '1 \\notin {"1", "2"}',
+        '"1" \\notin 1..2',
+        '"a" \\notin Nat',
+        "1 \\notin STRING",
+        "1 \\notin SUBSET {1}",
+        "1 \\notin Seq(Nat)",
+        "Nat # 1",
+        '<<1>> \\notin {<<"a">>}',
+        '[a |-> "x"] \\notin [a : Nat]',
+        '[a |-> 1] # [a |-> "1"]',
+        '{1} # {"1"}',
+        '~({1} \\subseteq {"1"})',
+        '{1} \\cap {"1"} = {}',
+        '{1} \\ {"1"} = {1}',
+        '1..2 \\ {"1"} = {1}',
+    ],
+)
+def test_values_of_different_kinds_cannot_be_compared(value, question):
+    with pytest.raises(SpecError, match="cannot be compared"):
+        value(question)
+
+
+@pytest.mark.parametrize(
+    "question",
+    [
+        "7 \\notin <<7>>",
+        "7 \\notin [k \\in {5} |-> 7]",
+        '"a" \\in "abc"',
+        "\\A i \\in <<1, 2>> : i > 0",
+        "{i : i \\in [a |-> 1]}",
+        "{1} \\subseteq <<1>>",
+        "<<1>> \\in [{1} -> <<1>>]",
+        "<<1>> \\in Seq(<<1>>)",
+        "{1} \\cup <<2>>",
+        "IsFiniteSet(1)",
+    ],
+)
+def test_a_function_or_a_string_is_not_searched_as_a_set(value, question):
+    with pytest.raises(SpecError, match="is no set"):
+        value(question)
+
+
+def test_a_pattern_takes_only_tuples_of_its_length(value):
+    for question in ('\\E <<a, b>> \\in {"ab"} : TRUE', "CHOOSE <<a, b>> \\in {<<1>>} : TRUE"):
+        with pytest.raises(SpecError, match="is no tuple of 2 values"):
+            value(question)
+
+
+@pytest.mark.parametrize(
+    "question",
+    [
+        '[type |-> "a", x |-> 1] # [type |-> "b", x |-> "1"]',
+        '[type |-> "a", x |-> 1] \\notin {[type |-> "b", x |-> "1"], [other |-> 1]}',
+        '<<1>> # <<"a", "b">>',
+        '"none" \\in Nat \\cup {"none"}',
+        '{} # {"a"} /\\ 1 \\notin {}',
+        '{1, "none"} \\ {"none"} = {1}',
+    ],
+)
+def test_a_difference_in_one_part_is_enough(value, question):
+    assert value(question) is True
+
+
+def test_remembered_shapes_give_the_answers_of_the_definition():
+    dice = Random(1)
+
+    def made(depth):
+        if not depth or dice.random() < 0.3:
+            return dice.choice([0, 1, "a", TRUE, ModelValue("m")])
+        parts = [made(depth - 1) for _ in range(dice.choice([1, 1, 2, 5]))]
+        return dice.choice(
+            [tuple(parts), frozenset(parts), Function(zip("ab", parts, strict=False))]
+        )
+
+    def differ(a, b):
+        if a == b or ModelValue in (type(a), type(b)):
+            return a != b
+        if type(a) is not type(b):
+            return {type(a), type(b)} == {tuple, Function}
+        if type(a) is frozenset:
+            return any(all(differ(i, j) for j in y) for x, y in ((a, b), (b, a)) for i in x)
+        if type(a) in (tuple, Function):
+            a, b = (dict(enumerate(x)) if type(x) is tuple else x for x in (a, b))
+            return a.keys() != b.keys() or any(differ(a[key], b[key]) for key in a)
+        return True
+
+    def answer(ask, *values):
+        try:
+            return ask(*values)
+        except EvalError:
+            return None
+
+    for a, b in product([made(2) for _ in range(120)], repeat=2):
+        assert answer(same, a, b) is (True if a == b else False if differ(a, b) else None)
+        if type(b) is frozenset:
+            outside = all(differ(a, item) for item in b)
+            assert answer(member, a, b) is (True if a in b else False if outside else None)
