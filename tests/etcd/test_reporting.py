@@ -13,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from comitia.cli.status import command as status_command
 from comitia.explorer.contents import excerpts
+from comitia.net.host import Host
 from comitia.net.operators.metrics import Metrics
 from comitia.net.operators.remote import call, entry, status_of
 from comitia.net.ports import free_ports
@@ -238,3 +239,23 @@ def test_a_full_quota_is_an_alarm_of_its_service_alone(tmp_path):
         assert found["etcd_server_quota_backend_bytes"] == 1 << 20
         assert found["etcd_mvcc_db_total_size_in_bytes"] > 1_800_000
         assert client.call("Status")["dbSize"] > 1_800_000
+
+
+def test_redis_counts_a_write_that_a_full_disk_refuses_and_has_an_alarm_beyond_maxmemory(
+    stage, client, monkeypatch
+):
+    member = stage.members[1]
+    client.put(b"a")
+    with redis.Redis.from_url(f"redis://{member.config.redis}") as other:
+        with monkeypatch.context() as patched:
+            patched.setattr(Host, "no_writes", "No space left on device")
+            stage.inside(member.host.storage.on_space)
+            with pytest.raises(redis.ResponseError, match="space"):
+                other.set("a", 1)
+        stage.inside(member.host.storage.on_space)
+        assert summary(stage, "redis").totals["failures"] == 1
+        other.set("a", bytes(100_000))
+        assert other.memory_stats()["keys.count"] == 1  # not those of etcd
+        other.config_set("maxmemory", 1000)
+        until(lambda: "OOM" in summary(stage, "redis").alarms)
+        assert summary(stage, "redis").stored["quota_bytes"] == 1000
