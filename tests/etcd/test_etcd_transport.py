@@ -183,6 +183,17 @@ def test_many_large_responses_are_made_as_the_client_reads_them(stage, client, m
     assert (served._expected, served.buffered, served._held) == (0, 0, {})
 
 
+def test_large_requests_do_not_pile_up_behind_their_responses(stage, client, monkeypatch):
+    monkeypatch.setattr(connection, "BACKLOG", 10_000)
+    client.put(b"large", VALUE)
+    lost = {"compare": [{"key": b"large", "version": 9}], "failure": GET["success"]}
+    put = {"request_put": {"key": b"large", "value": VALUE}}
+    streams = [client.start("Txn", **lost, success=[put]) for _ in range(5)]
+    served = only_connection(stage)
+    until(lambda: stage.inside(lambda: served.unread > 4 * len(VALUE) and not served.buffered))
+    assert all(stream.receive()["responses"] for stream in streams)
+
+
 def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypatch):
     monkeypatch.setattr(connection, "BACKLOG", 10_000)
     monkeypatch.setattr("comitia.serve.etcd.grpc.ALL_CONGESTED", 10_000)

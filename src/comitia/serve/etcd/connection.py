@@ -35,6 +35,8 @@ LISTS = 8
 """The number of long lists that are sent to one client at a time."""
 LARGE, BACKLOG = 4 << 10, 8 << 20
 """A call with a `LARGE` response waits while responses of `BACKLOG` bytes are due or unread."""
+GROWTH = 16
+"""It waits only if its response is this much longer than its request, which takes memory too."""
 CLOGGED = 2 << 20
 """A client of HTTP/2 is read until this many bytes wait in the transport, beside the queues."""
 CHECK_S, SOONEST_S = 10.0, 0.02
@@ -177,7 +179,8 @@ class Client(Connection):
     def begin(self, call: Call, request: Values, size: int) -> None:
         """Serve a request of `size` bytes, at once unless backpressure holds it."""
         services = self.services
-        if (response := expected(services.machine.store, call.method.name, request)) > LARGE:
+        response = expected(services.machine.store, call.method.name, request)
+        if response > LARGE + GROWTH * size:
             call.expected = response
             if self._held or self._is_behind():
                 self._held[call] = request, size

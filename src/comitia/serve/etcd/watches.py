@@ -320,10 +320,10 @@ class Watches:
                 self.current.discard(watch)
                 watch.next = max(watch.next, told + 1)
                 self.add(watch)
-            self._wake([*self._waiting_for_any, *(f for fs in self._waiting.values() for f in fs)])
+            self._wake_all()
             return
         if self._waiting or self._waiting_for_any:
-            self._wake_for([key for _, events in changes for key, _, _ in events])
+            self._wake_for(changes)
         if not all(map(_events, changes)):
             self._work_soon()  # frees the compacted records
         if self.current.all or self._telling or self._pass:
@@ -459,10 +459,18 @@ class Watches:
                 if not self._waiting[key]:
                     del self._waiting[key]
 
-    def _wake_for(self, keys: list[bytes]) -> None:
+    def _wake_for(self, changes: Sequence[Change]) -> None:
+        if max(map(len, map(_events, changes))) > 10 * PAGE:  # cheaper than a look at each key
+            self._wake_all()
+            return
+        keys = [key for _, events in changes for key, _, _ in events]
         self._wake([future for key in keys for future in self._waiting.get(key, ())])
-        waiting = self._waiting_for_any.items()
-        self._wake([f for f, prefix in waiting if any(key.startswith(prefix) for key in keys)])
+        waiting = self._waiting_for_any
+        begun = {key[:length] for length in set(map(len, waiting.values())) for key in keys}
+        self._wake([future for future, prefix in waiting.items() if prefix in begun])
+
+    def _wake_all(self) -> None:
+        self._wake([*self._waiting_for_any, *chain.from_iterable(self._waiting.values())])
 
     def _wake(self, futures: list[asyncio.Future[None]]) -> None:
         for future in futures:
