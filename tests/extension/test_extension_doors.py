@@ -218,9 +218,10 @@ class Connection:
             Config(),
         )
         door = SimpleNamespace(
-            backend=self, machine=self.machine, intake=SimpleNamespace(full=False)
+            backend=self, machine=self.machine, intake=SimpleNamespace(full=False, size=0)
         )
         door.host, door.budget, door.strangers = None, Budget(), {}
+        door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         services = Services(door)
         services.who, services.touch = b"\x08\x01\x10\x02", lambda client: None
         self.client = Client(services)
