@@ -46,8 +46,9 @@ CONFIG = "/zookeeper/config"
 
 
 @contextlib.contextmanager
-def running(data: Path, protocol: str = "raft") -> Iterator[LocalCluster]:
-    made = LocalCluster(data, Ports.free(3), {"timeout_ms": "60000", "protocol": protocol})
+def running(data: Path, protocol: str = "raft", **settings: str) -> Iterator[LocalCluster]:
+    settings |= {"timeout_ms": "60000", "protocol": protocol}
+    made = LocalCluster(data, Ports.free(3), settings)
     made.doors = {"zookeeper": free_block(range(3))}
     try:
         made.start_all()
@@ -145,6 +146,19 @@ def test_every_log_carries_sessions_writes_and_watches_through_the_death_of_its_
         patiently(lambda: Raw(client.port, 1000, client.session, client.password)).drop()
         assert watcher.hear().event == (DELETED, lock)
         assert [at(cluster, id)(children("/locks")).names for id in cluster.ids] == [[]] * 3
+
+
+def test_the_largest_node_passes_the_links_the_log_and_a_snapshot(tmp_path: Path) -> None:
+    data = bytes(range(256)) * ((32 << 12) - 1)
+    with running(tmp_path, zookeeper_max_request_bytes=str(32 << 20)) as cluster:
+        _, follower, absent = roles(cluster)
+        client = at(cluster, follower)
+        with killed(cluster, absent):
+            client.do(create("/large", data))
+            while not any(tmp_path.glob(f"n{roles(cluster)[0]}/**/*.snapshot")):
+                client.do(put("/large", data))
+            client.do(put("/large", data), put("/large", data[::-1]))
+        assert at(cluster, absent)(get("/large")).body[4:-68] == data[::-1]
 
 
 def test_the_leader_tells_exporters_how_many_follow_it(cluster: LocalCluster) -> None:

@@ -177,25 +177,12 @@ def test_a_client_that_does_not_read_makes_the_member_hold_little(
 def test_a_client_that_does_not_read_its_events_is_disconnected(
     alone: Alone, client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.service.connection.UNREAD", 1 << 20)
+    monkeypatch.setattr(alone.door.budget.unread, "limit", 1 << 20)
     path = f"{top}/{'n' * 100_000}"
     client.do(create(path), add_watch(path))
     connection = served(alone, client)
     until(lambda: other.do(*[put(path)] * 10) and connection._transport is None)
     assert client.again().session == client.session
-
-
-def test_large_replies_between_writes_end_the_connection_before_they_fill_the_memory(
-    client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch, alone: Alone
-) -> None:
-    monkeypatch.setattr("comitia.serve.zookeeper.connection.UNREAD", 1 << 20)
-    client.do(put(top, bytes(1_000_000)))
-    connection = served(alone, client)
-    answered = connection.received
-    data = client.frames([create(f"{top}/a"), *[get(top)] * 30, create(f"{top}/b")])
-    alone.inside(lambda: connection.data_received(data))
-    assert client.is_closed()
-    assert connection.received - answered == 4
 
 
 def test_settings_bound_the_size_of_requests_and_the_timeouts_of_sessions(tmp_path: Path) -> None:

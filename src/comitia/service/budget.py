@@ -22,6 +22,7 @@ from comitia.net.journal import Journal
 from comitia.net.memory import memory_limit
 from comitia.service.files import Files
 from comitia.service.scheduler import Scheduler
+from comitia.service.slices import Slices
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
 """Each pool gets this fraction of the process's memory, within these bounds in bytes."""
@@ -144,6 +145,7 @@ class Budget:
         limit = min(max(memory_limit() // SHARE, LEAST), MOST)
         self.files = Files()
         self.scheduler = Scheduler()
+        self.slices = Slices()
         self.unfinished = Pool("unfinished requests", limit, attrgetter("unfinished"), int.__ne__)
         """Input that clients have sent and the member has not handed in yet."""
         self.unread = Pool("unread replies", limit, attrgetter("unread"), int.__gt__)

@@ -187,7 +187,9 @@ class Connection(asyncio.Protocol):
         self._choked = False
         self.port.budget.unread.progressed(self)
         self.flush()
-        if not self.busy:
+        if self.closing:  # asyncio would report the loss twice if this callback closed
+            asyncio.get_running_loop().call_soon(self.proceed)
+        elif not self.busy:
             self.proceed()
 
     def _pause(self, pause: bool) -> None:

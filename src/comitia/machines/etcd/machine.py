@@ -25,11 +25,11 @@ from comitia.machines.etcd.leases import Lease, Leases
 from comitia.machines.etcd.loading import NOT_EMPTY, Loading
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.etcd.retention import Retention
-from comitia.machines.etcd.slices import finish
 from comitia.machines.etcd.store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
+from comitia.machines.slices import finish
 from comitia.machines.varints import number, varint
 
 FORMAT = "etcd 1"

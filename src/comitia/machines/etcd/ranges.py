@@ -17,8 +17,9 @@ from comitia.machines.etcd.records import (
     without_value,
 )
 from comitia.machines.etcd.requests import Range
-from comitia.machines.etcd.slices import Sliced, gathered, in_order, pages_of
+from comitia.machines.etcd.slices import gathered, in_order, pages_of
 from comitia.machines.etcd.store import Store
+from comitia.machines.slices import Sliced
 from comitia.machines.varints import number
 
 ASCEND, DESCEND = 1, 2

@@ -14,9 +14,10 @@ from comitia.machines.etcd import errors, ranges, transactions
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.records import Record, is_deletion, listed, numbers_of
 from comitia.machines.etcd.requests import Lease, Range, Txn
-from comitia.machines.etcd.slices import Sliced, in_order, light_pages_of, pages_of
+from comitia.machines.etcd.slices import in_order, light_pages_of, pages_of
 from comitia.machines.etcd.store import Copy, Store
 from comitia.machines.etcd.users import READ
+from comitia.machines.slices import Sliced
 from comitia.machines.varints import number, varint
 
 if TYPE_CHECKING:

@@ -1,32 +1,18 @@
-"""Work whose cost grows with the data, as generators that yield after about a millisecond.
-
-The machine runs such a generator to its end.  The front end lets other clients in between.
-"""
+"""Pages of records, for the reads that run in slices: see `comitia.machines.slices`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeVar
 
 from comitia.machines.etcd.store import PAGE
+from comitia.machines.slices import Sliced
 
 T = TypeVar("T")
-Sliced: TypeAlias = Generator[None, None, T]
-"""Yields whenever it may be interrupted, and returns its result."""
 
 PAGE_BYTES = 256 << 10
-
-
-def finish(steps: Sliced[T]) -> T:
-    """Return the result of `steps`, without an interruption."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as stop:
-        result: T = stop.value
-        return result
 
 
 def pages_of(items: Iterable[T]) -> Iterator[list[T]]:

@@ -10,8 +10,8 @@ from comitia.machines.etcd import errors, ranges
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.records import Record, lease_of, listed, mod_of, numbers_of, value_of
 from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
-from comitia.machines.etcd.slices import Sliced, finish
 from comitia.machines.etcd.store import Store, within
+from comitia.machines.slices import Sliced, finish
 from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128

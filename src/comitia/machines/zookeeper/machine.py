@@ -37,6 +37,7 @@ from comitia.kernel import DecodeError
 from comitia.machines.chunks import as_chunk
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
+from comitia.machines.slices import finish
 from comitia.machines.zookeeper import legacy
 from comitia.machines.zookeeper.access import SUPER, joined
 from comitia.machines.zookeeper.reads import READS
@@ -73,7 +74,13 @@ logs set (see `comitia.machines.zookeeper.legacy`), and whether the write is pro
 ATTACHED: Final = struct.Struct(">8sq?")
 """The session, the number of its attachment, and a flag that only old logs set."""
 REMOVALS: Final = 1000
-"""The most containers and nodes with a time to live that one batch removes."""
+"""The most containers and nodes with a time to live that one batch removes; likewise for the
+nodes of ended sessions.
+"""
+AT_ONCE: Final = 50_000
+"""The most nodes that go together with their session.  ZooKeeper cannot end a session with more,
+because it lists their paths in one request of 1 MiB.
+"""
 SESSION_BYTES: Final = 900
 """The memory of a session, with its deadline and the table of its nodes."""
 SESSIONS_A_CHUNK: Final = 32
@@ -96,6 +103,8 @@ class ZooKeeper:
     def __init__(self) -> None:
         self.tree = Tree.planted()
         self.sessions: dict[bytes, Session] = {}
+        self.ending: dict[bytes, list[bytes]] = {}
+        """The ended sessions that may still have nodes, and their paths, the next one last."""
         self._renewed: dict[bytes, None] | None = None
         self._tell: Callable[[Sequence[Any] | None], None] | None = None
 
@@ -111,6 +120,8 @@ class ZooKeeper:
         tree.time_ms = max(time_ms, tree.zxid >> tree.time_bits)
         if tree.overdue(tree.time_ms) is not None:
             self._remove_overdue()
+        if self.ending:
+            self._remove_orphans()
         replies: list[Reply] = []
         handed = 0
         while len(replies) < len(commands):
@@ -168,6 +179,23 @@ class ZooKeeper:
                 return
             self._next_zxid()
             self.tree.remove(path)
+
+    def _remove_orphans(self) -> None:
+        """Remove some nodes of the first ended session that has any."""
+        owned = self.tree.ephemerals
+        self.ending = {name: paths for name, paths in self.ending.items() if name in owned}
+        if not self.ending:
+            return
+        self._next_zxid()
+        paths = self.ending[name := min(self.ending)]
+        for _ in range(min(REMOVALS, len(owned[name]))):
+            while (path := paths.pop()) not in owned[name]:
+                continue  # a client has deleted it
+            self.tree.remove(path)
+
+    def lingers(self, name: bytes) -> bool:
+        """Return whether a session has ended, but still has nodes."""
+        return name in self.ending and name in self.tree.ephemerals
 
     # -- writes --
 
@@ -265,10 +293,14 @@ class ZooKeeper:
         return RESULT.pack(self.tree.zxid, 0)
 
     def _end(self, name: bytes) -> None:
-        """End a session with all its nodes, at one zxid."""
+        """End a session with all its nodes, at one zxid; very many go in later batches."""
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
-        for path in sorted(self.tree.ephemerals.get(name, ())):
+        paths = sorted(self.tree.ephemerals.get(name, ()))
+        if len(paths) > AT_ONCE and self.tree.upgraded:
+            self.ending[name] = paths[::-1]
+            return
+        for path in paths:
             self.tree.remove(path)
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
@@ -298,7 +330,8 @@ class ZooKeeper:
         replies: list[Reply] = []
         for _, operation, path, client in commands:
             try:
-                error, body = 0, READS[int(operation)](self.tree, path, client)
+                found = READS[int(operation)](self.tree, path, client)
+                error, body = 0, found if isinstance(found, bytes) else finish(found)
             except Refused as refused:
                 error, body = refused.code, b""
             replies.append(RESULT.pack(self.tree.zxid, error) + body)
@@ -311,7 +344,9 @@ class ZooKeeper:
         self._tell = tell
 
     def due(self, now_ms: Millis) -> bool:
-        """Is the time of a container, or of a node with a time to live, over by `now_ms`?"""
+        """Must any node go by `now_ms`: an empty container, or one whose time or session ends?"""
+        if self.ending and any(map(self.lingers, self.ending)):
+            return True
         return self.tree.overdue(now_ms) is not None
 
     @property
@@ -366,6 +401,8 @@ class ZooKeeper:
             raise DecodeError("no snapshot of a ZooKeeper tree: it lacks the root")
         tree.zxid = head.zxid
         self.tree, self.sessions, self._renewed = tree, sessions, None
+        orphans = ((name, paths) for name, paths in tree.ephemerals.items() if name not in sessions)
+        self.ending = {name: sorted(paths, reverse=True) for name, paths in orphans}
         if self._tell is not None:
             self._tell(None)
 

@@ -1,13 +1,21 @@
-"""The requests that only read the tree: each returns the bytes of its reply, or raises Refused."""
+"""The requests that only read the tree: each returns the bytes of its reply, or raises Refused.
+
+A long read returns a generator instead, which has done nothing yet.  Its first step copies what it
+needs of the tree, so the reply shows that moment however long the other steps take.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
 from typing import Final
 
+from comitia.machines.slices import Sliced, finish
 from comitia.machines.zookeeper import access
 from comitia.machines.zookeeper.records import (
     BAD_ARGUMENTS,
+    CHILDREN,
     EXISTS,
     GET_ACL,
     GET_ALL_CHILDREN_NUMBER,
@@ -18,6 +26,7 @@ from comitia.machines.zookeeper.records import (
     MALFORMED,
     NO_MORE_STEPS,
     NO_NODE,
+    STAT,
     STEP,
     SYNC,
     Refused,
@@ -28,8 +37,12 @@ from comitia.machines.zookeeper.records import (
 )
 from comitia.machines.zookeeper.tree import Tree, acl_of, stat_of
 
-MAX_MULTI_REPLY: Final = 32 << 20
-"""A multiRead whose reply would be longer is refused."""
+PAGE: Final = 1000
+"""The names or paths of one slice; a read with more is long."""
+MAX_MULTI_REPLY, MAX_MULTI_READS = 64 << 20, 100_000
+"""A multiRead with a longer reply, or with more steps, is refused."""
+
+Answer = bytes | Sliced[bytes]
 
 
 def _exists(tree: Tree, path: bytes, client: bytes) -> bytes:
@@ -43,13 +56,32 @@ def _data(tree: Tree, path: bytes, client: bytes) -> bytes:
     return node if isinstance(node, bytes) else node.data + node.stat
 
 
-def _children(tree: Tree, path: bytes, client: bytes) -> bytes:
-    tree.find(path, client, access.READ)
-    return strings(tree.children(path))
+def _count(tree: Tree, path: bytes) -> int:
+    """Return the number of children; a missing node has none."""
+    count: int = 0 if (node := tree.get(path)) is None else STAT.unpack(stat_of(node))[CHILDREN]
+    return count
 
 
-def _children_and_stat(tree: Tree, path: bytes, client: bytes) -> bytes:
-    return _children(tree, path, client) + _exists(tree, path, client)
+def _children(tree: Tree, path: bytes, client: bytes, with_stat: bool = False) -> Answer:
+    node = tree.find(path, client, access.READ)
+    if STAT.unpack(stat_of(node))[CHILDREN] > PAGE:
+        return _many_children(tree, path, client, with_stat)
+    return strings(tree.children(path)) + stat_of(node) * with_stat
+
+
+def _many_children(tree: Tree, path: bytes, client: bytes, with_stat: bool) -> Sliced[bytes]:
+    stat = stat_of(tree.find(path, client, access.READ))
+    pages = yield from encoded([*tree.children(path)])
+    return b"".join([*pages, stat * with_stat])
+
+
+def encoded(names: list[bytes]) -> Sliced[list[bytes]]:
+    """Return a vector of strings, in pieces."""
+    pages = [INT.pack(len(names))]
+    for at in range(0, len(names), PAGE):
+        pages.append(strings(names[at : at + PAGE])[INT.size :])
+        yield
+    return pages
 
 
 def _acl(tree: Tree, path: bytes, client: bytes) -> bytes:
@@ -57,20 +89,32 @@ def _acl(tree: Tree, path: bytes, client: bytes) -> bytes:
     return access.shown(acl_of(node), client) + stat_of(node)
 
 
-def _descendants(tree: Tree, path: bytes, client: bytes) -> bytes:
+def _descendants(tree: Tree, path: bytes, client: bytes) -> Answer:
     tree.find(path, client, access.READ)
-    return INT.pack(sum(1 for _ in tree.below(path)))
+    if path == b"/":
+        return INT.pack(len(tree) - 1)
+    count = len([*islice(tree.below(path), PAGE)])
+    return INT.pack(count) if count < PAGE else _many_descendants(tree, path)
+
+
+def _many_descendants(tree: Tree, path: bytes) -> Sliced[bytes]:
+    """Count while the tree changes, as ZooKeeper does: a copy would take as long as the count."""
+    count, paths = 0, tree.below(path, changing=True)
+    while more := len([*islice(paths, PAGE)]):
+        count += more
+        yield
+    return INT.pack(count)
 
 
 def _sync(tree: Tree, path: bytes, client: bytes) -> bytes:
     return string(path)  # every read is as recent as one after a sync
 
 
-READS: Final[dict[int, Callable[[Tree, bytes, bytes], bytes]]] = {
+READS: Final[dict[int, Callable[[Tree, bytes, bytes], Answer]]] = {
     EXISTS: _exists,
     GET_DATA: _data,
     GET_CHILDREN: _children,
-    GET_CHILDREN2: _children_and_stat,
+    GET_CHILDREN2: partial(_children, with_stat=True),
     GET_ACL: _acl,
     GET_ALL_CHILDREN_NUMBER: _descendants,
     SYNC: _sync,
@@ -78,22 +122,49 @@ READS: Final[dict[int, Callable[[Tree, bytes, bytes], bytes]]] = {
 """The reads of one path, by operation; they take the tree, the path and the client's identities."""
 
 
-def multi_read(tree: Tree, request: bytes, client: bytes) -> bytes:
-    """Answer several reads at one moment; each succeeds or fails by itself."""
-    results: list[bytes] = []
-    size = at = 0
-    while True:
+def _steps(request: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the operations and paths of a multiRead."""
+    at = 0
+    for _ in range(MAX_MULTI_READS + 1):
         operation, ended, _ = STEP.unpack_from(request, at)
         if ended:
-            return b"".join(results) + NO_MORE_STEPS
+            return
         if operation not in (GET_DATA, GET_CHILDREN):
             raise Refused(MALFORMED)
         path, at = read_string(request, at + STEP.size)
         at += 1  # the flag for a watch, which clients never set here
+        yield operation, path
+    raise Refused(BAD_ARGUMENTS)
+
+
+def multi_read(tree: Tree, request: bytes, client: bytes) -> Answer:
+    """Answer several reads at one moment; each succeeds or fails by itself."""
+    steps = islice(_steps(request), PAGE)
+    work = sum(1 + (kind == GET_CHILDREN and _count(tree, path)) for kind, path in steps)
+    sliced = _multi_read(tree, request, client)
+    return finish(sliced) if work < PAGE else sliced
+
+
+def _multi_read(tree: Tree, request: bytes, client: bytes) -> Sliced[bytes]:
+    found: list[bytes | list[bytes]] = []
+    least = 0  # of the reply's bytes
+    for operation, path in _steps(request):
         try:
-            results.append(STEP.pack(operation, False, 0) + READS[operation](tree, path, client))
+            if operation == GET_DATA:
+                found.append(STEP.pack(operation, False, 0) + _data(tree, path, client))
+            else:
+                tree.find(path, client, access.READ)
+                found += STEP.pack(operation, False, 0), [*tree.children(path)]
         except Refused as refused:
-            results.append(failed_step(refused.code))
-        size += len(results[-1])
-        if size > MAX_MULTI_REPLY:
+            found.append(failed_step(refused.code))
+        least += len(found[-1]) * (1 if isinstance(found[-1], bytes) else INT.size + 1)
+        if least > MAX_MULTI_REPLY:
             raise Refused(BAD_ARGUMENTS)
+    pieces: list[bytes] = []
+    size = 0
+    for each in found:
+        more = [each] if isinstance(each, bytes) else (yield from encoded(each))
+        pieces += more
+        if (size := size + sum(map(len, more))) > MAX_MULTI_REPLY:
+            raise Refused(BAD_ARGUMENTS)
+    return b"".join([*pieces, NO_MORE_STEPS])

@@ -122,16 +122,6 @@ def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
     return data[at:middle], data[middle:end], end
 
 
-def read_strings(data: bytes, at: int) -> tuple[list[bytes], int]:
-    """Read a vector of strings."""
-    count, found = _unpack(data, at)[0], []
-    at += 4
-    for _ in range(count):
-        each, at = read_string(data, at)
-        found.append(each)
-    return found, at
-
-
 def string(text: bytes) -> bytes:
     """Return `text` as a string or buffer."""
     return _pack(len(text)) + text

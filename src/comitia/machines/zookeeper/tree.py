@@ -246,13 +246,16 @@ class Tree:
             return [name for name in self._directories[b""] if name]
         return self._directories.get(path, ()) if path else ()
 
-    def below(self, path: bytes) -> Iterator[bytes]:
-        """Yield the paths of all descendants of a node, each after its parent."""
+    def below(self, path: bytes, changing: bool = False) -> Iterator[bytes]:
+        """Yield the paths of all descendants of a node, each after its parent.
+
+        If the tree is `changing` meanwhile, each list of children has its own moment.
+        """
         parents = [path]
         while parents:
             parent = parents.pop()
             start = parent.rstrip(b"/") + b"/"
-            for name in self.children(parent):
+            for name in [*self.children(parent)] if changing else self.children(parent):
                 yield (child := start + name)
                 if child in self._directories:
                     parents.append(child)

@@ -4,10 +4,6 @@ the member serves its other clients and its peers.
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections import deque
-from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -17,17 +13,16 @@ from comitia.machines.etcd import reads, requests
 from comitia.machines.etcd.errors import Status
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.records import Record, listed
-from comitia.machines.etcd.slices import Sliced, gathered, light_pages_of
+from comitia.machines.etcd.slices import gathered, light_pages_of
 from comitia.machines.etcd.store import PAGE
 from comitia.machines.reply import Failure
+from comitia.machines.slices import Sliced
 from comitia.serve.etcd.call import Call
 from comitia.wire.protobuf import Values
 
 if TYPE_CHECKING:
     from comitia.serve.etcd.services import Services
 
-TURN_S = 0.003
-"""The time that all long reads share in one turn of the event loop."""
 _SCANS = (
     "revision", "sort_order", "sort_target",
     "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision",
@@ -42,35 +37,10 @@ class Reads:
 
     def __init__(self, services: Services) -> None:
         self._services, self._machine = services, services.machine
-        self._running: deque[tuple[Sliced[Any], asyncio.Future[Any]]] = deque()
-
-    # -- slices --
 
     async def run(self, steps: Sliced[T]) -> T:
         """Return the result of `steps`, which take turns with those of all other long reads."""
-        loop = asyncio.get_running_loop()
-        if not self._running:
-            loop.call_soon(self._work)
-        result: asyncio.Future[T] = loop.create_future()
-        self._running.append((steps, result))
-        with closing(steps):  # a read that is cancelled releases its revision
-            return await result
-
-    def _work(self) -> None:
-        running, until_s = self._running, time.perf_counter() + TURN_S
-        while running:
-            steps, result = running.popleft()
-            try:
-                if not result.cancelled():
-                    next(steps)
-                    running.append((steps, result))
-            except StopIteration as stop:
-                result.set_result(stop.value)
-            except Exception as error:  # noqa: BLE001 - `run` raises it
-                result.set_exception(error)
-            if running and time.perf_counter() >= until_s:
-                asyncio.get_running_loop().call_soon(self._work)
-                return
+        return await self._services.door.budget.slices.run(steps)
 
     # -- ranges --
 

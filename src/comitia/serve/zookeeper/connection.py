@@ -7,6 +7,7 @@ Requests are answered in the order of their arrival, and each sees the tree at i
   write, and the reads between the two are answered right then.  Reads behind a write need no other
   confirmation.  Only a single write of a client without watches need not be so prompt: no read and
   no event can get out of order with it.
+- A long read runs in slices.  Later requests wait for it, and so do the events of later changes.
 
 Replies and events share one buffer, and an event enters it when its change is made.  So a reply
 that sets a watch leaves before the watch's event, and an event leaves before any reply that shows
@@ -19,15 +20,17 @@ import asyncio
 import math
 import secrets
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
+from contextlib import nullcontext
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
+from comitia.machines.slices import Sliced
 from comitia.machines.zookeeper import access, records
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER
-from comitia.machines.zookeeper.reads import READS
+from comitia.machines.zookeeper.reads import READS, Answer
 from comitia.machines.zookeeper.records import (
     AUTH,
     CLOSE,
@@ -64,7 +67,11 @@ STRANGER_S: Final = 10.0
 PIECE: Final = 256 << 10
 """Replies are sent when they reach this many bytes; no more are made unless the client reads."""
 BETWEEN: Final = 32
-"""The most reads between the writes that go to the log together: their replies cannot wait."""
+"""The most reads between the writes that go to the log together: their replies cannot wait.  There
+are fewer if such replies could exceed `UNREAD` bytes.
+"""
+LINGERING_S: Final = 0.05
+"""How often a client's ended session is checked for nodes that are left."""
 NO_SESSION: Final = bytes(8)
 
 _LOGGED: Final = frozenset((*WORDS, CLOSE))
@@ -87,10 +94,10 @@ class Client(Connection):
 
     # With all these in its dictionary, each object would need a table of their names.
     __slots__ = (
-        "_asked_s", "_attachment", "_awaited", "_confirmed", "_first", "_frames", "_leaving",
-        "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
-        "_speaks_until_s", "_timer", "admitted", "credentials", "door", "identities", "received",
-        "sent", "session", "timeout_s", "told",
+        "_asked_s", "_attachment", "_awaited", "_behind", "_confirmed", "_first", "_frames",
+        "_leaving", "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
+        "_speaks_until_s", "_task", "_timer", "admitted", "credentials", "door", "identities",
+        "received", "sent", "session", "timeout_s", "told",
     )  # fmt: skip
 
     def __init__(self, door: Door) -> None:
@@ -120,6 +127,8 @@ class Client(Connection):
         self._renewed_s = self._renew_s = self._speaks_until_s = 0.0  # see `renewals`
         self._leaving = False  # the client has asked to close its session
         self._timer: asyncio.TimerHandle | None = None
+        self._task: asyncio.Task[None] | None = None  # makes a long reply, or waits for one
+        self._behind: list[bytes] | None = None  # the events that wait for a long reply
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -132,6 +141,9 @@ class Client(Connection):
         super().connection_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
         if not self.admitted and self.session == LONG.pack(self._attachment):
             # Clients without the password must leave no new sessions behind.
             self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, nobody)
@@ -152,8 +164,10 @@ class Client(Connection):
         """Handle bytes before the session: a word of four letters, or the request for a session."""
         data = self._first = self._first + data
         if (answer := words.answer(self.door, data[:4])) is not None:
-            self.write(answer)
-            self.finish()
+            if isinstance(answer, bytes):
+                self._say_last(answer)
+            else:
+                self._wait_for(self._long_word(answer))
             return
         try:
             found = jute.connect_in(data)
@@ -187,9 +201,7 @@ class Client(Connection):
         assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
         session, self._attachment, _ = ATTACHED.unpack(replies[0])
         if session == NO_SESSION:
-            self.write(jute.connected(0, session, bytes(16), connect.modern))
-            self.busy = False
-            self.finish()
+            self._end_with(connect.session, jute.connected(0, session, bytes(16), connect.modern))
             return
         self.session, self.timeout_s = session, connect.timeout_ms / 1000
         self.door.attach(self, self._attachment)
@@ -197,6 +209,35 @@ class Client(Connection):
         self._requests += self._frames.cut(self._first)
         self._first = b""
         self.renewed(asked_s)
+
+    def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
+        """Take no request until `work` has answered the present one."""
+        self.busy, self._awaited, self._task = True, 1, self.door.start_task(work)
+
+    def _say_last(self, data: bytes) -> None:
+        self._task, self._awaited, self.busy = None, 0, False
+        self.write(data)
+        self.finish()
+
+    async def _long_word(self, steps: Sliced[bytes]) -> None:
+        async with self.door.long_replies:
+            text = await self.door.budget.slices.run(steps)
+        if len(text) > PIECE and self._timer is not None:  # it may take as long as it reads
+            self._timer.cancel()
+            self.door.note_stranger(self.id, False)
+        self._say_last(text)
+
+    def _end_with(self, session: bytes, frame: bytes) -> None:
+        """Tell the client that its session has ended, but only when its nodes are gone."""
+        self._awaited = int(self.door.machine.lingers(session))
+        if self._awaited:
+            if self._transport is not None:
+                asyncio.get_running_loop().call_later(LINGERING_S, self._end_with, session, frame)
+        elif self.session:
+            self.closing, self._speaks_until_s = True, math.inf
+            self._go_on(frame)
+        else:
+            self._say_last(frame)
 
     def _look(self) -> None:
         """Disconnect a client that gets no session here, or does not give the password."""
@@ -255,6 +296,11 @@ class Client(Connection):
         else:
             self._advance()
 
+    def _keep(self, data: bytes) -> None:
+        if self.session and self.admitted and self.last_s > self._renew_s:
+            self.door.renewals.want(self, urgent=False)  # its ping waits behind a long reply
+        super()._keep(data)
+
     def resume(self) -> bool:
         if not (self._requests or self._frames.fault):
             return False
@@ -284,7 +330,9 @@ class Client(Connection):
                 self._submit()
                 break
             elif self._confirmed or operation in _FOR_ALL:
-                self._reply(self._answer())
+                if not (frame := self._answer()):
+                    break
+                self._reply(frame)
             else:
                 self._awaited, self._asked_s = 1, self.last_s
                 self.door.backend.sync(self._synced)
@@ -312,8 +360,8 @@ class Client(Connection):
     def _synced(self, replies: Sequence[Reply] | GivenUp) -> None:
         if type(replies) is GivenUp and replies.behind.reason.passes and self._is_patient():
             self.door.backend.sync(self._synced)
-        elif self._answered(replies):
-            self._go_on(self._answer())
+        elif self._answered(replies) and (frame := self._answer()):
+            self._go_on(frame)
 
     def _go_on(self, frame: bytes) -> None:
         """Send the reply `frame`, and go on: no call to the backend is under way."""
@@ -350,7 +398,8 @@ class Client(Connection):
                 self._write(WORDS[operation], request, prompt)
                 continue
             reads += 1
-            if reads > BETWEEN or operation in (AUTH, SASL) or operation not in _ANSWERED:
+            largest = self.door.backend.settings.zookeeper_max_request_bytes
+            if reads > min(BETWEEN, UNREAD // largest) or operation not in _SHORT:
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
@@ -378,19 +427,20 @@ class Client(Connection):
         xid, operation, _ = self._requests.popleft()
         frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
         if operation == CLOSE:
-            self.closing, self._speaks_until_s = True, math.inf
-        if self._awaited:
+            self._end_with(self.session, frame)
+        elif self._awaited:
             self._reply(frame)
             while self._requests[0][1] not in _LOGGED:
-                if self._size > 2 * UNREAD:  # these replies cannot wait until the client reads
-                    self.abort()
-                    return
                 self._reply(self._answer())
         else:
             self._go_on(frame)
 
     def _answer(self, refusal: int = 0) -> bytes:
-        """Take the first request, and return its reply from this member's tree as it is now."""
+        """Take the first request, and return its reply from this member's tree as it is now.
+
+        A long read is only begun, and nothing is returned.
+        """
+        body: Answer
         xid, operation, request = self._requests.popleft()
         tree, error = self.door.machine.tree, 0
         try:
@@ -414,10 +464,35 @@ class Client(Connection):
             self.door.errors += 1
             if error in _LAST or operation not in _ANSWERED:
                 self.closing = True
+        if not isinstance(body, bytes):
+            self._wait_for(self._long_read(xid, operation, body))
+            return b""
         zxid = 0 if operation in (AUTH, SASL) else tree.zxid
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
-    def _read_and_watch(self, operation: int, path: bytes) -> bytes:
+    async def _long_read(self, xid: int, operation: int, steps: Sliced[bytes]) -> None:
+        door, sets_watches = self.door, operation in (records.SET_WATCHES, records.SET_WATCHES2)
+        async with nullcontext() if sets_watches else door.long_replies:
+            frame = await door.budget.slices.run(self._framed(xid, steps, sets_watches))
+        events, self._behind, self._task = self._behind or (), None, None
+        self._reply(frame)
+        for event in events:
+            self.notify(event)
+        self._awaited, self._confirmed = 0, True
+        self._advance()
+        self.proceed()
+
+    def _framed(self, xid: int, steps: Sliced[bytes], events_first: bool) -> Sliced[bytes]:
+        """Return the reply to a long read, with the zxid of its first step."""
+        zxid, self._behind = self.door.machine.tree.zxid, None if events_first else []
+        try:
+            error, body = 0, (yield from steps)
+        except FAULTS as fault:
+            error, body = code_of(fault), b""
+            self.door.errors += 1
+        return REPLY.pack(16 + len(body), xid, zxid, error) + body
+
+    def _read_and_watch(self, operation: int, path: bytes) -> Answer:
         door = self.door
         try:
             body = READS[operation](door.machine.tree, path, self.credentials)
@@ -425,8 +500,15 @@ class Client(Connection):
             if operation == EXISTS and refused.code == NO_NODE:
                 door.watches.add(self, watches.DATA, path)
             raise
+        if not isinstance(body, bytes):
+            return self._list_and_watch(path, body)
         door.watches.add(self, _WATCHING[operation], path)
         return body
+
+    def _list_and_watch(self, path: bytes, steps: Sliced[bytes]) -> Sliced[bytes]:
+        self.door.machine.tree.find(path, self.credentials, access.READ)
+        self.door.watches.add(self, watches.CHILDREN, path)
+        return (yield from steps)
 
     # -- replies and events --
 
@@ -438,6 +520,9 @@ class Client(Connection):
 
     def notify(self, event: bytes) -> None:
         """Send an event soon, behind the replies so far."""
+        if self._behind is not None:
+            self._behind.append(event)
+            return
         if not self._out:
             self.door.flush_soon(self)
         self._out.append(event)
@@ -460,15 +545,19 @@ class Client(Connection):
                 self.door.latency.add(now_s - self.last_s)
             # With TLS, kazoo overlooks a frame that shares a record with the one before it.
             for piece in frames if self.door.tls else (b"".join(frames),):
-                self.push(piece)
-        elif self._size > 2 * UNREAD:
-            self.abort()
-        elif self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
+                self.write(piece)  # the member's budget ends a client that does not read
+            return
+        if self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
             self.door.renewals.want(self, urgent=True)
+        self.door.budget.unread.note(self)
 
 
 _ANSWERED: Final = frozenset((*READS, *LOCAL))
 """After any other operation that is no write, ZooKeeper disconnects the client."""
+_SHORT: Final = frozenset(
+    (EXISTS, GET_DATA, PING, records.GET_ACL, records.SYNC, records.ADD_WATCH)
+)
+"""These requests are never long, and so may stand between writes that go to the log together."""
 _NO_ERROR: Final = INT.pack(0)
 _LOST: Final = (
     INT.pack(records.CONNECTION_LOSS),

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from hashlib import blake2b
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from comitia.machines.slices import finish
 from comitia.machines.zookeeper.access import OPEN, READ, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.records import LONG
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
 from comitia.net.application import Hosting
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 
 COMPLAIN_S: Final = 10.0
 """The least time between two lines of the log about a lasting refusal."""
+LONG_REPLIES: Final = 4
+"""The most long replies that are made at the same time: each needs a copy of what it lists."""
 
 log = Journal("comitia")
 
@@ -56,6 +60,7 @@ class Door(Port["Client"]):
         self.renewals = Renewals(backend)
         self.ensemble = Ensemble(backend, machine)
         self.logins = Logins(self)
+        self.long_replies = asyncio.Semaphore(LONG_REPLIES)
         self.latency = Latency()
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
@@ -65,6 +70,7 @@ class Door(Port["Client"]):
         self._left: dict[bytes, int] = {}  # by session without a connection: see `Client.told`
         self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
         self._unflushed: list[Client] = []
+        self._tasks: set[asyncio.Task[None]] = set()
         self._follows = False
         self._complained_s = -COMPLAIN_S
 
@@ -85,6 +91,8 @@ class Door(Port["Client"]):
         await super().close()
         self.renewals.stop()
         self.ensemble.stop()
+        for task in self._tasks:
+            task.cancel()
 
     def connection(self) -> Client:
         from comitia.serve.zookeeper.connection import Client  # most nodes never need it
@@ -107,10 +115,30 @@ class Door(Port["Client"]):
             self.received += connection.received
             self.sent += connection.sent
         super().goodbye(connection)
-        self.watches.forget(connection)
+        self._unwatch(connection)
         self.logins.forget(connection)
         if self._attached.get(connection.session) is connection:
             del self._attached[connection.session]
+
+    def _unwatch(self, client: Client) -> None:
+        steps = self.watches.forget(client)
+        if len(self.watches.held.get(client, ())) > PAGE:
+            next(steps)
+            self.start_task(self.budget.slices.run(steps))
+        else:
+            finish(steps)
+
+    def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `work` until it is done, or until the port closes."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._task_done)
+        return task
+
+    def _task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.remove(task)
+        if not task.cancelled():
+            task.result()  # the loop reports a failure
 
     def refused(self, why: NotExecuted) -> None:
         """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
@@ -159,7 +187,7 @@ class Door(Port["Client"]):
             elif kind == DETACHED:
                 self._taken_over = zxid, self._left.pop(path, zxid)
                 if (attached := self._attached.pop(path, None)) is not None:
-                    self.watches.forget(attached)
+                    self._unwatch(attached)
                     attached.detached()
             elif (
                 watched and kind <= CHILDREN_CHANGED and (watchers := self.watches.fire(kind, path))

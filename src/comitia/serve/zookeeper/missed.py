@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 KEPT: Final = 65_536
 """The number of changes that a member keeps."""
+FEW: Final = 64
+"""Up to this many watches, a change is first compared with each of their paths."""
 
 
 class History:
@@ -120,6 +122,8 @@ class Return:
         client, watches = self._client, self._watches
         told = max(self._seen, client.told)
         changes = self._history.since(told) if self._history.reaches(told) else []
+        if len(roots := (*persistent, *recursive)) <= FEW:  # much quicker than `covers`
+            changes = [each for each in changes if each[2].startswith(roots)]
         # A client may spread its watches over several requests, and needs each event once.
         changes = [
             each

@@ -1,24 +1,25 @@
 """The requests that a member answers by itself, apart from the reads of one path.
 
-Each returns the bytes of its reply, or raises one of the `FAULTS` of records.
+Each returns the bytes of its reply, or raises one of the `FAULTS` of records; a long one returns a
+generator that does so, like the long reads.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from comitia.machines.slices import Sliced
 from comitia.machines.zookeeper import access, records
-from comitia.machines.zookeeper.reads import multi_read
+from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
 from comitia.machines.zookeeper.records import (
     INT,
     LONG,
     Refused,
     read_string,
-    read_strings,
     string,
-    strings,
 )
 from comitia.serve.zookeeper.missed import Return
 from comitia.serve.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
@@ -62,14 +63,17 @@ def _who_am_i(client: Client, request: bytes) -> bytes:
     return INT.pack(len(users)) + access.joined(users)
 
 
-def _multi_read(client: Client, request: bytes) -> bytes:
+def _multi_read(client: Client, request: bytes) -> Answer:
     return multi_read(client.door.machine.tree, request, client.credentials)
 
 
-def _ephemerals(client: Client, request: bytes) -> bytes:
+def _ephemerals(client: Client, request: bytes) -> Sliced[bytes]:
     prefix = read_string(request, 0)[0].strip()
-    paths = client.door.machine.tree.ephemerals.get(client.session, ())
-    return strings([path for path in paths if path.startswith(prefix)])
+    paths, found = [*client.door.machine.tree.ephemerals.get(client.session, ())], []
+    for at in range(0, len(paths), PAGE):
+        found += [path for path in paths[at : at + PAGE] if path.startswith(prefix)]
+        yield
+    return b"".join((yield from encoded(found)))
 
 
 def _add_watch(client: Client, request: bytes) -> bytes:
@@ -94,13 +98,24 @@ def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
     return b""
 
 
-def _set_watches(vectors: int, client: Client, request: bytes) -> bytes:
-    (seen,), at = LONG.unpack_from(request), 8
-    paths: list[list[bytes]] = [[]] * 5
+def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the paths of a setWatches, each with the number of its vector."""
+    at = LONG.size
     for index in range(vectors):
-        paths[index], at = read_strings(request, at)
-    for zxid, kind, path, _ in Return(client, seen).events(paths):
-        client.notify(jute.event(zxid, kind, path))
+        (count,), at = INT.unpack_from(request, at), at + INT.size
+        for _ in range(count):
+            path, at = read_string(request, at)
+            yield index, path
+
+
+def _set_watches(vectors: int, client: Client, request: bytes) -> Sliced[bytes]:
+    """Set a page of watches in each step, as if the client had sent several requests."""
+    back, watched = Return(client, *LONG.unpack_from(request)), _watched(vectors, request)
+    while page := [*islice(watched, PAGE)]:
+        paths = [[path for index, path in page if index == each] for each in range(5)]
+        for zxid, kind, path, _ in back.events(paths):
+            client.notify(jute.event(zxid, kind, path))
+        yield
     return b""
 
 
@@ -110,7 +125,7 @@ def _refuse(code: int, client: Client, request: bytes) -> bytes:
 
 unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
 
-LOCAL: Final[dict[int, Callable[[Client, bytes], bytes]]] = {
+LOCAL: Final[dict[int, Callable[[Client, bytes], Answer]]] = {
     records.PING: _ping,
     records.AUTH: _auth,
     records.SASL: _sasl,

@@ -6,9 +6,11 @@ its watches it meets.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Final, Generic, TypeVar
 
+from comitia.machines.slices import Sliced
+from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DELETED, parent_of
 
 W = TypeVar("W")
@@ -40,8 +42,9 @@ class Watches(Generic[W]):
         return (mode, path) in self.held.get(watcher, ())
 
     def listens(self, watcher: W) -> bool:
-        """Return whether a client has any persistent or recursive watch."""
-        return any(mode >= PERSISTENT for mode, _ in self.held.get(watcher, ()))
+        """Return whether a client may have a persistent or recursive watch."""
+        held = self.held.get(watcher, ())
+        return len(held) > PAGE or any(mode >= PERSISTENT for mode, _ in held)
 
     def covers(self, watcher: W, kind: int, path: bytes) -> bool:
         """Return whether a persistent or recursive watch of a client meets this change."""
@@ -56,20 +59,34 @@ class Watches(Generic[W]):
             path = parent_of(path)
         return True
 
-    def remove(self, watcher: W, mode: int, path: bytes) -> None:
-        """Remove a watch that is set."""
-        watchers, held = self._tables[mode][path], self.held[watcher]
-        del watchers[watcher]
-        held.remove((mode, path))
-        if not watchers:
-            del self._tables[mode][path]
-        if not held:
-            del self.held[watcher]
+    def watchers(self, path: bytes) -> Collection[W]:
+        """Return the clients that have a watch of any mode on `path`."""
+        found = (each for table in self._tables for each in table.get(path, ()))
+        return dict.fromkeys(each for each in found if each in self.held)
 
-    def forget(self, watcher: W) -> None:
-        """Remove all watches of a client."""
-        for mode, path in [*self.held.get(watcher, ())]:
-            self.remove(watcher, mode, path)
+    def paths(self) -> Iterator[bytes]:
+        """Yield each watched path once; the watches may change meanwhile."""
+        for mode, table in enumerate(self._tables):
+            earlier = self._tables[:mode]
+            yield from (path for path in [*table] if not any(path in each for each in earlier))
+
+    def remove(self, watcher: W, mode: int, path: bytes) -> None:
+        """Remove a watch, if it is set."""
+        watchers = self._tables[mode].get(path, {})
+        if watchers.pop(watcher, self) is None and not watchers:
+            del self._tables[mode][path]
+        if (held := self.held.get(watcher)) is not None:
+            held.discard((mode, path))
+            if not held:
+                del self.held[watcher]
+
+    def forget(self, watcher: W) -> Sliced[None]:
+        """Remove all watches of a client that takes no more events."""
+        held = self.held.pop(watcher, set())
+        while held:
+            for _ in range(min(len(held), PAGE)):
+                self.remove(watcher, *held.pop())
+            yield
 
     def fire(self, kind: int, path: bytes) -> Collection[W]:
         """Return the watchers of a change, and remove the watches that end with it."""

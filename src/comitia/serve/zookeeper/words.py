@@ -9,9 +9,12 @@ import os
 import platform
 import resource
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from time import monotonic
 from typing import TYPE_CHECKING, Final, cast
 
+from comitia.machines.slices import Sliced, finish
+from comitia.machines.zookeeper.reads import PAGE, Answer
 from comitia.net.operators.health import full_disk, trouble
 
 if TYPE_CHECKING:
@@ -22,6 +25,9 @@ if TYPE_CHECKING:
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
 """Clients choose their requests by the number, and some insist on a date."""
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
+
+Lines = Iterator[str | None]
+"""None stands for a step of work without a line."""
 
 
 class Latency:
@@ -155,51 +161,50 @@ def _envi(door: Door) -> Iterator[str]:
     yield f"os.version={platform.release()}"
 
 
-def _dump(door: Door) -> Iterator[str]:
-    sessions, ephemerals = door.machine.sessions, door.machine.tree.ephemerals
+def _dump(door: Door) -> Lines:
+    sessions, ephemerals = {**door.machine.sessions}, {**door.machine.tree.ephemerals}
     yield "SessionTracker dump:"
     yield f"Global Sessions({len(sessions)}):"
-    yield from (
-        f"{int.from_bytes(name):#x}\t{each.timeout_ms}ms" for name, each in sessions.items()
-    )
+    for name, session in sessions.items():
+        yield f"{int.from_bytes(name):#x}\t{session.timeout_ms}ms"
     yield "ephemeral nodes dump:"
     yield f"Sessions with Ephemerals ({len(ephemerals)}):"
     for name, paths in ephemerals.items():
         yield f"{int.from_bytes(name):#x}:"
-        yield from (f"\t{_text(path)}" for path in paths)
+        yield from (f"\t{_text(path)}" for path in [*paths])
 
 
-def _wchs(door: Door) -> Iterator[str]:
-    held = door.watches.held
-    paths = {path for each in held.values() for _, path in each}
-    yield f"{len(held)} connections watching {len(paths)} paths"
+def _wchs(door: Door) -> Lines:
+    paths = 0
+    for _ in door.watches.paths():
+        paths += 1
+        yield None
+    yield f"{len(door.watches.held)} connections watching {paths} paths"
     yield f"Total watches:{len(door.watches)}"
 
 
-def _wchc(door: Door) -> Iterator[str]:
-    for client, held in door.watches.held.items():
+def _wchc(door: Door) -> Lines:
+    for client, held in [*door.watches.held.items()]:
         yield f"{int.from_bytes(client.session):#x}"
-        yield from (f"\t{_text(path)}" for path in sorted({path for _, path in held}))
+        for mode, path in [*held]:
+            listed = any((each, path) in held for each in range(mode))
+            yield None if listed else f"\t{_text(path)}"
 
 
-def _wchp(door: Door) -> Iterator[str]:
-    watchers: dict[bytes, set[bytes]] = {}
-    for client, held in door.watches.held.items():
-        for _, path in held:
-            watchers.setdefault(path, set()).add(client.session)
-    for path, sessions in sorted(watchers.items()):
+def _wchp(door: Door) -> Lines:
+    for path in door.watches.paths():
         yield _text(path)
-        yield from (f"\t{int.from_bytes(session):#x}" for session in sorted(sessions))
+        yield from (f"\t{int.from_bytes(each.session):#x}" for each in door.watches.watchers(path))
 
 
-_PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
+_PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
     b"mntr": _mntr,
     b"srvr": _srvr,
     b"conf": _conf,
     b"wchs": _wchs,
     b"isro": lambda door: ["rw" if full_disk(cast("Host", door.host)) is None else "ro"],
 }
-_PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
+_PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
     b"stat": _stat,
     b"cons": _cons,
     b"envi": _envi,
@@ -208,9 +213,11 @@ _PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str]]]] = {
     b"wchp": _wchp,
 }
 """These words show clients, paths or the machine, and cannot carry a password."""
+_LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
+"""The cost of these words grows with the data, which may change while they are answered."""
 
 
-def answer(door: Door, word: bytes) -> bytes | None:
+def answer(door: Door, word: bytes) -> Answer | None:
     """Return the answer to `word`; None if it is no such word."""
     if word == b"ruok":
         return b"imok"
@@ -220,4 +227,13 @@ def answer(door: Door, word: bytes) -> bytes | None:
         return word + b" is not executed because this cluster has a password.\n"
     if word != b"envi" and (door.backend.outdated or not door.backend.facts()["leader"]):
         return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
-    return ("\n".join(lines(door)) + "\n" * (word != b"isro")).encode()
+    steps = _joined(lines(door), "\n" * (word != b"isro"))
+    return steps if word in _LONG else finish(steps)
+
+
+def _joined(lines: Iterable[str | None], end: str) -> Sliced[bytes]:
+    rest, pieces = iter(lines), []
+    while page := [*islice(rest, PAGE)]:
+        pieces.append("".join([line + end for line in page if line is not None]).encode())
+        yield
+    return b"".join(pieces)
