@@ -10,10 +10,11 @@ import pytest
 from etcd_requests import KEYS, Requests
 from etcd_stage import post, until
 
-from comitia.machines.etcd import reads, requests, slices
+from comitia.machines.etcd import reads, requests
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.records import listed
+from comitia.machines.slices import finish
 from comitia.wire.etcd import MESSAGES
 
 ALL = {"key": b"\0", "range_end": b"\0"}
@@ -72,7 +73,7 @@ def test_a_read_in_slices_shows_its_first_moment_whatever_is_written_and_compact
         expected = do(machine, word, **request)
         small_pages(monkeypatch, 2)
         steps = sliced(machine, word, request)
-        assert slices.finish(interrupted(steps, disturb)) == expected, request
+        assert finish(interrupted(steps, disturb)) == expected, request
     assert not machine.store._copies
 
 
@@ -95,7 +96,7 @@ def test_the_last_key_is_found_without_the_others(monkeypatch):
     small_pages(monkeypatch, 10)
     filled(machine := Etcd(), 200)
     steps = sliced(machine, b"RANGE", ALL | {"sort_order": 2, "limit": 1})
-    _, body = slices.finish(interrupted(steps, lambda: pytest.fail("it needs a second slice")))
+    _, body = finish(interrupted(steps, lambda: pytest.fail("it needs a second slice")))
     assert MESSAGES["RangeResponse"].decode(body)["kvs"][0]["key"] == b"k/199"
 
 
@@ -144,8 +145,8 @@ def test_a_long_read_takes_many_turns_and_no_compaction_fails_it(
     stage.inside(lambda: filled(machine, 200))
     expected = client.call(method, **fields) | {"TTL": 0}
     small_pages(monkeypatch, 10)
-    monkeypatch.setattr("comitia.serve.etcd.reads.TURN_S", 0)
-    long_reads = stage.door()._services.reads
+    monkeypatch.setattr("comitia.service.slices.TURN_S", 0)
+    long_reads = stage.door().budget.slices
     work = long_reads._work
 
     def disturbed():
@@ -172,7 +173,7 @@ def test_a_read_that_its_client_cancels_keeps_no_revision(stage, client, monkeyp
     until(lambda: len(kept._copies))
     assert client.put(b"a") == 2
     call.cancel()
-    until(lambda: not kept._copies and not stage.door()._services.reads._running)
+    until(lambda: not kept._copies and not stage.door().budget.slices._running)
 
 
 def test_a_range_that_has_grown_since_the_member_judged_it_short_arrives_whole(
