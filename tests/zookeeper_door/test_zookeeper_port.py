@@ -71,6 +71,10 @@ def test_a_reply_precedes_the_events_of_later_writes_in_its_batch(
     assert [client.hear().xid, client.hear().event] == [client.xid, (DATA, top)]
 
 
+def test_a_double_holds_the_zxids_and_session_numbers_of_a_new_cluster(client: Raw) -> None:
+    assert client.session < client(put("/")).stat.mzxid < 2**53
+
+
 def test_a_multi_with_a_step_that_belongs_in_none_has_no_effect(client: Raw, top: str) -> None:
     """RaftKeeper 399."""
     steps = get(top), sync(), (99, b""), multi(put(top))
