@@ -49,6 +49,7 @@ class Quota:
         """The usual default, if the limit is above it because the data are older than the quota."""
         self.full = False
         """Whether writes that need memory are refused, as of the end of the last turn."""
+        self._told_full = False
         self.alarmed: Callable[[], bool] = lambda: False
         """Returns whether the service refuses such writes until an operator has acted."""
 
@@ -77,10 +78,15 @@ class Quota:
 
     def check(self) -> None:
         """The data or the limit may have changed."""
-        if (full := self.exceeded or self.alarmed()) == self.full:
+        self.full = self.exceeded or self.alarmed()
+
+    def tell_operator(self) -> None:
+        """Log a change of `full`; not at each check, since a size may hover at the limit."""
+        if self.full == self._told_full:
             return
-        self.full, figures = full, {"service": self.name, "bytes": self.size, "quota": self.limit}
-        if full:
+        self._told_full = self.full
+        figures = {"service": self.name, "bytes": self.size, "quota": self.limit}
+        if self.full:
             log.error("out of quota: writes that need memory are refused", **figures)
         else:
             log.info("within the quota again", **figures)
@@ -140,6 +146,7 @@ class Quotas:
             else:
                 quota.use_default(share, held.get(name, 0))
             quota.check()
+            quota.tell_operator()
 
     def spare(self) -> int:
         """Return the bytes that data without a quota may still take; it may be less than none.
