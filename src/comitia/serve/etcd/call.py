@@ -29,8 +29,6 @@ CONGESTED = 256 << 10
 """The bytes of a call that may wait for its client before watches and long responses pause."""
 SLICE = 32 << 10
 """A long response lets others have a turn once it has written this many bytes."""
-LONGEST_RESPONSE = (1 << 31) - 1
-"""No client of gRPC takes more."""
 RENEWS = 2
 """Renewals go to the backend apart from other writes, so that they can overtake them."""
 UNFINISHED_S, SLOWEST = 30.0, 16 << 10
@@ -38,7 +36,6 @@ UNFINISHED_S, SLOWEST = 30.0, 16 << 10
 
 EXCEEDED = Status(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 UNFINISHED = Status(Code.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time")
-TOO_LONG = Status(Code.RESOURCE_EXHAUSTED, "grpc: the response exceeds 2 GiB: set a limit")
 BAD_TIMEOUT = Status(Code.INTERNAL, "malformed grpc-timeout")
 NOT_SENT = Status(Code.UNAVAILABLE, "there is no connection available")
 """The only error after which etcd's Go client repeats a write by itself."""

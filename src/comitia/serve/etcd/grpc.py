@@ -8,14 +8,13 @@ from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, Code, Refused, Status
+from comitia.machines.etcd.reads import LONGEST_RESPONSE
 from comitia.machines.varints import number
 from comitia.serve.etcd import counts
 from comitia.serve.etcd.call import (
     BAD_TIMEOUT,
     CONGESTED,
-    LONGEST_RESPONSE,
-    TOO_LONG,
     Call,
     timeout_s,
 )
@@ -183,7 +182,7 @@ class GrpcCall(Stream, Call):
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
         if size > LONGEST_RESPONSE:
-            self.end(TOO_LONG)
+            self.end(RESPONSE_TOO_LARGE)
         else:
             yield size.to_bytes(_PREFIX)
             yield from parts

@@ -21,11 +21,12 @@ from typing import TYPE_CHECKING
 
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Change
+from comitia.machines.etcd.reads import LONGEST_RESPONSE
 from comitia.machines.etcd.records import key_of
 from comitia.machines.etcd.store import EVERYTHING, PAGE, Event
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
-from comitia.serve.etcd.call import LONGEST_RESPONSE, Call
+from comitia.serve.etcd.call import Call
 from comitia.serve.etcd.events import Events, Found, Index, Watch
 from comitia.service.changes import Changes
 from comitia.wire.protobuf import Values
