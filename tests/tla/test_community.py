@@ -20,6 +20,7 @@ Choices({}) = {{}}
 ChooseUnique({2, 3, 4, 5}, LAMBDA x : x % 3 = 1) = 4
 kSubset(2, 1..3) = {{1, 2}, {1, 3}, {2, 3}}
 SumSet(0..10) = 55 /\ ProductSet(1..4) = 24 /\ Max({3, 1}) = 3
+kSubset(-1, 1..3) = {} /\ FoldSet(\cup, {}, {{1}, {2}}) = {1, 2}
 Quantify(1..9, LAMBDA x : x > 4) = 5
 """,
     "SequencesExt": r"""
@@ -41,8 +42,14 @@ SeqMod(4, 2) = 2 /\ SeqMod(3, 2) = 1
 SelectLastInSeq(<<5, 6, 7>>, LAMBDA x : x < 7) = 2 /\ SelectInSeq(<<5>>, LAMBDA x : x > 5) = 0
 ~IsSorted(<<1, 2, 2>>, <) /\ IsSorted(<<1, 2, 2>>, <=)
 FlattenSeq(<<"a", "b">>) = "ab" /\ ToBag(<<1, 1>>) = <<2>>
+LongestCommonPrefix({"lock", "log"}) = "lo" /\ IsPrefix("lo", "log") /\ SubSeq("log", 2, 3) = "og"
+ReplaceAllSubSeqs("ee", "o", "fot") = "feet" /\ ReplaceFirstSubSeq("", "o", "foot") = "fot"
+SelectInSubSeq(<<7, 8, 7>>, 2, 3, LAMBDA x : x = 7) = 3
+ReplaceAt(<<7>>, 2, 8) = <<7>> /\ InsertAt(<<7>>, 2, 8) = <<7, 8>> /\ RemoveAt(<<7>>, 1) = <<>>
 """,
     "BagsExt": r"""
+FoldBag(LAMBDA found, item : Append(found, item), <<>>, <<1, 2>>) = <<1, 2, 2>>
+MapThenFoldBag(+, 0, LAMBDA n : n * n, LAMBDA S : CHOOSE n \in S : TRUE, <<1, 2>>) = 9
 BagRemove(BagAdd(<<1>>, 2), 1) = (2 :> 1)
 SumBag(<<2, 1, 3>>) = 13 /\ ProductBag(<<2, 1, 1>>) = 6 /\ BagRemoveAll(<<3, 1>>, 2) = <<3>>
 """,
@@ -66,8 +73,8 @@ Cardinality(Graphs({1, 2})) = 16
 ConnectedComponents([node |-> 1..3, edge |-> {{1, 2}}]) = {{1, 2}, {3}}
 """,
     "SVG": r"""
-SVGElemToString(Text(4, 5, "a < b", <<>>)) = "<text x=\"4\" y=\"5\">a &lt; b</text>"
-SVGElemToString(Group(<<SVGElem("a", [b |-> 3], <<>>, "c")>>, <<>>)) = "<g><a b=\"3\">c</a></g>"
+SVGElemToString(Text(4, 5, "a < b", <<>>)) = "<text x='4' y='5'>a &lt; b</text>"
+SVGElemToString(Group(<<SVGElem("a", [b |-> 3], <<>>, "c")>>, <<>>)) = "<g><a b='3'>c</a></g>"
 Circle(1, 2, 3, [r |-> "4"]).attrs = [cx |-> "1", cy |-> "2", r |-> "4"]
 NodeOfRingNetwork(10, 10, 5, 1, 4) = [x |-> 10, y |-> 15]
 """,
@@ -75,7 +82,28 @@ NodeOfRingNetwork(10, 10, 5, 1, 4) = [x |-> 10, y |-> 15]
 atoi("-17") = -17 /\\ zeroPadN(42, 5) = "00042"
 """,
     "Combinatorics": """
-choose(5, 2) = 10
+choose(5, 2) = 10 /\\ factorial[4] = 24
+""",
+    "Bitwise": "<<Not(0), Not(4), Not(10), 6 & 3, 6 ^^ 3>> = <<0, 3, 5, 2, 5>>",
+    "Json": r'ToJson([b |-> {2, 1}, a |-> TRUE]) = "{\"a\":true,\"b\":[1,2]}"',
+    "DyadicRationals": r"""
+PrettyPrint(Add(Half(One), Half(Half(One)))) = "3/4" /\ Add(Half(One), Half(One)) = One
+""",
+    "Statistics": r"""
+ChiSquare(<<1, 1>>, <<59, 41>>, "0.05") /\ ~ChiSquare(<<1, 1>>, <<60, 40>>, "0.05")
+ChiSquare(<<1, 1, 2>>, <<33, 25, 42>>, "0.05") /\ ~ChiSquare(<<1, 1, 2>>, <<36, 25, 39>>, "0.05")
+""",
+    "VectorClocks": r"""
+~IsCausalOrder(<< <<1, 1>>, <<1, 0>> >>, LAMBDA entry : entry)
+CausalOrder(<< <<2>>, <<1>> >>, LAMBDA e : e, LAMBDA e : 1, LAMBDA c : {1}) = << <<1>>, <<2>> >>
+""",
+    "GraphViz": r"""
+Len(DotDiGraph([node |-> {"a"}, edge |-> {<<"a", "a">>}], LAMBDA n : n, LAMBDA e : 1)) = 45
+""",
+    "Apalache": r"""
+ApaFoldSet(+, 0, 1..4) = 10 /\ ApaFoldSeqLeft(-, 9, <<1, 2>>) = 6 /\ Guess({3}) = 3
+FunAsSeq(<<7, 8>>, 1, 2) = <<7>> /\ SetAsFun({<<1, 5>>}) = MkSeq(1, LAMBDA i : 5)
+Repeat(LAMBDA text, i : Append(text, i), 2, <<>>) := <<1, 2>>
 """,
 }
 
@@ -102,9 +130,16 @@ Lost == JsonDeserialize("{path}.nowhere")
     assert spec.value("Wrote") is True
     assert spec.value("Read") == ({"a": (1, True)}, ("b",))
     assert spec.value("Rows") is True
-    assert spec.value("Row") == ({"n": "1", "name": "x"},)
+    assert spec.value("Row") == ({"n": "1", "name": '"x"'},)
     with pytest.raises(SpecError, match="nowhere: No such file"):
         spec.value("Lost")
+
+
+def test_a_file_is_read_after_the_same_formula_has_written_it(write, tmp_path):
+    path = tmp_path / "values"
+    path.write_text("[1]")
+    body = f'V == JsonSerialize("{path}", <<2>>) /\\ JsonDeserialize("{path}") = <<2>>'
+    assert load(write(body, head="EXTENDS Json\n")).value("V") is True
 
 
 def test_a_specification_runs_no_programs(write):

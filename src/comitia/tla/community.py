@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable
 from functools import reduce
 from itertools import combinations, permutations, product
@@ -13,22 +14,28 @@ from comitia.tla.standard import (
     as_dict,
     bag_sum,
     joined,
+    length,
     number,
     part,
     sequence,
+    sliceable,
     sorted_by,
     table,
     values_of,
 )
 from comitia.tla.values import (
+    NAT,
+    Computed,
     Function,
     Functions,
     apply,
+    changed,
     elements,
     function,
     no_value,
     ordered,
     plain,
+    show,
     size,
     true,
 )
@@ -39,13 +46,13 @@ Rule = Callable[..., Any]
 
 
 def fold_set(step: Rule, first: Any, values: Any) -> Any:
-    return reduce(lambda found, item: step(item, found), ordered(values), first)
+    return reduce(lambda found, item: step(item, found), ordered(values), plain(first))
 
 
 def fold_function(step: Rule, first: Any, what: Any, over: Any = None) -> Any:
     whole = as_dict(what)
     keys = ordered(frozenset(whole) if over is None else over)
-    return reduce(lambda found, key: step(whole[key], found), keys, first)
+    return reduce(lambda found, key: step(whole[key], found), keys, plain(first))
 
 
 def map_then_fold(step: Rule, first: Any, value: Rule, choose: Rule, values: Any) -> Any:
@@ -53,8 +60,10 @@ def map_then_fold(step: Rule, first: Any, value: Rule, choose: Rule, values: Any
     rest, chosen = plain(values), []
     while rest:
         chosen.append(choose(rest))
+        if chosen[-1] not in rest:
+            return no_value(f"{show(chosen[-1])} is chosen, and is not in {show(rest)}")
         rest -= {chosen[-1]}
-    return reduce(lambda found, item: step(value(item), found), reversed(chosen), first)
+    return reduce(lambda found, item: step(value(item), found), reversed(chosen), plain(first))
 
 
 def restricted(what: Any, fits: Callable[[Any, Any], Any]) -> Any:
@@ -69,7 +78,7 @@ def is_restriction(narrow: Any, wide: Any) -> bool:
 def inverse(what: Any, over: Any, values: Any) -> Any:
     known = as_dict(what)
     first = {known[key]: key for key in reversed(ordered(over)) if key in known}
-    return function({value: first[value] for value in elements(values)})
+    return function({v: first[v] if v in first else ordered(over)[0] for v in elements(values)})
 
 
 def is_injective(what: Any) -> bool:
@@ -94,11 +103,16 @@ def surjections(one: Any, other: Any) -> Any:
 
 
 def subsets_of_size(count: Any, values: Any) -> frozenset[Any]:
-    return frozenset(map(frozenset, combinations(ordered(values), number(count))))
+    found = combinations(ordered(values), count) if number(count) >= 0 else ()
+    return frozenset(map(frozenset, found))
 
 
 def extreme(values: Any, which: Rule) -> Any:
-    return which(elements(values)) if size(values) else no_value("an empty set has no extremes")
+    return which(numbers(values)) if size(values) else no_value("an empty set has no extremes")
+
+
+def numbers(values: Any) -> list[int]:
+    return list(map(number, elements(values)))
 
 
 def choose_unique(values: Any, test: Rule) -> Any:
@@ -109,8 +123,8 @@ def choose_unique(values: Any, test: Rule) -> Any:
 FOLDS = table(("MapThenFoldSet", map_then_fold, 5))
 FUNCTIONS = FOLDS | table(
     ("Restrict", lambda f, over: function({k: as_dict(f)[k] for k in elements(over)}), 2),
-    ("RestrictDomain", lambda f, test: restricted(f, lambda key, _: test(key)), 2),
-    ("RestrictValues", lambda f, test: restricted(f, lambda _, item: test(item)), 2),
+    ("RestrictDomain", lambda f, test: restricted(f, lambda key, _: true(test(key))), 2),
+    ("RestrictValues", lambda f, test: restricted(f, lambda _, item: true(test(item))), 2),
     ("IsRestriction", is_restriction, 2),
     ("Range", values_of, 1),
     (
@@ -134,13 +148,13 @@ FUNCTIONS = FOLDS | table(
 )
 FINITE_SETS_EXT = table(
     ("FoldSet", fold_set, 3),
-    ("SumSet", lambda values: sum(elements(values)), 1),
-    ("ProductSet", lambda values: math.prod(elements(values)), 1),
+    ("SumSet", lambda values: sum(numbers(values)), 1),
+    ("ProductSet", lambda values: math.prod(numbers(values)), 1),
     ("ReduceSet", lambda step, values, first: fold_set(step, first, values), 3),
     ("MapThenSumSet", lambda rule, values: sum(map(rule, elements(values))), 2),
     ("FlattenSet", lambda sets: frozenset().union(*map(elements, elements(sets))), 1),
-    ("SymDiff", lambda one, other: plain(one) ^ plain(other), 2),
-    ("Quantify", lambda values, test: sum(map(bool, map(test, elements(values)))), 2),
+    ("SymDiff", lambda one, other: frozenset(elements(one)) ^ frozenset(elements(other)), 2),
+    ("Quantify", lambda values, test: sum(map(true, map(test, elements(values)))), 2),
     ("kSubset", subsets_of_size, 2),
     ("Max", lambda values: extreme(values, max), 1),
     ("Min", lambda values: extreme(values, min), 1),
@@ -156,15 +170,16 @@ def contains(items: Any, value: Any) -> bool:
 
 
 def begins(short: Any, long: Any) -> bool:
-    return sequence(long)[: len(short)] == sequence(short)
+    short, long = sliceable(short), sliceable(long)
+    return not short or (len(short) <= len(long) and same(long[: len(short)], short))
 
 
 def ends(short: Any, long: Any) -> bool:
-    return begins(sequence(short)[::-1], sequence(long)[::-1])
+    return begins(sliceable(short)[::-1], sliceable(long)[::-1])
 
 
 def prefixes(items: Any) -> frozenset[Any]:
-    return frozenset(sequence(items)[:end] for end in range(len(items) + 1))
+    return frozenset(sliceable(items)[:end] for end in range(length(items) + 1))
 
 
 def common_prefixes(values: Any) -> frozenset[Any]:
@@ -172,38 +187,51 @@ def common_prefixes(values: Any) -> frozenset[Any]:
     return frozenset.intersection(*found) if found else frozenset()
 
 
-def places(items: Any, test: Rule) -> list[int]:
-    return [place for place, item in enumerate(sequence(items), 1) if true(test(item))]
+def select(items: Any, test: Rule, first: int = 1, back: bool = False) -> int:
+    """Return the first place, or the last, whose item passes the test; 0 if none does.
+
+    `first` is the place of the first item: TLC counts in the whole of which a part is searched.
+    """
+    found = list(enumerate(sequence(items), first))
+    return next((at for at, item in (found[::-1] if back else found) if true(test(item))), 0)
 
 
 def without_first(items: Any, test: Rule) -> Any:
-    found = places(items, test)[:1]
-    return tuple(item for place, item in enumerate(items, 1) if place not in found)
+    found = select(items, test)
+    return without(items, found) if found else items
+
+
+def without(items: Any, at: Any) -> Any:
+    return part(items, 1, number(at) - 1) + part(items, at + 1, length(items))
+
+
+def inserted(items: Any, at: Any, item: Any) -> Any:
+    return (*part(items, 1, number(at) - 1), plain(item), *part(items, at, length(items)))
 
 
 def find_part(wanted: Any, items: Any) -> int:
     """Return the place at which `wanted` stands first; 0 if it does not."""
-    size_, items = len(sequence(wanted)), sequence(items)
+    size_, wanted, items = length(wanted), sliceable(wanted), sliceable(items)
     ends_ = range(len(items) - size_ + 1)
     return next((at + 1 for at in ends_ if items[at : at + size_] == wanted), 0)
 
 
 def replace_at(at: int, new: Any, old: Any, items: Any) -> Any:
-    return items[: at - 1] + sequence(new) + items[at - 1 + len(old) :]
+    return joined(joined(items[: at - 1], new), items[at - 1 + length(old) :])
 
 
 def replace_first(new: Any, old: Any, items: Any) -> Any:
     at = find_part(old, items)
-    return replace_at(at, new, old, sequence(items)) if at else items
+    return replace_at(at, new, old, sliceable(items)) if at else items
 
 
 def replace_all(new: Any, old: Any, items: Any) -> Any:
-    new, old, rest = sequence(new), sequence(old), sequence(items)
+    new, old, rest = sliceable(new), sliceable(old), sliceable(items)
     if old == rest:
         return new
     if not old:
-        return tuple(part for item in rest for part in (*new, item))
-    found: tuple[Any, ...] = ()
+        return reduce(joined, [joined(new, rest[at : at + 1]) for at in range(len(rest))], rest[:0])
+    found = rest[:0]
     while at := find_part(old, rest):
         found, rest = found + rest[: at - 1] + new, rest[at - 1 + len(old) :]
     return found + rest
@@ -230,11 +258,11 @@ def is_sorted(items: Any, before: Rule) -> bool:
 
 
 def fold_left(step: Rule, first: Any, items: Any) -> Any:
-    return reduce(step, sequence(items), first)
+    return reduce(step, sequence(items), plain(first))
 
 
 def fold_right(step: Rule, items: Any, first: Any) -> Any:
-    return reduce(lambda found, item: step(item, found), sequence(items)[::-1], first)
+    return reduce(lambda found, item: step(item, found), sequence(items)[::-1], plain(first))
 
 
 def indices(items: Any) -> tuple[int, ...]:
@@ -245,7 +273,7 @@ SEQUENCES_EXT = table(
     ("ToSet", values_of, 1),
     ("Range", values_of, 1),
     ("IsInjective", is_injective, 1),
-    ("ToBag", lambda items: reduce(bag_sum, [Function({i: 1}) for i in sequence(items)], ()), 1),
+    ("ToBag", lambda items: function(Counter(sequence(items))), 1),
     ("SetToSeq", lambda values: tuple(ordered(values)), 1),
     ("SetToSeqs", lambda values: frozenset(permutations(ordered(values))), 1),
     ("SetToSortSeq", lambda values, before: sorted_by(tuple(ordered(values)), before), 2),
@@ -266,31 +294,27 @@ SEQUENCES_EXT = table(
         lambda items, old, new: tuple(plain(new) if same(i, old) else i for i in sequence(items)),
         3,
     ),
-    ("SelectInSeq", lambda items, test: next(iter(places(items, test)), 0), 2),
-    ("SelectInSubSeq", lambda s, a, b, test: next(iter(places(part(s, a, b), test)), 0), 4),
-    ("SelectLastInSeq", lambda items, test: (places(items, test) or [0])[-1], 2),
-    ("SelectLastInSubSeq", lambda s, a, b, test: (places(part(s, a, b), test) or [0])[-1], 4),
-    (
-        "InsertAt",
-        lambda items, at, it: (*sequence(items)[: at - 1], plain(it), *sequence(items)[at - 1 :]),
-        3,
-    ),
-    (
-        "ReplaceAt",
-        lambda items, at, it: (*sequence(items)[: at - 1], plain(it), *sequence(items)[at:]),
-        3,
-    ),
-    ("RemoveAt", lambda items, at: sequence(items)[: at - 1] + sequence(items)[at:], 2),
+    ("SelectInSeq", select, 2),
+    ("SelectInSubSeq", lambda items, a, b, test: select(part(items, a, b), test, a), 4),
+    ("SelectLastInSeq", lambda items, test: select(items, test, back=True), 2),
+    ("SelectLastInSubSeq", lambda items, a, b, test: select(part(items, a, b), test, a, True), 4),
+    ("InsertAt", inserted, 3),
+    ("ReplaceAt", lambda items, at, item: changed(items, (at,), lambda _: item), 3),
+    ("RemoveAt", without, 2),
     ("RemoveFirst", lambda items, it: without_first(items, lambda i: same(i, it)), 2),
     ("RemoveFirstMatch", without_first, 2),
     ("Cons", lambda item, items: (plain(item), *sequence(items)), 2),
     ("Snoc", lambda item, items: (*sequence(items), plain(item)), 2),
-    ("Front", lambda items: sequence(items)[:-1], 1),
-    ("Last", lambda items: sequence(items)[-1] if items else no_value("Last of nothing"), 1),
+    ("Front", lambda items: sliceable(items)[:-1], 1),
+    (
+        "Last",
+        lambda items: sequence(items)[-1] if length(items) else no_value("Last of nothing"),
+        1,
+    ),
     ("IsPrefix", begins, 2),
-    ("IsStrictPrefix", lambda a, b: len(a) < len(b) and begins(a, b), 2),
+    ("IsStrictPrefix", lambda a, b: length(a) < length(b) and begins(a, b), 2),
     ("IsSuffix", ends, 2),
-    ("IsStrictSuffix", lambda a, b: len(a) < len(b) and ends(a, b), 2),
+    ("IsStrictSuffix", lambda a, b: length(a) < length(b) and ends(a, b), 2),
     ("Prefixes", prefixes, 1),
     ("CommonPrefixes", common_prefixes, 1),
     ("LongestCommonPrefix", lambda values: max(common_prefixes(values), key=len), 1),
@@ -301,13 +325,13 @@ SEQUENCES_EXT = table(
     ("FoldRight", fold_right, 3),
     ("FoldLeftDomain", lambda step, first, items: fold_left(step, first, indices(items)), 3),
     ("FoldRightDomain", lambda step, items, first: fold_right(step, indices(items), first), 3),
-    ("FlattenSeq", lambda items: reduce(joined, items) if items else (), 1),
+    ("FlattenSeq", lambda items: reduce(joined, sequence(items)) if length(items) else items, 1),
     ("Zip", lambda a, b: tuple(zip(sequence(a), sequence(b), strict=False)), 2),
     ("Interleave", interleaved, 2),
     ("SubSeqs", lambda s: frozenset(p[at:] for p in prefixes(s) for at in range(len(p) + 1)), 1),
     ("AllSubSeqs", all_parts, 1),
     ("IndexFirstSubSeq", find_part, 2),
-    ("ReplaceSubSeqAt", lambda at, new, old, s: replace_at(at, new, old, sequence(s)), 4),
+    ("ReplaceSubSeqAt", lambda at, new, old, s: replace_at(at, new, old, sliceable(s)), 4),
     ("ReplaceFirstSubSeq", replace_first, 3),
     ("ReplaceAllSubSeqs", replace_all, 3),
 )
@@ -315,19 +339,32 @@ SEQUENCES_EXT = table(
 # BagsExt.
 
 
-def fold_bag(step: Rule, first: Any, bag: Any) -> Any:
+def copies(bag: Any) -> list[Any]:
+    """Return the elements of a bag, each as often as the bag has it."""
     counts = as_dict(bag)
-    items = [item for item in ordered(frozenset(counts)) for _ in range(counts[item])]
-    return reduce(lambda found, item: step(item, found), items, first)
+    if any(number(count) < 1 for count in counts.values()):
+        return no_value(f"{show(bag)} is no bag")
+    return [item for item in ordered(frozenset(counts)) for _ in range(counts[item])]
+
+
+def map_then_fold_bag(step: Rule, first: Any, value: Rule, _: Rule, bag: Any) -> Any:
+    """As the module defines it: the copies of each element are folded first, then the results."""
+
+    def folded(item: Any) -> Any:
+        return fold_left(step, first, (value(item),) * apply(bag, item))
+
+    return map_then_fold(step, first, folded, lambda rest: ordered(rest)[0], frozenset(copies(bag)))
 
 
 BAGS_EXT = table(
     ("BagAdd", lambda bag, item: bag_sum(bag, Function({plain(item): 1})), 2),
     ("BagRemove", lambda bag, item: bag_sum(bag, Function({plain(item): 1}), -1), 2),
     ("BagRemoveAll", lambda bag, item: restricted(bag, lambda key, _: not same(key, item)), 2),
-    ("FoldBag", fold_bag, 3),
-    ("SumBag", lambda bag: sum(item * n for item, n in as_dict(bag).items()), 1),
-    ("ProductBag", lambda bag: math.prod(item**n for item, n in as_dict(bag).items()), 1),
+    # TLC hands over the result so far first, unlike the module's text, and users write for TLC.
+    ("FoldBag", lambda step, first, bag: fold_left(step, first, tuple(copies(bag))), 3),
+    ("MapThenFoldBag", map_then_fold_bag, 5),
+    ("SumBag", lambda bag: sum(map(number, copies(bag))), 1),
+    ("ProductBag", lambda bag: math.prod(map(number, copies(bag))), 1),
 )
 
 
@@ -339,7 +376,66 @@ BITWISE = table(
     ("&", lambda a, b: number(a) & number(b), 2),
     ("|", lambda a, b: number(a) | number(b), 2),
     ("^^", lambda a, b: number(a) ^ number(b), 2),
-    ("Not", lambda a: ~number(a), 1),
+    ("Not", lambda a: a ^ (1 << number(a).bit_length()) - 1, 1),
     ("shiftR", _wide(-1), 2),
     ("shiftL", _wide(1), 2),
 )
+
+# Combinatorics, DyadicRationals, Statistics.
+
+
+def dyadic(numerator: int, denominator: int) -> Function:
+    common = math.gcd(numerator, denominator)
+    return Function(num=numerator // common, den=denominator // common)
+
+
+def dyadic_text(value: Any) -> str:
+    return str(value["num"]) + f"/{value['den']}" * (value not in (dyadic(0, 1), dyadic(1, 1)))
+
+
+def fits_distribution(expected: Any, counted: Any, alpha: str) -> bool:
+    """Pearson's test: do the counts fit the expected proportions at the level `alpha`?"""
+    shares, counts = as_dict(expected), as_dict(counted)
+    scale = sum(counts.values()) / sum(shares.values())
+    half = sum((counts[key] - n * scale) ** 2 / (n * scale) for key, n in shares.items()) / 2
+    if not half:
+        return True
+    # The tail of the chi-squared distribution, in closed form for whole degrees of freedom.
+    steps, odd = divmod(len(shares) - 1, 2)
+    powers = [step + odd / 2 for step in range(steps)]
+    tail = sum(math.exp(n * math.log(half) - half - math.lgamma(n + 1)) for n in powers)
+    return tail + odd * math.erfc(math.sqrt(half)) >= float(alpha)
+
+
+COMBINATORICS = table(
+    ("factorial", lambda: Computed(NAT, math.factorial), 0),
+    ("choose", math.comb, 2),
+)
+DYADIC_RATIONALS = table(
+    ("Zero", lambda: dyadic(0, 1), 0),
+    ("One", lambda: dyadic(1, 1), 0),
+    ("IsDyadicRational", lambda r: r["den"] > 0 and r["den"].bit_count() == 1, 1),
+    ("Add", lambda p, q: dyadic(p["num"] * q["den"] + q["num"] * p["den"], p["den"] * q["den"]), 2),
+    ("Half", lambda p: dyadic(p["num"], 2 * p["den"]), 1),
+    ("PrettyPrint", dyadic_text, 1),
+)
+STATISTICS = table(("ChiSquare", fits_distribution, 3))
+
+# VectorClocks.
+
+
+def is_causal(log: Any, clock: Rule) -> bool:
+    """Is every entry ahead of each earlier one at some node?"""
+    clocks = [as_dict(clock(entry)) for entry in sequence(log)]
+    return all(
+        any(time > earlier.get(node, 0) for node, time in later.items())
+        for earlier, later in combinations(clocks, 2)
+    )
+
+
+def causal_order(log: Any, clock: Rule, *_: Rule) -> Any:
+    """What happens later has a clock with a greater sum."""
+    return tuple(sorted(sequence(log), key=lambda entry: sum(as_dict(clock(entry)).values())))
+
+
+VECTOR_CLOCKS = table(("IsCausalOrder", is_causal, 2), ("CausalOrder", causal_order, 4))

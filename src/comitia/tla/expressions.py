@@ -30,13 +30,13 @@ from comitia.tla.scopes import (
     Value,
     Variable,
 )
-from comitia.tla.standard import PRELUDE, Builtin
+from comitia.tla.standard import PRELUDE, READS, Builtin
 from comitia.tla.strictness import Strictness
 
 FILE = "<TLA+>"
-STATE, ACTION, TEMPORAL, LOCAL, IMPURE = 1, 2, 4, 8, 16
+STATE, ACTION, TEMPORAL, LOCAL, IMPURE, FILES = 1, 2, 4, 8, 16, 32
 """The things on which an expression may depend; 0 for constants."""
-FIRST = 5
+FIRST = 6
 """The bit of the first variable; the others follow, so that it is known which are used."""
 NEVER = 1 << 30
 FEW = 64
@@ -441,7 +441,7 @@ class Compiler:
             case ByName():
                 return self.traits(meaning.node, meaning.scope)
             case Builtin():
-                return 0 if meaning.pure else IMPURE
+                return IMPURE if not meaning.pure else FILES if meaning.code == READS else 0
             case Operator():
                 found = self._traits.get(meaning)
                 return self._of_operator(meaning) if found is None else found
@@ -588,12 +588,15 @@ class Compiler:
     # Expressions.
 
     def expression(self, node: s.Node, around: Around) -> ast.expr:
-        """Return Python for `node`; constants are computed at once."""
-        if not isinstance(node, s.Literal) and not self.traits(node, around.scope):
-            folded = self._folded(node, around)
-            if folded is not None:
-                return folded
-        return self.mark(self._expression(node, around), node.place)
+        """Return Python for `node`.  Constants are computed at once; those that read files, when
+        they are first needed."""
+        traits = LOCAL if isinstance(node, s.Literal) else self.traits(node, around.scope)
+        if not traits and (folded := self._folded(node, around)) is not None:
+            return folded
+        found = self.mark(self._expression(node, around), node.place)
+        if traits == FILES and not isinstance(found, ast.Lambda):
+            return call(self.constant(Lazy(self.globals[self.code((), found)])))
+        return found
 
     def _folded(self, node: s.Node, around: Around) -> ast.expr | None:
         """Return the value of a constant expression; None where it has none, which is an error only

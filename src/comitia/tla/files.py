@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import json
 import math
 import os
@@ -13,19 +12,24 @@ from pathlib import Path
 from typing import Any
 
 from comitia.tla.standard import (
+    READS,
     as_dict,
     as_json,
     number,
     sequence,
     table,
     text_of,
+    unsupported,
 )
 from comitia.tla.values import (
     EvalError,
     Function,
+    beyond,
     function,
     no_value,
+    ordered,
     plain,
+    show,
     true,
     value_of,
 )
@@ -36,7 +40,7 @@ Rule = Callable[..., Any]
 
 
 def as_text(value: Any) -> str:
-    return json.dumps(as_json(value))
+    return json.dumps(as_json(value), separators=(",", ":"), sort_keys=True, ensure_ascii=False)
 
 
 def from_json(text: str) -> Any:
@@ -55,6 +59,7 @@ def read_text(path: Any) -> str:
 
 def write_text(path: Any, text: str, add: bool = False) -> bool:
     try:
+        Path(path).parent.mkdir(parents=True, exist_ok=True)
         with open(path, "a" if add else "w", encoding="utf-8") as file:
             file.write(text)
     except OSError as error:
@@ -68,31 +73,32 @@ def lines_of(path: Any) -> list[str]:
 
 def formatted(template: str, values: Any) -> str:
     """Return `template` with `%1$s` replaced by the first value, and so on."""
-    texts = list(map(text_of, sequence(values)))
+    texts = list(map(show, sequence(values)))
     return re.sub(r"%(\d+)\$s", lambda found: texts[int(found[1]) - 1], template)
 
 
 def write_record(record: Any, delimiter: str, head: Any, path: Any) -> bool:
     fields = as_dict(record)
     lines = [delimiter.join(map(text_of, fields))] if true(head) else []
-    lines.append(delimiter.join(map(text_of, fields.values())))
+    lines.append(delimiter.join(map(show, fields.values())))
     return write_text(path, "".join(f"{line}\n" for line in lines), add=True)
 
 
 def read_records(columns: Any, delimiter: str, path: Any) -> Any:
-    rows = csv.reader(lines_of(path), delimiter=delimiter)
+    """As in TLC, quotes are part of a field."""
+    rows = [line.split(delimiter) for line in lines_of(path)] if Path(path).exists() else []
     return tuple(Function(zip(sequence(columns), row, strict=False)) for row in rows)
 
 
 def read_value(path: Any, options: Any) -> Function:
     if options["format"] != "TXT":
-        return no_value(f"IOUtils reads no {options['format']}")
+        return beyond(f"IOUtils reads no {options['format']}")
     return Function(exitValue=0, stdout=read_text(path), stderr="")
 
 
 def write_value(value: Any, path: Any, options: Any) -> Function:
     if options["format"] != "TXT":
-        return no_value(f"IOUtils writes no {options['format']}")
+        return beyond(f"IOUtils writes no {options['format']}")
     write_text(path, text_of(value), add="APPEND" in (options.get("openOptions") or ()))
     return Function(exitValue=0, stdout="", stderr="")
 
@@ -102,7 +108,7 @@ def number_in(text: Any) -> int:
 
 
 def no_program(*_: Any) -> Any:
-    return no_value("a specification may not run programs")
+    return beyond("a specification may not run programs")
 
 
 def svg(name: str, *places_: str) -> Rule:
@@ -129,16 +135,17 @@ def drawing(children: Any, x: Any, y: Any, width: Any, height: Any, attributes: 
 
 
 def svg_text(drawn: Any) -> str:
-    attributes = "".join(
-        f' {name}="{escape(text_of(value))}"' for name, value in as_dict(drawn["attrs"]).items()
-    )
-    inside = escape(drawn["innerText"]) + "".join(map(svg_text, drawn["children"]))
+    pairs = sorted(as_dict(drawn["attrs"]).items())
+    attributes = "".join(f" {key.replace('_', '-')}='{escape(text_of(it))}'" for key, it in pairs)
+    children = as_dict(drawn["children"])
+    inside = escape(drawn["innerText"])
+    inside += "".join(svg_text(children[key]) for key in ordered(frozenset(children)))
     return f"<{drawn['name']}{attributes}>{inside}</{drawn['name']}>"
 
 
 def on_ring(x: int, y: int, radius: int, place: int, count: int) -> Function:
     angle = 2 * math.pi * place / count
-    return Function(x=round(x + radius * math.cos(angle)), y=round(y + radius * math.sin(angle)))
+    return Function(x=int(x + radius * math.cos(angle)), y=int(y + radius * math.sin(angle)))
 
 
 def on_line(one: Any, other: Any, parts: int) -> Function:
@@ -147,14 +154,16 @@ def on_line(one: Any, other: Any, parts: int) -> Function:
 
 JSON = table(
     ("ToJson", as_text, 1),
-    ("ToJsonArray", lambda value: json.dumps([*map(as_json, as_dict(value).values())]), 1),
+    ("ToJsonArray", as_text, 1),
+    ("ToJsonObject", as_text, 1),
     (
-        "ToJsonObject",
-        lambda value: json.dumps({text_of(k): as_json(v) for k, v in as_dict(value).items()}),
-        1,
+        "JsonSerialize",
+        lambda path, value: write_text(path, as_text(function(as_dict(value)))),
+        2,
+        "",
+        False,
     ),
-    ("JsonSerialize", lambda path, value: write_text(path, as_text(value)), 2, "", False),
-    ("JsonDeserialize", lambda path: from_json(read_text(path)), 1),
+    ("JsonDeserialize", lambda path: from_json(read_text(path)), 1, READS),
     (
         "ndJsonSerialize",
         lambda path, items: write_text(path, "".join(f"{as_text(i)}\n" for i in sequence(items))),
@@ -162,7 +171,7 @@ JSON = table(
         "",
         False,
     ),
-    ("ndJsonDeserialize", lambda path: tuple(map(from_json, lines_of(path))), 1),
+    ("ndJsonDeserialize", lambda path: tuple(map(from_json, lines_of(path))), 1, READS),
 )
 CSV = table(
     (
@@ -181,10 +190,11 @@ IO_UTILS = table(
     ("atoi", number_in, 1),
     ("zeroPadN", lambda n, width: str(number(n)).zfill(number(width)), 2),
     ("Serialize", write_value, 3, "", False),
-    ("Deserialize", read_value, 2),
+    ("Deserialize", read_value, 2, READS),
+    ("IOSerialize", unsupported("IOSerialize, which writes objects of Java"), 3),
+    ("IODeserialize", unsupported("IODeserialize, which reads objects of Java"), 2),
     *((f"IO{name}", no_program, arity, "", False) for name, arity in [
-        ("Serialize", 3), ("Deserialize", 2), ("Exec", 1), ("EnvExec", 2), ("ExecTemplate", 2),
-        ("EnvExecTemplate", 3),
+        ("Exec", 1), ("EnvExec", 2), ("ExecTemplate", 2), ("EnvExecTemplate", 3),
     ]),
 )  # fmt: skip
 SVG = table(
@@ -199,11 +209,13 @@ SVG = table(
     ("SVGDoc", drawing, 6),
     ("SVGElemToString", svg_text, 1),
     ("NodeOfRingNetwork", on_ring, 5),
-    ("NodesOfDirectedMultiGraph", lambda *_: no_value("Comitia lays out no graphs"), 3),
+    ("NodesOfDirectedMultiGraph", lambda *_: beyond("Comitia lays out no graphs"), 3),
     ("PointOnLine", on_line, 3),
     (
         "SVGSerialize",
-        lambda drawn, name, n: write_text(f"{name}{number(n):03}.svg", svg_text(drawn)),
+        lambda drawn, name, n: write_value(
+            svg_text(drawn), f"{name}{number(n):03}.svg", {"format": "TXT"}
+        ),
         3,
         "",
         False,

@@ -7,7 +7,6 @@ from itertools import combinations, product
 from typing import Any
 
 from comitia.kernel.components import components
-from comitia.tla.comparison import same
 from comitia.tla.standard import (
     table,
 )
@@ -17,11 +16,12 @@ from comitia.tla.values import (
     Subsets,
     Tuples,
     apply,
+    beyond,
     elements,
     function,
-    no_value,
     ordered,
     plain,
+    show,
     size,
     true,
 )
@@ -115,14 +115,13 @@ def ways(graph: Any, back: bool = False) -> Ways:
     """Return the nodes to which edges lead from each node, or from which."""
     found: dict[Any, list[Any]] = {node: [] for node in elements(graph["node"])}
     for edge in ordered(graph["edge"]):
+        pairs = [edge]
         if isinstance(edge, frozenset):
-            one, *rest = ordered(edge)
-            other = rest[0] if rest else one
-            found[one].append(other)
-            found[other].append(one)
-        else:
-            one, other = edge[::-1] if back else edge
-            found[one].append(other)
+            ends = tuple(ordered(edge))
+            pairs = [ends * 2] if len(ends) == 1 else [ends, ends[::-1]]
+        for pair in pairs:
+            if type(pair) is tuple and len(pair) == 2 and found.keys() >= set(pair):  # else no edge
+                found[pair[back]].append(pair[not back])
     return found
 
 
@@ -170,7 +169,8 @@ def connected(graph: Any) -> bool:
 
 
 def are_connected(one: Any, other: Any, graph: Any) -> bool:
-    return same(one, other) or plain(other) in reached(ways(graph), [plain(one)])
+    after, one, other = ways(graph), plain(one), plain(other)
+    return one in after and (one == other or other in reached(after, [one]))
 
 
 def simple_paths(graph: Any) -> frozenset[Any]:
@@ -237,11 +237,23 @@ def union_of(one: Any, other: Any) -> Function:
     return Function({name: plain(one[name]) | plain(other[name]) for name in ("node", "edge")})
 
 
+def dot(graph: Any, node_label: Rule, edge_label: Rule) -> str:
+    """Return a directed graph in the language of Graphviz."""
+    numbers = {node: number for number, node in enumerate(ordered(graph["node"]))}
+    parts = [f"{number}[label={show(node_label(node))}];" for node, number in numbers.items()]
+    parts += [
+        f"{numbers[edge[0]]}->{numbers[edge[1]]}[label={show(edge_label(edge))}];"
+        for edge in ordered(graph["edge"])
+    ]
+    return f"digraph MyGraph {{{''.join(parts)}}}"
+
+
+GRAPH_VIZ = table(("DotDiGraph", dot, 3))
 BOTH = table(
     ("SimplePath", simple_paths, 1),
     ("AreConnectedIn", are_connected, 3),
     ("IsStronglyConnected", connected, 1),
-    ("Path", lambda _: no_value("Path has no end: use SimplePath"), 1),
+    ("Path", lambda _: beyond("Path has no end: use SimplePath"), 1),
 )
 GRAPHS = BOTH | table(
     ("IsDirectedGraph", is_directed, 1),

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-import math
+from pathlib import Path
 
 from comitia.tla.community import (
     BAGS_EXT,
     BITWISE,
+    COMBINATORICS,
+    DYADIC_RATIONALS,
     FINITE_SETS_EXT,
     FOLDS,
     FUNCTIONS,
     SEQUENCES_EXT,
+    STATISTICS,
+    VECTOR_CLOCKS,
 )
 from comitia.tla.files import CSV, IO_UTILS, JSON, SVG
-from comitia.tla.graphs import GRAPHS, RELATION, UNDIRECTED
+from comitia.tla.graphs import GRAPH_VIZ, GRAPHS, RELATION, UNDIRECTED
 from comitia.tla.standard import (
     BAGS,
     FINITE_SETS,
@@ -22,9 +26,10 @@ from comitia.tla.standard import (
     SEQUENCES,
     STANDARD,
     TLC,
-    table,
 )
 
+INCLUDED = Path(__file__).with_name("library")
+"""The folder of those that are written in TLA+."""
 FINITE = INTEGERS | FINITE_SETS | FUNCTIONS | FINITE_SETS_EXT
 MODULES = STANDARD | {
     "Folds": FOLDS,
@@ -35,7 +40,11 @@ MODULES = STANDARD | {
     "Relation": INTEGERS | FINITE_SETS | RELATION,
     "Graphs": FINITE | SEQUENCES | SEQUENCES_EXT | RELATION | GRAPHS,
     "UndirectedGraphs": UNDIRECTED,
-    "Combinatorics": INTEGERS | table(("factorial", math.factorial, 1), ("choose", math.comb, 2)),
+    "Combinatorics": INTEGERS | COMBINATORICS,
+    "DyadicRationals": DYADIC_RATIONALS,
+    "Statistics": NATURALS | STATISTICS,
+    "VectorClocks": SEQUENCES | INTEGERS | FUNCTIONS | VECTOR_CLOCKS,
+    "GraphViz": GRAPH_VIZ,
     "Bitwise": BITWISE,
     "Json": JSON,
     "CSV": CSV,

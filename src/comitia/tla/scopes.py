@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.modules import EMPTY, MODULES
+from comitia.tla.modules import EMPTY, INCLUDED, MODULES
 from comitia.tla.pluscal import DEFAULT, read_module
 from comitia.tla.standard import Builtin
 from comitia.tla.values import ModelValue
@@ -161,6 +161,8 @@ class Library:
         if name in MODULES and (path is None or name in ("Naturals", "Integers", "Sequences")):
             return None
         if path is not None:
+            return read(path)
+        if (path := INCLUDED / f"{name}.tla").exists():
             return read(path)
         if name in EMPTY:
             return None

@@ -38,6 +38,9 @@ from comitia.tla.values import (
     true,
 )
 
+READS = "reads"
+"""The `code` of an operator that reads a file, which the specification may write first."""
+
 
 @dataclass(eq=False, slots=True)
 class Builtin:
