@@ -57,7 +57,8 @@ def test_programs_read_the_run_as_JSON(run):
         (["--constant", "N"], "--constant wants NAME=VALUE"),
         (["--constant", "N=)"], r"is no value"),
         (["--config", "nowhere.cfg"], "nowhere.cfg: No such file"),
-        (["--search", "walk", "--seconds", "1"], "not checked with --search walk"),
+        (["--search", "depth"], "not checked with --search depth"),
+        (["--search", "walk"], "give --seconds or --states"),
     ],
 )
 def test_wrong_usage_says_what_is_wrong(run, arguments, says):
@@ -69,3 +70,20 @@ def test_wrong_usage_says_what_is_wrong(run, arguments, says):
 def test_a_limit_ends_a_search_without_an_end(run):
     result = run("--constant", "N=1000000000", "--states", "100")
     assert result.exit_code == 3, result.output
+    assert "x has taken" in result.output
+    assert "let CONSTRAINT bound it" in result.output
+
+
+def test_every_result_names_the_actions_that_were_never_taken(run):
+    assert "never taken" not in run().output
+    assert "never taken: Up" in run("--constant", "N=0").output
+    assert "not taken until then: Up" in run("--invariant", "x > 0").output
+    assert json.loads(run("--constant", "N=0", "-o", "json").stdout)["never_taken"] == ["Up"]
+
+
+def test_random_runs_find_a_violation_or_say_that_they_saw_only_a_part(run):
+    walk = ["--constant", "N=1000000000", "--search", "walk", "--states", "500"]
+    result = run(*walk, "--depth", "50")
+    assert (result.exit_code, "10 random runs were checked" in result.output) == (3, True)
+    result = run(*walk, "--invariant", "x < 120")
+    assert (result.exit_code, "Up(2)" in result.output) == (1, True)

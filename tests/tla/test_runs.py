@@ -110,6 +110,7 @@ def test_an_alias_chooses_what_a_counterexample_shows(spec):
     [
         ("Spec", "Same", "holds"),
         ("Spec", "Jumps", "broken"),
+        ("Spec", "Odd", "broken"),
         ("Spec", "Full", "broken"),
         ("Fair", "Full", "holds"),
         ("Fair", "Often", "holds"),
@@ -133,14 +134,14 @@ def test_properties_of_runs_are_judged_under_fairness(spec, specification, claim
 
 
 def test_a_formula_that_the_checker_cannot_judge_is_refused_with_its_place(spec):
-    with pytest.raises(SpecError, match=r"M.tla, line \d+, column .*cannot judge this formula"):
-        spec(COUNTER, "SPECIFICATION Spec PROPERTY Odd").check()
+    with pytest.raises(SpecError, match=r"M.tla, line \d+, column .*cannot judge this temporal"):
+        spec(COUNTER + "P == Full -+-> Often", "SPECIFICATION Spec PROPERTY P").check()
 
 
 def test_a_run_that_goes_round_for_ever_shows_where_it_begins_again(spec):
     report = spec(COUNTER, "SPECIFICATION Spec PROPERTY Leads").check()
-    assert [state["x"] for _, state in report.story] == [0, 1, 2, 4]
-    assert str(report.story).endswith("and so on for ever, from state 4")
+    assert [state["x"] for _, state in report.story] == [0, 1]
+    assert str(report.story).endswith("and so on for ever, from state 2")
 
 
 def test_a_function_of_LET_counts_a_successor_for_every_way_in_which_it_is_true(spec):
@@ -397,3 +398,38 @@ P == x = {first} => (x = 2 ~> x = 7)
     report = spec(body, "SPECIFICATION Spec PROPERTY P").check()
     assert report.outcome == ("broken" if run else "holds")
     assert [state["x"] for _, state in report.story or ()] == run
+
+
+def test_an_action_counts_as_taken_only_if_it_has_led_to_a_state(spec):
+    body = """
+VARIABLES x, y
+Up == x < 2 /\\ x' = x + 1
+Jump == x = 9 /\\ x' = 0
+Blocked == x' = 0
+Either == x >= 0 /\\ (Up \\/ Jump) /\\ UNCHANGED y
+Init == x = 0 /\\ y = 0
+Next == \\/ Either
+        \\/ Blocked /\\ y = 1 /\\ y' = 0 /\\ ENABLED Jump
+        \\/ x = 7 /\\ UNCHANGED <<x, y>>
+"""
+    found = spec(body, "INIT Init NEXT Next CHECK_DEADLOCK FALSE")
+    for _ in range(2):
+        assert found.check().never_taken == ["Jump", "Blocked", "Next (line 12)"]
+
+
+@pytest.mark.slow
+def test_an_action_that_only_a_child_process_takes_is_counted(spec):
+    body = """
+VARIABLES a, b
+Init == a \\in 0..99 /\\ b \\in 0..99
+Rare == a + b = 150 /\\ a = 60 /\\ UNCHANGED <<a, b>>
+Next == Rare \\/ UNCHANGED <<a, b>>
+"""
+    assert spec(body).check(jobs=2).never_taken == []
+
+
+def test_a_note_names_the_variables_that_the_subscript_lacks(spec):
+    report = spec(
+        COUNTER + "Part == Init /\\ [][Next]_x", "SPECIFICATION Part PROPERTY Same"
+    ).check()
+    assert "lacks y" in report.cautions[0]

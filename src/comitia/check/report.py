@@ -70,6 +70,8 @@ class Report:
     cut: str = ""
     """The limit that ended the search, when one did."""
     cautions: list[str] = field(default_factory=list)
+    never_taken: list[str] = field(default_factory=list)
+    """The actions of a TLA+ specification of which the search has seen no step."""
 
     def __str__(self) -> str:
         text = f"{self.states:,} states, {self.generated:,} generated, depth {self.depth}"

@@ -27,6 +27,9 @@ LOOK_EVERY = 2048
 class Search(ABC):
     """One search of a space."""
 
+    bound_by = "`within`"
+    """The means by which the author of a model keeps it finite."""
+
     def __init__(
         self, space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None
     ) -> None:
@@ -164,7 +167,7 @@ class Search(ABC):
         if self._all_end:
             notes.append(ALL_END)
         if self.cut and (grown := self.space.grown()):
-            notes.append(f"{grown}; if that has no end, let `within` bound it")
+            notes.append(f"{grown}; if that has no end, let {self.bound_by} bound it")
         return notes
 
     def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:

@@ -158,11 +158,15 @@ def command(
             raise click.UsageError(
                 f"write the protocol first: comitia check raft --refines {protocol}"
             )
-        if search != "breadth" or arguments:
+        if search == "depth" or arguments:
             unknown = " ".join(arguments) or f"--search {search}"
             raise click.UsageError(f"a TLA+ specification is not checked with {unknown}")
         wanted = recording(protocol, config, constants, invariants, properties)
-        _check_specification(wanted, limits, jobs, tlc, trace, output)
+        if tlc and search == "walk":
+            raise click.UsageError("--tlc compares whole searches, and not --search walk")
+        _check_specification(
+            wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
+        )
     if tlc:
         raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
     # A model of one's own may have bounds with these names.
@@ -197,17 +201,22 @@ def _check_specification(
     wanted: Recording,
     limits: Limits,
     jobs: int | None,
+    seed: int | None,
     tlc: bool,
     trace: str | None,
     output: str,
 ) -> NoReturn:
+    """`seed`: that of random runs; None for a search of all states."""
     from comitia.tla import SpecError
 
     spec = loaded(wanted)
     target = Target(spec.module.name, None, (), None, None, "")
     try:
         with redirect_stdout(sys.stderr), _Display(target.name) as display:
-            report = spec.check(limits, display.show, jobs or processors())
+            if seed is None:
+                report = spec.check(limits, display.show, jobs or processors())
+            else:
+                report = spec.simulate(limits, display.show, seed)
     except SpecError as error:
         raise click.UsageError(str(error)) from error
     other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
@@ -449,6 +458,9 @@ def _as_text(target: Target, report: Report) -> str:
     if target.breaks:
         broken = report.property == target.breaks
         lines.append(f"{'✔' if broken else '✘'} it is wrong, and must break {target.breaks}")
+    if report.never_taken:
+        when = "never taken" if report.outcome == "holds" else "not taken until then"
+        lines.append(f"{when}: {', '.join(report.never_taken)}")
     lines += [f"note: {caution}" for caution in report.cautions]
     return "\n".join(line for line in lines if line)
 
@@ -469,6 +481,7 @@ def _as_json(target: Target, report: Report, **more: Any) -> str:
             "must_break": target.breaks,
             "cut": report.cut,
             "notes": report.cautions,
+            "never_taken": report.never_taken,
             "story": str(report.story or "").splitlines(),
             **more,
         }

@@ -17,6 +17,7 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from comitia.tla import syntax as s
+from comitia.tla.coverage import Coverage
 from comitia.tla.errors import SpecError
 from comitia.tla.expressions import (
     ACTION,
@@ -72,6 +73,22 @@ class Search:
     """The variables of an instance that have next values of their own, as in an ENABLED."""
     eager: bool = False
     """Is one way enough?  Then the code says TRUE as soon as it has found one."""
+    covers: bool = False
+    """Does the code report the actions that it takes?"""
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """Writes the code for a state that is complete.  It is short, so each branch has its own."""
+
+    actions: tuple[str, ...] = ()
+
+    def __call__(self, values: Values) -> list[ast.stmt]:
+        state = _whole(values)
+        if any(slot.known is not Known.YES for slot in values):
+            state = call("complete", state, name("VARIABLES"))
+        found = ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))
+        return [found, _report(name("UNTAKEN"), self.actions)] if self.actions else [found]
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,12 +149,18 @@ class Actions:
             "ways_of_all": ways_of_all,
             "ways_of_each": ways_of_each,
         }
+        self.coverage = Coverage()
         compiler.globals |= {"VARIABLES": variables}
+        compiler.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
         compiler.enabled, compiler.successors = self.enabled, self.successors
 
-    def steps(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return code that adds the successors of `s` under the action `node` to the list `out`."""
-        return self._steps(node, scope, Search(primes=True))
+    def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
+        """Return code that adds the successors of `s` under the action `node` to the list `out`.
+
+        With a name for the action, the code reports it and those within it to `coverage`.
+        """
+        here = self._begin(scope, Search(primes=True, covers=bool(action)))
+        return self.branch(node, self._covering(action, here) if action else here)
 
     def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
         """Return a function of a state that runs `steps` and returns the list."""
@@ -151,19 +174,26 @@ class Actions:
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
         """Return a function that lists the states for which the predicate `node` is true."""
-        body = _listed(self._steps(node, scope, Search(primes=False)))
+        body = _listed(self.branch(node, self._begin(scope, Search(primes=False))))
         found: Callable[[], list[Any]] = self.compiler.globals[self.compiler.code([], body)]
         return found
 
-    def _steps(self, node: s.Node, scope: Scope, search: Search) -> list[ast.stmt]:
-        nothing = (FREE,) * len(self.variables)
-        return self.branch(node, Here(Around(scope, NOW, None), search, nothing, self._found))
+    def _begin(self, scope: Scope, search: Search) -> Here:
+        return Here(Around(scope, NOW, None), search, (FREE,) * len(self.variables), Found())
 
-    def _found(self, values: Values) -> list[ast.stmt]:
-        state = _whole(values)
-        if any(slot.known is not Known.YES for slot in values):
-            state = call("complete", state, name("VARIABLES"))
-        return [ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))]
+    def _covering(self, action: str, here: Here) -> Here:
+        """Return `here` for the body of an action, which is taken if what follows finds a state."""
+        self.coverage.actions[action] = None
+        if isinstance(here.then, Found):
+            return replace(here, then=Found((*here.then.actions, action)))
+
+        def then(values: Values) -> list[ast.stmt]:
+            before, count = self.compiler.fresh("a"), call("len", name("out"))
+            grown = ast.Compare(count, [ast.Gt()], [name(before)])
+            is_news = ast.BoolOp(ast.And(), [name("UNTAKEN"), grown])
+            return [_assign(before, count), *here.then(values), _report(is_news, (action,))]
+
+        return replace(here, then=then)
 
     def enabled(self, node: s.Node, around: Around) -> ast.expr:
         """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
@@ -301,7 +331,7 @@ class Actions:
 
     def _any(self, ways: Sequence[Callable[[Here], list[ast.stmt]]], here: Here) -> list[ast.stmt]:
         """Several ways, after each of which the same code goes on: it becomes a function."""
-        if here.then == self._found or len(ways) == 1:
+        if isinstance(here.then, Found) or len(ways) == 1:
             return [step for way in ways for step in way(here)]
         after, ends = self.compiler.fresh("C"), list[tuple[Values, list[ast.expr]]]()
 
@@ -560,6 +590,8 @@ class Actions:
                 own = compiler.fresh()
                 steps.append(_assign(own, compiler.lazy(argument, now)))
                 inner.scope.names[parameter.name] = Local(own, lazy=True)
+        if here.search.covers and compiler.traits_of(meaning) & ACTION:
+            here = self._covering(meaning.definition.name, here)
         return [*steps, *self.branch(body, replace(here, around=inner))]
 
     def _unchanged(self, node: s.Node, here: Here) -> list[ast.stmt]:
@@ -709,6 +741,10 @@ def _is_value_of(node: s.Node, definition: s.Definition) -> bool:
         and len(definition.function[0].patterns) == 1
         and isinstance(definition.function[0].patterns[0], str)
     )
+
+
+def _report(test: ast.expr, actions: tuple[str, ...]) -> ast.stmt:
+    return ast.If(test, [ast.Expr(call("took", const(actions)))], [])
 
 
 def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import product
 from typing import Any
 
@@ -19,12 +20,16 @@ from comitia.check import (
 )
 from comitia.check.ends import DEADLOCK
 from comitia.check.packing import BITS, Learning, Unlearnt
+from comitia.check.search import Search
 from comitia.tla.errors import BeyondLimit, SpecError
+from comitia.tla.expressions import FIRST
+from comitia.tla.lassos import Graph, lasso, stuttering
 from comitia.tla.packed import Packed, Questions
-from comitia.tla.runs import Claims, Graph, Test, refuted
+from comitia.tla.runs import Claims
 from comitia.tla.spec import Spec, State
 from comitia.tla.standard import Running, as_json
 from comitia.tla.symmetry import representative
+from comitia.tla.tableau import TRUE, Test
 from comitia.tla.values import FAILS, EvalError, Function, show, true
 
 ERROR = "Error"
@@ -91,7 +96,8 @@ class SpecSpace(SystemSpace):
     """Counts as TLC does: a state that a constraint excludes is generated, and judged by the
     invariants, but it is not one of the distinct states and has no successors."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: Spec, reduced: bool = True) -> None:
+        """`reduced`: do SYMMETRY and VIEW let one state stand for others?"""
         self.spec, config = spec, spec.config
         if not spec.behaviour.steps:
             raise SpecError(
@@ -109,7 +115,6 @@ class SpecSpace(SystemSpace):
         """The number of the last successors, or initial states, that a constraint excludes."""
         self.questions = questions = Questions(spec, self)
         self.claims = Claims(questions)
-        self.asks_of_runs = any(claim.runs for claim in self.claims.claims)
         asked = [(name, spec.named(name)) for name in config.invariants]
         asked += [(claim.name, each) for claim in self.claims.claims for each in claim.always]
         self._invariants = [
@@ -125,11 +130,12 @@ class SpecSpace(SystemSpace):
             for part in questions.conjuncts(spec.named(name))
         ]
         self._between = [questions.allows(spec.named(name)) for name in config.action_constraints]
-        self._bounded = bool(self._within or self._between)
+        self.bounded = bool(self._within or self._between)
         self._after = questions.steps()
-        self.symmetric = bool(config.symmetry) and not self.asks_of_runs
+        spec.actions.coverage.begin()
+        self.symmetric = reduced and bool(config.symmetry) and not self.claims.of_runs
         self._least = representative(spec, self, first[0]) if self.symmetric else None
-        self.view = questions.view(spec.named(config.view)) if config.view else None
+        self.view = questions.view(spec.named(config.view)) if reduced and config.view else None
         self._tag = 0
         """Where packed states hold their level, if equal states are to count once a level."""
         if self.view is not None and questions.is_impure(spec.named(config.view)):
@@ -170,7 +176,7 @@ class SpecSpace(SystemSpace):
             for test, state in product(claim.initial, first):
                 if not test(state):
                     raise Guilty(claim.name, "it is false at the beginning", state)
-        found = [state for state in first if not self._bounded or self._counts(state)]
+        found = [state for state in first if not self.bounded or self._counts(state)]
         if not found:
             raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
         return self._standing_for(found)
@@ -203,7 +209,7 @@ class SpecSpace(SystemSpace):
             for after in found:
                 if not self._allowed(name, test, state, after):
                     raise Guilty(name, "it does not allow the last step", after)
-        if self._bounded:
+        if self.bounded:
             self.excluded = 0
             found = [after for after in found if self._counts(after, state)]
         return self._standing_for(found) if self._least or self._tag else found
@@ -224,7 +230,12 @@ class SpecSpace(SystemSpace):
             raise Violation(name, "it is false in the last state")
 
     def grown(self) -> str:
-        return ""  # `cautions` says it in the words of TLA+
+        counts = {
+            name: len(values)
+            for name, (values, _) in zip(self.spec.variables, self.rows, strict=True)
+        }
+        name = max(counts, key=counts.__getitem__)
+        return f"{name} has taken {counts[name]:,} values"
 
     def cautions(self) -> list[str]:
         config = self.spec.config
@@ -232,11 +243,18 @@ class SpecSpace(SystemSpace):
         if not config.invariants and not config.properties:
             sought = "errors and false assertions" if self._ends else "deadlocks"
             notes.append(f"no invariant and no property was given: only {sought} were looked for")
+        watched = self.spec.behaviour.steps[0][1]
+        traits = self.spec.compiler.traits(watched.node, watched.scope) >> FIRST
+        if free := [name for at, name in enumerate(self.spec.variables) if not traits >> at & 1]:
+            notes.append(
+                f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
+                "any step that changes nothing else, and such steps were not checked"
+            )
         if self.spec.unused:
             notes.append(f"{self.spec.module.name} has no constant {', '.join(self.spec.unused)}")
-        if config.symmetry and not self.symmetric:
+        if config.symmetry and self.claims.of_runs:
             notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
-        if config.view and self.asks_of_runs:
+        if self.view and self.claims.of_runs:
             notes.append("VIEW may hide a run that breaks a property")
         return notes
 
@@ -266,28 +284,33 @@ class SpecSpace(SystemSpace):
     def _alike(self, one: Packed, other: Packed) -> bool:
         if self._tag:
             other &= (1 << self._tag) - 1
-        return one == other or (self._least is not None and self._least(one) == self._least(other))
+        if one == other:
+            return True
+        if self.view is not None and self.claims.of_runs:  # a loop may close through the view
+            return bool(self.view(one) == self.view(other))
+        return self._least is not None and self._least(one) == self._least(other)
 
     def _to(self, key: Packed, state: State) -> tuple[str, State]:
         for label, after in self._labelled(state):
             if self._alike(self.pack(after), key):
                 return label, after
-        for other in self._after(self.pack(state)):  # a step that was chosen at random
-            if self._alike(other, key):
-                return "Next", self.unpack(other)
-        return STILL, state
+        if self._alike(self.pack(state), key):
+            return STILL, state
+        return "Next", self.unpack(key)  # a step that was chosen at random
 
 
-class SpecSearch(ParallelBreadthFirst):
-    """A search that judges what the specification claims of whole runs when all states are seen."""
+class Stopped(Exception):
+    """A limit of the search was reached while whole runs were judged."""
+
+
+class Judging(Search):
+    """The common part of the searches of a specification."""
 
     space: SpecSpace
+    bound_by = "CONSTRAINT"
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
-        self._view = space.view
-        self._seen: dict[Any, Packed] = {}
-        """By what VIEW shows of them: the states that stand for all that look alike."""
         self.running = Running.now
         self.running.counts = self._counts
 
@@ -296,51 +319,40 @@ class SpecSearch(ParallelBreadthFirst):
         counts = {"generated": self.generated, "distinct": self.count(), "queue": 0}
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
-    def one_pass(self) -> Report:
-        self.running.level = 1
-        return super().one_pass()
-
-    def expand_level(self, level: list[Packed]) -> Iterator[list[Packed]]:
-        self.running.level = self.depth + 1
-        for fresh in super().expand_level(level):
-            yield fresh
-            if "exit" in self.running.registers:
-                self.cut = 'the specification said TLCSet("exit", TRUE)'
-                return
-
-    def made(self, successors: list[Packed]) -> int:
-        return len(successors) + self.space.excluded
-
-    def surpassed(self, state: Packed) -> bool:
-        """Has the search met a state that looks the same?"""
-        return self._view is not None and self._seen.setdefault(self._view(state), state) != state
-
-    def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
-        if violation is None or violation.property != LIMIT:
-            return super().report(outcome, violation)
-        report = super().report(Outcome.CUT)
-        report.cut, report.reason = f"{LIMIT}: {violation.reason}", violation.reason
+    def judge(self) -> Report:
+        """Search, and evaluate POSTCONDITION."""
+        spec = self.space.spec
+        try:
+            report: Report = spec.run(self.run)
+        except Stopped:
+            report = self.report(Outcome.CUT)
+        if spec.config.postcondition:
+            self.judge_end(report)
         return report
 
-    def verdict(self) -> Report:
-        report = super().verdict()
-        if report.outcome != Outcome.HOLDS:
-            return report
-        return self._runs() or report
+    def refuted(self, graph: Graph, first: list[Packed]) -> Report | None:
+        """Return the report of a fair run through `graph` that breaks a property."""
+        for name, formula in self.space.claims.refutations():
+            if (found := lasso(formula, graph, first, self._look)) is not None:
+                run = [*found.path, *found.loop]
+                violation = Violation(name, "a fair run goes on for ever without it")
+                report = self.report(Outcome.BROKEN, violation)
+                report.depth = len(run)
+                report.story = self.space.story(run, violation, len(found.path))
+                return report
+        return None
 
-    def _runs(self) -> Report | None:
-        """Return the report of a fair run that breaks a property."""
-        space = self.space
-        if not space.asks_of_runs:
-            return None
-        graph = Graph((key, map(self._stands_for, space.expand(key))) for key in self.parents)
-        found = space.spec.run(refuted, space.claims, graph, space.initial())
-        if found is None:
-            return None
-        path = self.path([*found.path, *found.loop][0])[:-1] + found.path
-        violation = Violation(found.name, "a fair run goes on for ever without it")
-        report = self.broken([*path, *found.loop], violation)
-        report.story = space.story([*path, *found.loop], violation, len(path))
+    def _look(self) -> None:
+        if self.look(0):
+            raise Stopped
+
+    def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
+        if violation is not None and violation.property == LIMIT:
+            report = super().report(Outcome.CUT)
+            report.cut, report.reason = f"{LIMIT}: {violation.reason}", violation.reason
+        else:
+            report = super().report(outcome, violation)
+        report.never_taken = self.space.spec.actions.coverage.never_taken()
         return report
 
     def judge_end(self, report: Report) -> None:
@@ -365,11 +377,61 @@ class SpecSearch(ParallelBreadthFirst):
         elif not holds:
             report.cautions.append(f"POSTCONDITION {name}: {why}")
 
+
+class SpecSearch(Judging, ParallelBreadthFirst):
+    """A search that judges what the specification claims of whole runs when all states are seen."""
+
+    def __init__(self, space: SpecSpace, *more: Any) -> None:
+        super().__init__(space, *more)
+        self._view = space.view
+        self._seen: dict[Any, Packed] = {}
+        """By what VIEW shows of them: the states that stand for all that look alike."""
+
+    def one_pass(self) -> Report:
+        self.running.level = 1
+        return super().one_pass()
+
+    def expand_level(self, level: list[Packed]) -> Iterator[list[Packed]]:
+        self.running.level = self.depth + 1
+        for fresh in super().expand_level(level):
+            yield fresh
+            if "exit" in self.running.registers:
+                self.cut = 'the specification said TLCSet("exit", TRUE)'
+                return
+
+    def made(self, successors: list[Packed]) -> int:
+        return len(successors) + self.space.excluded
+
+    def surpassed(self, state: Packed) -> bool:
+        """Has the search met a state that looks the same?"""
+        return self._view is not None and self._seen.setdefault(self._view(state), state) != state
+
+    def verdict(self) -> Report:
+        report = super().verdict()
+        if report.outcome != Outcome.HOLDS:
+            return report
+        return self._runs() if self.space.claims.of_runs else report
+
+    def _runs(self) -> Report:
+        """Return the verdict on whole runs, after all states and steps have passed."""
+        space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
+        graph = stuttering((key, map(self._stands_for, space.expand(key))) for key in self.parents)
+        self.running.level = 1
+        first = list(map(self._stands_for, space.initial()))
+        if (broken := self.refuted(graph, first)) is not None:
+            return broken
+        fairness = space.claims.fairness
+        report = self.report(Outcome.HOLDS)
+        if fairness != TRUE and lasso(fairness, graph, first, self._look) is None:
+            where = " stays within the constraints" if space.bounded else " exists"
+            report.cautions.append(f"no fair run{where}, so every claim about whole runs is true")
+        return report
+
     def _stands_for(self, state: Packed) -> Packed:
         return state if self._view is None else self._seen[self._view(state)]
 
 
-def _without_states(spec: Spec) -> Report:
+def without_states(spec: Spec) -> Report:
     """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
     config, name = spec.config, spec.module.name
     if config.properties or not (config.invariants or spec.has_assumptions):
@@ -390,12 +452,8 @@ def check(
 ) -> Report:
     """Explore every state of `spec`, and judge its invariants and properties."""
     if not spec.variables or not spec.behaviour.initial:
-        return _without_states(spec)
+        return without_states(spec)
     with spec.running:
         space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.
-        search = SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs)
-        report: Report = spec.run(search.run)
-        if spec.config.postcondition:
-            search.judge_end(report)
-        return report
+        return SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs).judge()

@@ -162,7 +162,7 @@ class Questions:
         def search(state: Any) -> list[Any]:
             now = Running.now
             now.level -= 1
-            now.dice.seed(self.space.pack(state))
+            now.dice.seed(self.space.pack(state) ^ now.seed * now.level)
             try:
                 return code(state)
             finally:

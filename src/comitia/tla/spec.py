@@ -18,14 +18,13 @@ from comitia.tla import syntax as s
 from comitia.tla.actions import Actions
 from comitia.tla.config import Config, read_config
 from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.expressions import ACTION, NOW, TEMPORAL, THEN, Around, Compiler
+from comitia.tla.expressions import ACTION, NOW, STATE, TEMPORAL, THEN, Around, Compiler
 from comitia.tla.parser import parse
 from comitia.tla.scopes import (
     Assembly,
     ByName,
     Library,
     Operator,
-    Scope,
     Unknown,
     Value,
     Variable,
@@ -41,6 +40,7 @@ from comitia.tla.values import (
     Function,
     ModelValue,
     as_python,
+    ordered,
     plain,
     true,
     value_of,
@@ -258,7 +258,9 @@ class Spec:
 
     def take_apart(self, formula: ByName, into: Behaviour) -> None:
         """Sort the parts of a conjunction by what they speak of."""
+        formula = self.opened(formula)
         node, scope = formula.node, formula.scope
+        traits = self.compiler.traits(node, scope)
         match node:
             case s.Junction(conjunction=True):
                 for item in node.items:
@@ -267,29 +269,43 @@ class Spec:
             case s.Apply(name="[]", arguments=[s.Subscripted(kind="[]") as step]):
                 into.steps.append((ByName(step.action, scope), ByName(step.subscript, scope)))
                 return
-            case s.Apply() if (inner := self.opened(node, scope)) is not None:
-                self.take_apart(inner, into)
+            case s.Quantified(universal=True) if traits & TEMPORAL:
+                for inner in self.instances(formula):
+                    self.take_apart(inner, into)
                 return
-        if self.compiler.traits(node, scope) & (TEMPORAL | ACTION):
-            into.rest.append(formula)
-        else:
-            into.initial.append(formula)
+        (into.rest if traits & (TEMPORAL | ACTION) else into.initial).append(formula)
 
-    def opened(self, node: s.Apply, scope: Scope) -> ByName | None:
-        """Return the body of a definition that speaks of whole runs, with its arguments."""
-        if node.name in ("[]", "<>", "~>", "'", "=", "=>", "~", "ENABLED", "UNCHANGED"):
-            return None
-        try:
-            meaning, _ = self.compiler.meaning(node, scope)
-        except SpecError:
-            return None
+    def opened(self, formula: ByName) -> ByName:
+        """Follow the names and the LETs around a temporal formula to what they stand for."""
+        compiler, node, scope = self.compiler, formula.node, formula.scope
+        if not compiler.traits(node, scope) & TEMPORAL:
+            return formula
+        if isinstance(node, s.Let):
+            return self.opened(ByName(node.body, compiler.within(node, scope)))
+        if not isinstance(node, s.Apply) or node.name in s.OPERATORS:
+            return formula
+        meaning, _ = compiler.meaning(node, scope)
         if isinstance(meaning, ByName) and not node.arguments:
-            return meaning
-        if isinstance(meaning, Operator) and self.compiler.traits_of(meaning) & (TEMPORAL | ACTION):
-            around = Around(scope, NOW, THEN)
-            body, inner = self.compiler.inlined(meaning, node.arguments, around)
-            return ByName(body, inner.scope)
-        return None
+            return self.opened(meaning)
+        called = compiler.resolved(meaning)
+        if called is None or compiler.is_recursive(called):
+            return formula
+        body, inner = compiler.inlined(called, node.arguments, Around(scope, NOW, THEN))
+        return self.opened(ByName(body, inner.scope))
+
+    def instances(self, formula: ByName) -> Iterator[ByName]:
+        """Yield the body of a quantifier around a temporal formula for each choice of values."""
+        node, names = formula.node, list[str]()
+        assert isinstance(node, s.Quantified)
+        for bound, over in s.bound(node):
+            if over is not None and self.compiler.traits(over, formula.scope) & (STATE | ACTION):
+                raise SpecError("around a temporal formula, a set must be constant", node.place)
+            names += bound
+        chosen = s.TupleOf(node.place, [s.Apply(node.place, name) for name in names])
+        choices = self.predicate(ByName(s.Image(node.place, chosen, node.bounds), formula.scope))
+        for values in ordered(self.run(choices, ())):
+            given = dict(zip(names, map(Value, values), strict=True))
+            yield ByName(node.body, formula.scope.within(given))
 
     # Runs, with states as tuples: what the model checker works with.
 
@@ -379,6 +395,15 @@ class Spec:
         from comitia.tla.checking import check
 
         return check(self, limits, on_progress, jobs)
+
+    def simulate(
+        self, limits: Limits, on_progress: OnProgress | None = None, seed: int = 1
+    ) -> Report:
+        """Judge random runs of at most `limits.depth` states, by default 100, until `limits.states`
+        or `limits.seconds` is reached.  `report.outcome` is "broken" or "cut"."""
+        from comitia.tla.simulation import simulate
+
+        return simulate(self, limits, on_progress, seed)
 
     def state(self, values: Mapping[str, Any]) -> State:
         """Return a state as a tuple.  Raises SpecError where a variable has no value."""

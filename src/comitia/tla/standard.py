@@ -195,6 +195,8 @@ class Running:
         self.level = 0
         """The length of the run to the state in question; 0 for the initial predicate."""
         self.dice = random.Random(1)
+        self.seed = 0
+        """In a simulation, it makes the random choices of each run and each step different."""
         self.counts: Callable[[], Mapping[str, int]] = dict
         self.found: tuple[tuple[str, Any], ...] = ()
         """The run that breaks a property, for a postcondition: actions and states."""
@@ -205,7 +207,7 @@ class Running:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.level = 0
+        self.level = self.seed = 0
 
     def statistics(self) -> dict[str, Any]:
         counts = {"generated": 0, "distinct": 0, "queue": 0, "diameter": 1, "duration": 0}

@@ -192,7 +192,8 @@ def by_variables(actions: Actions, action: ByName) -> list[tuple[int, Callable[[
     groups: dict[int, list[ast.stmt]] = {}
     for part, node in Apart(actions).parts_of(action):
         touches = part.touches | actions.compiler.touched(node, part.scope)
-        found = actions.steps(node, part.scope)
+        shown = f"Next (line {node.place.line})" if part.name == "Next" else part.name
+        found = actions.steps(node, part.scope, shown)
         for variable, over in reversed(part.loops):
             found = [ast.For(variable, actions.compiler.ordered(over), found, [])]
         groups.setdefault(touches, []).extend(found)

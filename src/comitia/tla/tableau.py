@@ -1,0 +1,284 @@
+"""Temporal formulas, and the automaton that accepts the runs of which one is true.
+
+A state of the automaton is a set of *obligations*: formulas that the rest of the run must fulfil.
+Each step of the run turns them into those for the next step, by the laws `[]F = F /\\ next []F` and
+`<>F = F \\/ next <>F` (Gerth, Peled, Vardi and Wolper, 1995).  A run is accepted if it postpones no
+`<>F` for ever.
+
+Fairness would double the automaton with each condition.  But it speaks only of the cycle in which a
+run ends, so it stays an obligation as it is, and the search for cycles judges it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any, NamedTuple, TypeAlias
+
+Test = Callable[[Any, Any], bool]
+"""Is something true of a step?  What speaks of a state is asked of the step's first."""
+
+
+@dataclass(frozen=True)
+class Atom:
+    """A formula about one state or one step, or its negation."""
+
+    test: Test
+    of_step: bool
+    expected: bool = True
+
+
+@dataclass(frozen=True)
+class And:
+    parts: tuple[Formula, ...]
+
+
+@dataclass(frozen=True)
+class Or:
+    parts: tuple[Formula, ...]
+
+
+@dataclass(frozen=True)
+class Always:
+    part: Formula
+
+
+@dataclass(frozen=True)
+class Eventually:
+    part: Formula
+
+
+@dataclass(frozen=True)
+class Fair:
+    """`[]<>often => []<>must`, for two formulas without temporal operators: a Streett pair.
+
+    With TRUE or FALSE on one side, it also says `[]<>P` and `<>[]P`.
+    """
+
+    often: Formula
+    must: Formula
+
+
+Formula: TypeAlias = Atom | And | Or | Always | Eventually | Fair
+"""Only atoms are negated.  The functions below build formulas, and simplify them."""
+TRUE, FALSE = And(()), Or(())
+
+
+def _joined(kind: type[And] | type[Or], parts: Iterable[Formula]) -> Formula:
+    """Read `parts` only as far as the first that decides."""
+    found: dict[Formula, None] = {}
+    for part in parts:
+        if part == (FALSE if kind is And else TRUE):
+            return part
+        found |= dict.fromkeys(part.parts if isinstance(part, kind) else [part])
+    return next(iter(found)) if len(found) == 1 else kind(tuple(found))
+
+
+def both(parts: Iterable[Formula]) -> Formula:
+    return _joined(And, parts)
+
+
+def either(parts: Iterable[Formula]) -> Formula:
+    """Fairness that is written as `<>[]P \\/ []<>Q` becomes one condition."""
+    found = _joined(Or, parts)
+    pairs = [part for part in cases(found) if isinstance(part, Fair)]
+    merged = [pair for pair in pairs if pair.often != TRUE][:1]
+    merged += [pair for pair in pairs if pair.often == TRUE]
+    if not merged[1:]:
+        return found
+    one = fair(merged[0].often, either(pair.must for pair in merged))
+    return _joined(Or, [one, *(part for part in cases(found) if part not in merged)])
+
+
+def cases(formula: Formula) -> tuple[Formula, ...]:
+    """Return formulas of which one is true exactly if `formula` is."""
+    return formula.parts if isinstance(formula, Or) else (formula,)
+
+
+def fair(often: Formula, must: Formula) -> Formula:
+    if often == FALSE or must == TRUE:
+        return TRUE
+    return FALSE if (often, must) == (TRUE, FALSE) else Fair(often, must)
+
+
+def always(part: Formula) -> Formula:
+    match part:
+        case Always() | Fair() | And(()) | Or(()):
+            return part
+        case Eventually(inner) if not is_temporal(inner):
+            return fair(TRUE, inner)
+        case And(parts) if is_temporal(part):
+            return both(map(always, parts))
+    return Always(part)
+
+
+def eventually(part: Formula) -> Formula:
+    match part:
+        case Eventually() | Fair() | And(()) | Or(()):
+            return part
+        case Always(inner) if not is_temporal(inner):
+            return fair(negated(inner), FALSE)
+        case Or(parts) if is_temporal(part):
+            return either(map(eventually, parts))
+    return Eventually(part)
+
+
+def negated(formula: Formula) -> Formula:
+    match formula:
+        case Atom():
+            return Atom(formula.test, formula.of_step, not formula.expected)
+        case And(parts):
+            return either(map(negated, parts))
+        case Or(parts):
+            return both(map(negated, parts))
+        case Always(part):
+            return eventually(negated(part))
+        case Eventually(part):
+            return always(negated(part))
+    return both([fair(TRUE, formula.often), fair(formula.must, FALSE)])
+
+
+def is_temporal(formula: Formula) -> bool:
+    if isinstance(formula, And | Or):
+        return any(map(is_temporal, formula.parts))
+    return not isinstance(formula, Atom)
+
+
+def as_test(formula: Formula) -> Test:
+    """Return the question whether a formula without temporal operators is true of a step."""
+    if isinstance(formula, Atom):
+        test = formula.test
+        return test if formula.expected else lambda state, after: not test(state, after)
+    assert isinstance(formula, And | Or)
+    tests, decides = [as_test(part) for part in formula.parts], isinstance(formula, Or)
+
+    def ask(state: Any, after: Any) -> bool:
+        for test in tests:
+            if test(state, after) is decides:
+                return decides
+        return not decides
+
+    return ask
+
+
+Obligations = int
+"""A set of formulas, with one bit for each."""
+
+
+class Successors(NamedTuple):
+    """The states of the automaton after a step."""
+
+    each: list[Obligations]
+    of_step: bool
+    """May they be others for another step from the same state?"""
+
+
+class Pair(NamedTuple):
+    """A `Fair` as two questions; None stands for TRUE in `often`, and for FALSE in `must`."""
+
+    often: Test | None
+    must: Test | None
+
+
+class Tableau:
+    """The automaton of a formula, built as far as a search asks for it."""
+
+    def __init__(self, formula: Formula) -> None:
+        self._bits: dict[Formula, Obligations] = {}
+        self._decisions: dict[Any, Any] = {}
+        """For each state, a tree of the atoms that decide on its successors.  A node has its test
+        under the key None, and its branches under the answers."""
+        self._pairs: dict[Obligations, list[Pair]] = {}
+        self.start = self._bit(formula)
+        self.promises = 0
+        """The formulas `<>F`."""
+        recurring = 0
+        for promise, recurs in _promises(formula, False):
+            self.promises |= self._bit(promise)
+            recurring |= self._bit(promise) * recurs
+        self.transient = self.promises & ~recurring
+        """Those that stand under no `[]`: once they are fulfilled, they never return."""
+
+    def _bit(self, formula: Formula) -> Obligations:
+        return self._bits.setdefault(formula, 1 << len(self._bits))
+
+    def _formulas(self, obligations: Obligations) -> list[Formula]:
+        return [formula for formula, bit in self._bits.items() if bit & obligations]
+
+    def pairs(self, obligations: Obligations) -> list[Pair]:
+        """Return the conditions of fairness among the obligations, weak ones last."""
+        if obligations not in self._pairs:
+            found = [each for each in self._formulas(obligations) if isinstance(each, Fair)]
+            self._pairs[obligations] = [
+                Pair(
+                    None if each.often == TRUE else as_test(each.often),
+                    None if each.must == FALSE else as_test(each.must),
+                )
+                for each in sorted(found, key=lambda each: (each.must != FALSE, each.often == TRUE))
+            ]
+        return self._pairs[obligations]
+
+    def after(self, obligations: Obligations, state: Any, following: Any) -> Successors:
+        """Return what a run may still have to fulfil after this step."""
+        node = self._decisions.get(obligations)
+        while type(node) is dict:
+            node = node.get(node[None](state, following))
+        found: Successors = node or self._learn(obligations, state, following)
+        return found
+
+    def _learn(self, obligations: Obligations, state: Any, following: Any) -> Successors:
+        asked: dict[Atom, bool] = {}
+
+        def ask(atom: Atom) -> bool:
+            if atom not in asked:
+                asked[atom] = atom.test(state, following)
+            return asked[atom] == atom.expected
+
+        each = self._ways(And(tuple(self._formulas(obligations))), ask)
+        tree, key = self._decisions, obligations
+        for atom, answer in asked.items():
+            tree, key = tree.setdefault(key, {None: atom.test}), answer
+        found = tree[key] = Successors(each, any(atom.of_step for atom in asked))
+        return found
+
+    def _ways(self, formula: Formula, ask: Callable[[Atom], bool]) -> list[Obligations]:
+        """Return for each way in which `formula` can be true what it leaves to the next step."""
+        match formula:
+            case Atom():
+                return [0] if ask(formula) else []
+            case And(parts):
+                found = [0]
+                for part in parts:
+                    ways = self._ways(part, ask) if found else []
+                    found = _least(one | other for one in found for other in ways)
+                return found
+            case Or(parts):
+                found = []
+                for part in parts:
+                    found = found if found == [0] else _least([*found, *self._ways(part, ask)])
+                return found
+            case Always(part):
+                return [way | self._bit(formula) for way in self._ways(part, ask)]
+            case Eventually(part):
+                return _least([*self._ways(part, ask), self._bit(formula)])
+        return [self._bit(formula)]
+
+
+def _least(ways: Iterable[Obligations]) -> list[Obligations]:
+    """Leave out the ways that demand all that another one does, and more."""
+    found: list[Obligations] = []
+    for way in sorted(set(ways)):
+        if not any(way & other == other for other in found):
+            found.append(way)
+    return found
+
+
+def _promises(formula: Formula, recurs: bool) -> Iterator[tuple[Eventually, bool]]:
+    """Yield every `<>F` in `formula`, and whether it stands under a `[]`."""
+    if isinstance(formula, Eventually):
+        yield formula, recurs
+    if isinstance(formula, And | Or):
+        for part in formula.parts:
+            yield from _promises(part, recurs)
+    elif isinstance(formula, Always | Eventually):
+        yield from _promises(formula.part, recurs or isinstance(formula, Always))
