@@ -16,6 +16,7 @@ from typing import IO, Any
 
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.versions import versions
+from comitia.net.disk.syncing import sync
 
 DESCRIPTION = "campaign.json"
 _LOCK = "driver.lock"
@@ -93,7 +94,7 @@ def whole(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
             yield file
             if durable:
                 file.flush()
-                os.fsync(file.fileno())
+                sync(file.fileno())
         beside.replace(path)
     finally:
         beside.unlink(missing_ok=True)

@@ -6,7 +6,6 @@ tally.  The seeds that no line names are still to be run.
 
 from __future__ import annotations
 
-import os
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +14,7 @@ import msgspec
 
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.ranges import Ranges
+from comitia.net.disk.syncing import sync
 from comitia.sim.campaign import Tally
 
 LINE_S = 10.0
@@ -95,4 +95,4 @@ class ResultFile:
             with self._path.open("ab") as file:
                 file.write(msgspec.json.encode(Line(ranges, waiting.tally, waiting.lost)) + b"\n")
                 file.flush()
-                os.fsync(file.fileno())
+                sync(file.fileno())

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from comitia.cli._tally import Stopped
-from comitia.net.disk.syncing import sync_directory
+from comitia.net.disk.syncing import sync, sync_directory
 from comitia.wire import bolt, etcd_snapshots
 from comitia.wire.etcd_snapshots import COMPACTED, KEY_VALUE, LEASE, REVISION
 from comitia.wire.protobuf import Malformed
@@ -87,7 +87,7 @@ def write(path: Path, snapshot: Snapshot) -> None:
                 file, snapshot.revision, snapshot.records.values(), snapshot.leases
             )
             file.flush()
-            os.fsync(file.fileno())
+            sync(file.fileno())
         part.rename(path)
         sync_directory(path.absolute().parent)
     finally:

@@ -148,6 +148,8 @@ def check_faults(names: tuple[str, ...], door: str) -> None:
             raise click.UsageError(f"{name!r} is not a fault; choose from: {', '.join(FAULTS)}")
     if "wrong-clock" in names and faketime() is None:
         raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
+    if "full-disk" in names and sys.platform != "linux":
+        raise click.UsageError("full-disk needs Linux, which can limit another process's files")
     if "restore" in names and door == "redis":
         raise click.UsageError("restore needs --door zookeeper or --door etcd")
 

@@ -24,8 +24,9 @@ def copied(work: Callable[[], bytes]) -> Iterator[bytes]:
     An empty piece means that the next is not ready yet.  Raises OSError, also half-way.
     """
     child, here = forked(lambda there: _tell(there, work))
-    with suppress(OSError):  # a small pipe is slower
-        fcntl.fcntl(here, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    if sys.platform == "linux":
+        with suppress(OSError):  # a small pipe is slower
+            fcntl.fcntl(here, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
     os.set_blocking(here, False)
     pieces = _pieces(child, here)
     next(pieces)  # from here on the generator cleans up, even if nobody asks for more

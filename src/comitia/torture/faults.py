@@ -87,6 +87,8 @@ class Faults:
             left_out |= {"cut", "new-ports"}
         if faketime() is None:
             left_out.add("wrong-clock")
+        if sys.platform != "linux":
+            left_out.add("full-disk")
         if self.curtain is None:
             left_out.add("restore")
         return [name for name in FAULTS if name not in left_out]
@@ -204,12 +206,14 @@ class Faults:
 
     async def full_disk(self) -> None:
         """Fill the disk of one node: its files cannot grow."""
-        id = self.victim()
-        pid = self.cluster.processes[id].pid
-        unlimited = resource.prlimit(pid, resource.RLIMIT_FSIZE)
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 14, unlimited[1]))
-        await asyncio.sleep(self.random.uniform(1, 8))
-        resource.prlimit(pid, resource.RLIMIT_FSIZE, unlimited)
+        if sys.platform == "linux":
+            pid = self.cluster.processes[self.victim()].pid
+            unlimited = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+            resource.prlimit(pid, resource.RLIMIT_FSIZE, (1 << 14, unlimited[1]))
+            await asyncio.sleep(self.random.uniform(1, 8))
+            resource.prlimit(pid, resource.RLIMIT_FSIZE, unlimited)
+        else:
+            raise NotImplementedError("only Linux can change the limits of another process")
 
     async def new_ports(self) -> None:
         """Restart one node, or all at once, with other ports."""
