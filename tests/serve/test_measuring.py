@@ -159,6 +159,14 @@ def test_monitor_shows_what_others_send_and_no_passwords(port: int) -> None:
     assert (told["db"], told["client_address"]) == (2, "127.0.0.1")
 
 
+def test_monitor_shows_the_selected_database_of_a_command_without_keys(port: int) -> None:
+    with redis.Redis(port=port, db=2) as client, redis.Redis(port=port).monitor() as shown:
+        client.echo("here")
+        while (told := shown.next_command())["command"] != "ECHO here":
+            pass
+    assert told["db"] == 2
+
+
 def test_monitor_shows_what_scripts_do_behind_each_of_them(port: int) -> None:
     write = "redis.call('set', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])"
     with redis.Redis(port=port) as watcher, watcher.monitor() as shown:

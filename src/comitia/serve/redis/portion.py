@@ -185,5 +185,5 @@ def own(connection: Connection, command: Command, args: Sequence[bytes]) -> Answ
         if isinstance(answer, Failure):
             measures.failed(name, answer)
         if measures.watch is not None:
-            measures.watch([(args, connection)])
+            measures.watch([(addressing(connection.database, args), connection)])
     return answer
