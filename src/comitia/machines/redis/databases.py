@@ -168,6 +168,9 @@ class Databases:
         """All members know the features of `level`.  Raises TooOld if this member does not."""
         if level > LEVEL:
             raise TooOld(level)
+        if self.level < 3 <= level:  # scripts get another global, whatever this member has run
+            self.engine = None
+            self.texts.libraries.unload()
         self.level = max(self.level, level)
 
     def _wake(self, sessions: Sequence[bytes]) -> None:

@@ -41,6 +41,8 @@ def engine_of(db: Keyspace) -> Engine:
         from comitia.machines.redis.commands import DATA, run  # this module is part of them
 
         databases.engine = Engine(DATA, run)
+        if databases.level >= 3:
+            databases.engine.alias()
     return databases.engine
 
 

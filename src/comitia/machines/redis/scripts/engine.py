@@ -157,6 +157,8 @@ class Engine:
         self._compile, self._compile_library = engine[b"compiled"], engine[b"library"]
         self._find_functions, self._call = engine[b"functions"], engine[b"call"]
         self._raise, self._raised = engine[b"raised"], False
+        self.alias: Callable[[], None] = engine[b"alias"]
+        """Gives scripts the global `server`, Valkey's second name for `redis`."""
 
     def _kilobytes(self, _: bytes) -> float:
         """Return the memory of the interpreter, as `collectgarbage("count")` would.

@@ -75,6 +75,11 @@ class Libraries:
         self._loaded.clear()
         self._owners = None
 
+    def unload(self) -> None:
+        """Keep the texts only: the next engine executes them again."""
+        self._loaded.clear()
+        self._owners = None
+
     def all(self, read: Callable[[bytes], Library]) -> Mapping[bytes, Library]:
         """Return every library by its name; `read` executes a text."""
         for name, text in self.texts.items():

@@ -865,6 +865,13 @@ function engine.raised()
   real[globals.redis].acl_check_cmd, real[inside.redis].acl_check_cmd = check_command, check_command
 end
 
+-- Level 3 -----------------------------------------------------------------------------------------
+
+-- From here on all members are of level 3: `server` is Valkey's second name for `redis`.
+function engine.alias()
+  globals.server, inside.server, loading_globals.server = globals.redis, inside.redis, loading_globals.redis
+end
+
 -- Closing -----------------------------------------------------------------------------------------
 
 globals.string, globals.table, globals.math, globals.coroutine =
