@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from collections import Counter
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
 
 from comitia.net.operators.backups import Backup
+
+if TYPE_CHECKING:
+    from comitia.service.replicated import Service
 
 _KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
@@ -27,6 +31,8 @@ class Held(msgspec.Struct, kw_only=True):
     """The time of the backup, in UTC."""
     keys: int
     """Those of all databases and of etcd, and ZooKeeper's nodes."""
+    services: dict[str, int]
+    """The same by service, for those that have data."""
     size: int
     """Bytes of state."""
     digest: str
@@ -34,21 +40,21 @@ class Held(msgspec.Struct, kw_only=True):
     def lines(self) -> list[str]:
         """Return a description."""
         voters = ", ".join(f"n{id}" for id in self.voters)
+        each = ", ".join(f"{name} {count:,}" for name, count in self.services.items())
         return [
             f"{self.file}: {self.keys:,} key{'s' * (self.keys != 1)}, {self.size:,} bytes of state",
+            *[f"  keys by service: {each}"] * bool(each),
             f"  cluster {self.cluster} ({self.protocol}, voters {voters}), after slot {self.slot}",
             f"  taken {self.taken} by version {self.version}; every checksum and the digest fit",
             f"  digest {self.digest}",
         ]
 
 
-def read_back(backup: Backup) -> Held:
-    """Read all of `backup` into a machine; seal it if it is not sealed yet.
+def loaded(backup: Backup) -> Service:
+    """Return a service with all of `backup` in its machine.
 
     Raises ClickException if it is damaged, or of a version unknown to this one.
     """
-    from datetime import UTC, datetime
-
     from comitia import protocols
     from comitia.kernel import DecodeError
     from comitia.net.operators.backups import BackupError
@@ -68,6 +74,16 @@ def read_back(backup: Backup) -> Held:
             f"{backup.path}: sound, but made by version {header.version} and not understood by "
             f"this one: {error}"
         ) from error
+    return service
+
+
+def read_back(backup: Backup) -> Held:
+    """Read all of `backup`; seal it if it is not sealed yet.  Raises the errors of `loaded`."""
+    from datetime import UTC, datetime
+
+    from comitia.machines.zookeeper.tree import RESERVED
+
+    header, service = backup.header, loaded(backup)
     digest = service.digest()
     if not backup.sealed:
         backup.close_with(digest)
@@ -77,8 +93,11 @@ def read_back(backup: Backup) -> Held:
             f"{backup.path}: every checksum fits, but not the digest of the state: it was made by "
             f"version {header.version}, which understands it differently"
         )
-    facts = service.sessions.machine.facts().values()
-    keys = sum(int(found[1]) for fact in facts if (found := _KEYS.match(fact)))
+    keys: Counter[str] = Counter()
+    for name, fact in service.sessions.machine.facts().items():
+        if found := _KEYS.match(fact):
+            keys["redis" if name.startswith("db") else name] += int(found[1])
+    keys["zookeeper"] -= len(RESERVED)  # every tree has these
     taken = datetime.fromtimestamp(header.taken_ms / 1000, UTC)
     return Held(
         file=str(backup.path),
@@ -89,7 +108,8 @@ def read_back(backup: Backup) -> Held:
         epoch=header.epoch,
         voters=header.voters,
         taken=taken.isoformat(timespec="seconds"),
-        keys=keys,
+        keys=(+keys).total(),
+        services=dict(+keys),
         size=backup.seal.size,
         digest=digest.hex(),
     )

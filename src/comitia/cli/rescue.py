@@ -7,7 +7,15 @@ from pathlib import Path
 import click
 
 from comitia.cli._asking import go_on, yes_option
-from comitia.cli.restore import beside, make, make_by, new_name, refuse_existing, tell_how_to_start
+from comitia.cli.restore import (
+    beside,
+    make,
+    make_by,
+    new_name,
+    numbers,
+    refuse_existing,
+    tell_how_to_start,
+)
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
@@ -51,6 +59,7 @@ def command(
         name = new_name(cluster or remains.identity.cluster)
         made = ", ".join(f"n{id}" for id in ids)
         click.echo(f"plan: make {made} of the new cluster {name} in {data}")
+        click.echo("\n".join(numbers(remains.protocol)))
         click.echo("\n".join(beside(remains.identity.cluster, name, lost=True)))
         go_on(yes)
         if remains.backup is not None:

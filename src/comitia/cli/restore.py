@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import re
 import secrets
 import shutil
@@ -75,7 +76,7 @@ def command(
     from comitia.cli._backups import read_back, show
     from comitia.cli._named import protocol_named
     from comitia.net.operators.backups import Backup, BackupError
-    from comitia.serve.fronts import keeps_log
+    from comitia.serve.fronts import further_doors, keeps_log
 
     try:
         backup = Backup(file)
@@ -91,6 +92,13 @@ def command(
         if not dry_run:
             refuse_existing(data)
         held = read_back(backup)
+        lacking = held.services.keys() - {"redis", *further_doors(chosen)}
+        if lacking:
+            keys = " and ".join(f"{held.services[name]:,} of {name}" for name in sorted(lacking))
+            raise click.ClickException(
+                f"{chosen.name} serves only Redis clients, and would lose the backup's other keys "
+                f"({keys}): choose another protocol; nothing was made"
+            )
         if dry_run:
             show(held, output)
             return
@@ -99,7 +107,7 @@ def command(
         made = ", ".join(f"n{id}" for id in ids)
         plan = f"plan: make {made} of the new cluster {name} ({chosen.name}) in {data}"
         click.echo(plan, err=True)
-        click.echo("\n".join(beside(held.cluster, name, lost)), err=True)
+        click.echo("\n".join([*numbers(chosen), *beside(held.cluster, name, lost)]), err=True)
         go_on(yes, err=True)
         id = backup.header.cluster_id
         origins = (Origin(id, held.cluster, lost),) if id else ()
@@ -108,6 +116,20 @@ def command(
         show(held, output, made={"cluster": name, "protocol": chosen.name, "data": str(data)})
         return
     tell_how_to_start(data, name)
+
+
+def numbers(protocol: Protocol) -> list[str]:
+    """Return which numbers that clients got after the saved state come again, and which do not."""
+    from comitia.serve.fronts import further_doors, keeps_log
+
+    if not keeps_log(protocol):
+        return ["  given again, if writes are missing: the numbers of INCR"]
+    leaping = "fencing tokens, counters of comitia.connect, IDs that XADD chooses"
+    again = "numbers in keys, such as those of INCR"
+    if further_doors(protocol):
+        leaping += ", zxids, etcd's revisions"
+        again += "; suffixes of sequential nodes; versions of nodes and keys"
+    return [f"  leap ahead: {leaping}", f"  may be given again: {again}"]
 
 
 def beside(old: str, new: str, lost: bool) -> list[str]:
@@ -160,16 +182,23 @@ def make(
     origins: tuple[Origin, ...] = (),
 ) -> None:
     """Make the directories, all or none.  Raises ClickException."""
+    from comitia.cli._backups import loaded
+    from comitia.machines.machine import Resuming
     from comitia.machines.sessions import RESTORED
-    from comitia.machines.together import resumed
-    from comitia.net.clocks import wall_ms
+    from comitia.machines.together import Together
     from comitia.net.operators.founding import Founding
-    from comitia.serve.fronts import further_machines
+    from comitia.serve.fronts import further_doors
 
-    others, now_ms = further_machines(), wall_ms()
+    gc.collect()  # the state in which the backup was checked
+    service = loaded(backup)
+    machine = service.sessions.machine
+    if isinstance(machine, Together) and not further_doors(protocol):
+        machine.used.clear()  # they have no keys, and the new members have no such machines
+    if isinstance(machine, Resuming):
+        machine.resume()
 
     def state() -> Iterator[bytes]:
-        return resumed(backup.chunks(), others, now_ms)
+        return filter(None, service.snapshot())
 
     def founding(making: Path) -> Coroutine[Any, Any, None]:
         return Founding(protocol, name, ids, making).run(state, RESTORED, origins)

@@ -108,10 +108,12 @@ class Sized(Protocol):
 class Resuming(Protocol):
     """The further method of a machine whose clients remember numbers that it gave them."""
 
-    def resume(self, time_ms: Millis) -> None:
-        """The state comes from a backup, and a new cluster begins with it at `time_ms`.
+    def resume(self) -> None:
+        """The state comes from a backup, and a new cluster begins with it.
 
-        Clients may have seen later states, so no number that they got there may come again.
+        Clients may have seen later states, so no number that they got there may come again.  Only
+        the time of the new cluster's batches can tell how far numbers must leap: the same backup
+        may have been restored before, and the clock of the restoring computer may be wrong.
         """
 
 

@@ -168,6 +168,12 @@ class Together:
 
     # -- the whole --
 
+    def resume(self) -> None:
+        """Go on from a backup: see `Resuming`."""
+        for machine in (self.first, *(machine for _, machine in self._each())):
+            if isinstance(machine, Resuming):
+                machine.resume()
+
     def digest(self) -> bytes:
         """Return 32 bytes that equal states share."""
         digest = self.first.digest()
@@ -200,25 +206,6 @@ class Together:
         for name in self.used - found:
             self.others[name].restore(self._make[name]().snapshot())
         self.used = found
-
-
-def resumed(
-    chunks: Iterable[bytes], others: Mapping[bytes, Callable[[], Machine]], time_ms: Millis
-) -> Iterator[bytes]:
-    """Yield the snapshot with which a new cluster goes on from a backup: see `Resuming`.
-
-    The chunks of all other machines pass unchanged, and are not held in memory.
-    """
-    parts = _Parts(chunks)
-    yield from map(_escaped, parts.next())
-    while name := parts.name:
-        machine, own = others[name](), parts.next()
-        if isinstance(machine, Resuming):
-            machine.restore(own)
-            machine.resume(time_ms)
-            own = filter(None, machine.snapshot())
-        yield MARK + name
-        yield from map(_escaped, own)
 
 
 def _escaped(chunk: bytes) -> bytes:

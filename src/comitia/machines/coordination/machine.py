@@ -38,6 +38,8 @@ from comitia.machines.machine import Command, OnReplies
 from comitia.machines.reply import Failure, Reply
 
 FORMAT = "comitia coordination 1"
+RESTORED = "comitia coordination 2"
+"""The format of a state that comes from a backup: older versions must not run it."""
 LARGEST = 1 << 53
 NOT_TIMED = Failure("ERR this cluster keeps no sessions, since nobody may end one")
 PIECE = 1000
@@ -99,7 +101,7 @@ def _drop(state: State, name: bytes, request: bytes) -> Reply:
 
 
 def _count(state: State, name: bytes, by: bytes) -> Reply:
-    if state.counters.get(name, 0) + _number(by) >= LARGEST:
+    if state.counted(name) + _number(by) >= LARGEST:
         raise Refused("ERR the counter has come to its end")
     return state.count(name, int(by))
 
@@ -156,6 +158,8 @@ class _Head(msgspec.Struct, array_like=True):
     format: str
     time_ms: int
     last: int
+    floor: int = 0
+    resuming: bool = False
 
 
 _ClaimRow = tuple[bytes, int, int, bytes]
@@ -205,7 +209,7 @@ class Coordination:
     ) -> list[Reply]:
         """Execute `commands` in order."""
         state = self._state
-        state.time_ms = max(state.time_ms, time_ms)
+        state.advance(time_ms)
         replies = self._run(commands, _ALL)
         if told is not None:
             told(replies)
@@ -282,6 +286,10 @@ class Coordination:
 
     # -- the whole --
 
+    def resume(self) -> None:
+        """Go on from a backup: see `Resuming`."""
+        self._state.resume()
+
     def digest(self) -> bytes:
         """Return 32 bytes that equal states share."""
         digest = blake2b(digest_size=32)
@@ -294,7 +302,8 @@ class Coordination:
         state = self._state
         rows = [_Rows(sessions=_session_rows(state)), _Rows(places=_place_rows(state))]
         rows.append(_Rows(counters=sorted(state.counters.items())))
-        chunks = [as_chunk(_Head(FORMAT, state.time_ms, state.last))]
+        head = _Head(RESTORED, state.time_ms, state.last, state.floor, state.resuming)
+        chunks = [as_chunk(head if state.floor else (FORMAT, state.time_ms, state.last))]
         for each in rows:
             count = max(len(each.sessions), len(each.places), len(each.counters))
             for start in range(0, count, PIECE):
@@ -309,9 +318,10 @@ class Coordination:
         woken = dict.fromkeys(self._state.sessions)
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
-            if head.format != FORMAT:
+            if head.format not in (FORMAT, RESTORED):
                 raise DecodeError(f"a snapshot of {head.format!r}, want {FORMAT!r}")
             state.time_ms, state.last = head.time_ms, head.last
+            state.floor, state.resuming = head.floor, head.resuming
             for chunk in rest:
                 _restore(state, msgspec.msgpack.decode(chunk, type=_Rows))
         except (msgspec.MsgspecError, LookupError, ValueError) as error:

@@ -7,6 +7,8 @@ from typing import Literal
 
 PER_MS = 1000
 """The count of numbers available in each millisecond of cluster time."""
+LEAP = 10**9
+"""After a restore, numbers leap at least this far."""
 
 Kind = Literal["HOLD", "MEET", "WATCH"]
 
@@ -66,7 +68,7 @@ class Session:
         self.title = title
         """The program's name, for people."""
         self.renewal = 1
-        """Grows with each renewal."""
+        """Grows with each renewal; 0 for a session from a backup, which can only run out."""
         self.claims: dict[int, Claim] = {}
         """The session's claims, by request."""
         self.dropped: dict[int, None] = {}
@@ -84,6 +86,10 @@ class State:
         self.sessions: dict[bytes, Session] = {}
         self.places: dict[bytes, Place] = {}
         self.counters: dict[bytes, int] = {}
+        self.floor = 0
+        """All counters go on above this number; 0 unless the state comes from a backup."""
+        self.resuming = False
+        """Whether `floor` still waits for the time of the restored cluster."""
         self.woken: dict[bytes, None] = {}
         """Sessions that ended or got a new number since the last batch."""
         self.renewed: dict[bytes, None] | None = None
@@ -102,6 +108,23 @@ class State:
         for claim in claims:
             claim.number = self.last
             self.woken[claim.session.name] = None
+
+    def resume(self) -> None:
+        """Go on from a backup, beyond all numbers that clients may have got since.
+
+        Sessions run out unrenewed: their programs may trust locks that the backup lacks.
+        """
+        self.last += LEAP
+        self.floor, self.resuming = self.floor + LEAP, True
+        self.counters = {name: value + LEAP for name, value in self.counters.items()}
+        for session in self.sessions.values():
+            session.renewal = 0
+
+    def advance(self, time_ms: int) -> None:
+        """Move cluster time forward, never back."""
+        self.time_ms = max(self.time_ms, time_ms)
+        if self.resuming and time_ms:
+            self.floor, self.resuming = max(self.floor, self.time_ms * PER_MS), False
 
     # -- sessions --
 
@@ -127,7 +150,7 @@ class State:
     def session(self, name: bytes) -> Session:
         """Return an existing session; raises Refused if it has ended."""
         session = self.sessions.get(name)
-        if session is None:
+        if session is None or not session.renewal:
             raise Refused("NOSESSION this session has ended, and all that it held is free")
         return session
 
@@ -216,7 +239,11 @@ class State:
         if changed and place.watchers:
             self._give(place.watchers)
 
+    def counted(self, name: bytes) -> int:
+        """Return the value of a counter."""
+        return max(self.counters.get(name, 0), self.floor)
+
     def count(self, name: bytes, by: int) -> int:
         """Add `by` to a counter and return it."""
-        value = self.counters[name] = self.counters.get(name, 0) + by
+        value = self.counters[name] = self.counted(name) + by
         return value

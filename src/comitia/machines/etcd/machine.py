@@ -37,8 +37,9 @@ CHUNK = 256 << 10
 LONG = 64 << 10
 """The records of a RANGE are not copied into the reply if they have more bytes than this."""
 LEAP, REVISIONS_PER_MS = 10**9, 1000
-"""After a restore, revisions leap at least this far, and to the time in microseconds: so they
-also grow when the same backup is restored twice.  They still fit into a JavaScript number.
+"""After a restore, revisions leap at least this far, and to the cluster time of the first batch in
+microseconds: so they also grow when the same backup is restored twice.  They still fit into a
+JavaScript number.
 """
 REMEMBERED, SHORT = 4096, 512
 """The number of credentials whose rights are kept at hand, and the most bytes of each."""
@@ -46,7 +47,7 @@ LEASE_BYTES = 900
 """The memory of a lease, with its deadline and the set of its keys."""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
-_KEYS, _HISTORY, _LOADED = range(3)  # the kinds of chunks
+_KEYS, _HISTORY, _LOADED, _RESUMING = range(4)  # the kinds of chunks
 
 Change = tuple[int, Sequence[Event]]
 """A revision and its events; a change without events announces a compaction at that revision."""
@@ -88,6 +89,7 @@ class Etcd:
         self.retention = Retention()
         self._loading: Loading | None = None
         self._loaded = 0  # the ID of the finished import
+        self._resuming = False  # the revision still waits for the time of the restored cluster
         self._tell: Callable[[Sequence[Change] | None], None] | None = None
         self._changes: list[Change] = []
 
@@ -99,6 +101,9 @@ class Etcd:
         told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order."""
+        if self._resuming and time_ms:
+            self._resuming = False
+            self._leap_to(time_ms * REVISIONS_PER_MS)
         replies = self._execute(commands, writing=True)
         store = self.store
         if (cut := self.retention.note(time_ms, store.revision, store.written)) > store.compacted:
@@ -363,8 +368,8 @@ class Etcd:
     # -- the whole --
 
     def due(self, now_ms: Millis) -> bool:
-        """Return False: only leases end, and the members time them."""
-        return False
+        """Return whether the revision has yet to leap.  Leases end too, but members time them."""
+        return self._resuming and now_ms > 0
 
     @property
     def footprint(self) -> int:
@@ -380,16 +385,20 @@ class Etcd:
     def forget(self, origin: int) -> None:
         """Do nothing: no state belongs to a connection."""
 
-    def resume(self, time_ms: Millis) -> None:
+    def resume(self) -> None:
         """Go on from a backup, beyond all revisions that clients may have seen since.
 
         Their watches end as "compacted", so they read all keys again.  Their leases end, too: a
         client that could renew one would go on trusting a lock that the backup lacks.
         """
+        self._leap_to(self.store.revision + LEAP)
+        self.leases.resumed, self._resuming = self.leases.renewals, True
+
+    def _leap_to(self, revision: int) -> None:
         store = self.store
-        store.revision = max(store.revision + LEAP, time_ms * REVISIONS_PER_MS)
-        store.floor = store.compacted = store.revision
-        self.leases.resumed = self.leases.renewals
+        store.revision = store.floor = store.compacted = max(store.revision, revision)
+        if self._tell is not None:
+            self._tell(None)
 
     def digest(self) -> bytes:
         """Return 32 bytes that equal states share, however much each member has freed."""
@@ -421,6 +430,7 @@ class Etcd:
             _chunks(_KEYS, copy.keys(copy.floor)),
             _chunks(_HISTORY, copy.history()),
             _chunks(_LOADED, islice(loading.records, len(loading.records)) if loading else ()),
+            [as_chunk((_RESUMING, ()))] if self._resuming else (),
         )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -432,8 +442,12 @@ class Etcd:
             loading = None if head.loading is None else Loading(*head.loading)
             store.revision = store.floor = head.floor
             takers = {_KEYS: store.load, _HISTORY: store.replay}
+            resuming = False
             for kind, records in map(decode, rest):
-                (loading.keep if loading and kind == _LOADED else takers[kind])(records)
+                if kind == _RESUMING:
+                    resuming = True
+                else:
+                    (loading.keep if loading and kind == _LOADED else takers[kind])(records)
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
             raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
         if store.pending:
@@ -446,6 +460,7 @@ class Etcd:
         self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self.retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}
+        self._resuming = resuming
         if self._tell is not None:
             self._tell(None)
 

@@ -350,6 +350,10 @@ class Redis:
 
     # -- the whole --
 
+    def resume(self) -> None:
+        """Go on from a backup: see `Resuming`.  Keys stay as they are."""
+        self._databases.coordination.resume()
+
     def digest(self) -> bytes:
         """Return 32 bytes that equal databases share."""
         return self._databases.digest()
