@@ -10,6 +10,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
 import pytest
 import redis
 from zookeeper_member import Alone
@@ -41,6 +42,7 @@ from zookeeper_raw import (
 
 from comitia import extension
 from comitia.machines.zookeeper.access import ADMIN, ALL, CREATE, DELETE, READ, WRITE, digest_of
+from comitia.machines.zookeeper.loading import LIMIT, LOAD, VERIFY, Znode
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.net.operators.guesses import DIFFERENT
@@ -177,8 +179,44 @@ RIGHTS: dict[str, tuple[tuple[str, ...], Any, int | None]] = {
 """Credentials, the ACL of the node, and the permissions; None if the client is not admitted."""
 
 
+def importing(path: str) -> list[Request]:
+    """Return the requests of an import that creates the child `n`; only operators may send them."""
+    nodes = fields(msgspec.msgpack.encode([Znode(f"{path}/n".encode())]))
+    return [(LIMIT, b""), (VERIFY, nodes), (LOAD, nodes)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("right", RIGHTS)
+def test_only_operators_import_and_they_obey_acls(guarded: Guarded, right: str) -> None:
+    secrets, acl, allowed = RIGHTS[right]
+    supreme, node = guarded.client("super:sesame"), f"/rights{next(_numbers)}"
+    supreme.do(create(node, acl=acl))
+    *reads, load = importing(node)
+    if right.startswith(("operator", "super")):
+        *_, loaded = guarded.client(*secrets).do(*reads, load)
+        assert loaded.body == fields(0 if allowed else NO_AUTH)
+        assert bool(supreme(exists(f"{node}/n")).error) != bool(allowed)
+        return
+    for request in reads:
+        error = guarded.client(*secrets)(request).error
+        assert error == (AUTH_REQUIRED if allowed is None else NO_AUTH)
+    if allowed is not None:
+        (client := guarded.client(*secrets)).send(load, create(f"{node}/n"))
+        assert client.is_closed() and supreme(exists(f"{node}/n")).error
+
+
+def test_no_import_reaches_the_log_of_older_members(
+    guarded: Guarded, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, (limit, _, load) = guarded.client("super:sesame"), importing("")
+    monkeypatch.setattr(Beside, "usable", 2)
+    assert client(limit).error == -6
+    client.send(load)
+    assert client.is_closed() and guarded.client("super:sesame")(exists("/n")).error
+
+
 def test_the_table_has_every_operation() -> None:
-    requests = [*(each.request("/a") for each in OPERATIONS), *FOR_ALL]
+    requests = [*(each.request("/a") for each in OPERATIONS), *FOR_ALL, *importing("/a")]
     assert {operation for operation, _ in requests} == {*WORDS, *READS, *LOCAL, CLOSE[0]}
 
 

@@ -11,6 +11,7 @@ Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet
 | `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
 | `sessions.py` | a session |
 | `legacy.py` | the stored replies that logs of feature level 2 need |
+| `loading.py` | the requests with which an import stores and checks many nodes |
 | `machine.py` | the commands of the log, and snapshots |
 
 **Left out**: quotas of subtrees of subtrees, and `reconfig`.

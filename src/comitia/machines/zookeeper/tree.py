@@ -61,6 +61,7 @@ OLD_TIME_BITS: Final = 20
 NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 210, 260, 200, 90
 """The memory of a node besides its path and data, and what some kinds of nodes need on top."""
 CONTAINER: Final = -1
+MAX_TTL_MS: Final = (1 << 40) - 1
 CONTAINER_MS: Final = 10_000
 """A container is removed this long after its last child."""
 CONFIG: Final = b"/zookeeper/config"
@@ -375,6 +376,10 @@ class Tree:
             if is_path(path):
                 raise
             raise Refused(BAD_ARGUMENTS) from None
+
+    def put(self, path: bytes, node: Node) -> None:
+        """Store a node without any check; the caller counts it in its parent."""
+        self._put(path, node)
 
     def _count_child(self, path: bytes, node: Node, more: int, wraps: bool = False) -> None:
         """The node at `path` has gained or lost a child."""

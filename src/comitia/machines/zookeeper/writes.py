@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from comitia.machines.zookeeper.access import read_acl
+from comitia.machines.zookeeper.loading import LOAD, load, read_nodes
 from comitia.machines.zookeeper.records import (
     BAD_ARGUMENTS,
     CHECK,
@@ -33,7 +34,7 @@ from comitia.machines.zookeeper.records import (
     read_string,
     string,
 )
-from comitia.machines.zookeeper.tree import CONTAINER, NO_OWNER, Tree, stat_of
+from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, Tree, stat_of
 
 Fields = tuple[Any, ...]
 """The decoded fields of a request; the last is the position behind it."""
@@ -41,7 +42,6 @@ Decode = Callable[[bytes, int], Fields]
 Execute = Callable[[Tree, bytes, Fields], bytes]
 """Executes a request for the session of this name; returns the reply or raises Refused."""
 
-MAX_TTL_MS: Final = (1 << 40) - 1
 _EPHEMERAL, SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
 _int: Final = INT.unpack_from
 
@@ -164,10 +164,15 @@ WORDS: Final = {
     SET_DATA: b"SETDATA",
     SET_ACL: b"SETACL",
     MULTI: b"MULTI",
+    LOAD: b"LOAD",
 }
 """The names of the writes in the log, by operation."""
 
+_ALONE: Final[dict[int, tuple[Decode, Execute]]] = {
+    SET_ACL: (_of_acl, _set_acl),
+    MULTI: (_of_multi, _multi),
+    LOAD: (read_nodes, load),
+}
 WRITES: Final[dict[bytes, tuple[Decode, Execute]]] = {
-    word: (_STEPS | {SET_ACL: (_of_acl, _set_acl), MULTI: (_of_multi, _multi)})[operation]
-    for operation, word in WORDS.items()
+    word: (_STEPS | _ALONE)[operation] for operation, word in WORDS.items()
 }

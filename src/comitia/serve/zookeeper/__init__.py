@@ -6,6 +6,7 @@
 | `connection.py` | one client: its session, and the order of its replies and events |
 | `requests.py` | the requests that this member answers by itself |
 | `logins.py` | passwords, SASL, and the identities that they give a client |
+| `imports.py` | who may import a tree |
 | `watches.py` | the watches of this member's clients, of which the log knows nothing |
 | `missed.py` | the events that a client missed while it had no connection |
 | `quota.py` | refuses the writes that would make a full tree grow |

@@ -48,7 +48,7 @@ from comitia.machines.zookeeper.records import (
 )
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.net.journal import Journal
-from comitia.serve.zookeeper import watches, words
+from comitia.serve.zookeeper import imports, watches, words
 from comitia.serve.zookeeper.renewals import PATIENCE, renew_after_s, speak_for_s
 from comitia.serve.zookeeper.requests import LOCAL, unknown
 from comitia.service.backend import nobody
@@ -411,6 +411,9 @@ class Client(Connection):
 
     def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
         sender = self._next_sender(prompt)
+        if word == b"LOAD" and imports.refusal(self):
+            self.close()  # as after an unknown operation; the gap in the senders stops later writes
+            return
         size = 64 + len(request) + len(self.credentials)
         self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
 

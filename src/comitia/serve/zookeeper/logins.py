@@ -45,6 +45,11 @@ class Logins:
             return Right.NONE  # it takes any password, and so proves nothing
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
+    def is_operator(self, client: Client) -> bool:
+        """Return whether `client` may operate the cluster: without a password, everybody may."""
+        users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
+        return not self._guard.protected or Right.OPERATOR in map(self._right, users)
+
     def prove(self, client: Client, *identities: Identity) -> None:
         """`client` has these identities from now on."""
         client.identities = [*dict.fromkeys((*client.identities, *identities))]

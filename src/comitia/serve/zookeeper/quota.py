@@ -45,6 +45,8 @@ def write_when_full(
 
 def _refusal(tree: Tree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
     """Return the error and the body of the reply to a write that would make the tree grow."""
+    if word == b"LOAD":
+        return QUOTA_EXCEEDED, b""
     try:
         operation, fields = _OPERATIONS[word], WRITES[word][0](request, 0)
     except FAULTS:

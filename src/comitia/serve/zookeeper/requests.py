@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from comitia.machines.slices import Sliced
-from comitia.machines.zookeeper import access, records
+from comitia.machines.zookeeper import access, loading, records
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
 from comitia.machines.zookeeper.records import (
     INT,
@@ -21,6 +21,7 @@ from comitia.machines.zookeeper.records import (
     read_string,
     string,
 )
+from comitia.serve.zookeeper import imports
 from comitia.serve.zookeeper.missed import Return
 from comitia.serve.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
 from comitia.wire import jute
@@ -137,5 +138,7 @@ LOCAL: Final[dict[int, Callable[[Client, bytes], Answer]]] = {
     records.REMOVE_WATCHES: partial(_check_watches, True),
     records.SET_WATCHES: partial(_set_watches, 3),
     records.SET_WATCHES2: partial(_set_watches, 5),
+    loading.LIMIT: imports.limit,
+    loading.VERIFY: imports.verify,
     records.RECONFIG: partial(_refuse, records.NO_RECONFIG),
 }
