@@ -7,12 +7,17 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from lock_servers import Etcd
 
-from comitia.cli import _etcd_files, _etcd_stores
+from comitia.cli import _etcd_files, _etcd_stores, main
+from comitia.cli._etcd_files import Snapshot
 from comitia.cli._etcd_stores import Store
 from comitia.cli._tally import Stopped
+from comitia.net.operators.remote import entry
+from comitia.net.peers.certificates import trusting
 from comitia.net.ports import free_ports
+from comitia.wire.etcd_snapshots import KEY_VALUE
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("etcd", "etcdctl")]
 
@@ -72,9 +77,13 @@ def test_keys_move_in_and_back_with_their_revisions_and_leases(saved, node, move
     assert (told["copied"], told["leases"], told["revision"]) == (len(expected[1]), 2, expected[0])
     with pytest.raises(Stopped, match="compacted"):
         ours.call("Range", key=b"empty", revision=expected[0] - 1)
+    assert move("compare", file, "--target", port)["equal"] == len(expected[1])
+    assert move("import", file, "--target", port)["there_already"] == len(expected[1])
     assert ours.call("Put", key=b"new", lease=7)["header"]["revision"] == expected[0] + 1
     ours.call("DeleteRange", key=b"/registry/0001")  # no key has the last revision
-    assert move("import", file, "--target", port)["there_already"] == len(expected[1])
+    for verb in ("compare", "import"):
+        told = move(verb, file, "--target", port, code=1)
+        assert (*told["missing"], *told["extra"]) == ("key '/registry/0001'", "key 'new'")
 
     move("export", tmp_path / "back.db", "--source", port)
     server = Etcd(tmp_path, 1)
@@ -128,6 +137,49 @@ def test_an_import_needs_the_etcd_port_of_an_unused_cluster(saved, node, move) -
     store_at(port).call("Put", key=b"own")
     assert "import it into a new cluster" in move("import", saved[0], "--target", port, code=1)
     assert content(store_at(port))[0] == 2
+
+
+def test_a_comparison_names_other_values_and_leases(saved, node, move) -> None:
+    port = node("etcd").door("etcd", 1)
+    move("import", saved[0], "--target", port)
+    store_at(port).call("Put", key=b"/registry/0150", value=b"other")
+    store_at(port).call("LeaseRevoke", ID=7)
+    told = move("compare", saved[0], "--target", port, code=1)
+    assert told["different"] == {"key '/registry/0150'": "mod_revision, version, value"}
+    assert told["missing"] == {"key 'empty'": "its lease has ended", "lease 7": ""}
+
+
+def snapshot_with(file: Path, *sizes: int) -> Path:
+    numbers = {"create_revision": 2, "mod_revision": 2, "version": 1}
+    kvs = [{"key": b"k%d" % at, "value": bytes(size), **numbers} for at, size in enumerate(sizes)]
+    _etcd_files.write(file, Snapshot(2, {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}))
+    return file
+
+
+def test_values_beyond_the_limit_of_requests_are_named(node, move, tmp_path) -> None:
+    port = node("etcd").door("etcd", 1)
+    said = move("import", snapshot_with(tmp_path / "a", 5, 9 << 20), "--target", port, code=1)
+    assert "key 'k1'" in said and "etcd_max_request_bytes" in said
+    told = move("import", snapshot_with(tmp_path / "b", 5000, 1_800_000), "--target", port)
+    assert told["copied"] == 2 and list(told["warnings"]) == ["key 'k1'"]
+
+
+def test_a_full_quota_is_named(node, move, tmp_path) -> None:
+    port = node("etcd", etcd_quota_bytes=str(1 << 20)).door("etcd", 1)
+    file = snapshot_with(tmp_path / "a", *[500_000] * 12)
+    assert "raise etcd_quota_bytes" in move("import", file, "--target", port, code=1)
+
+
+def test_a_certificate_of_a_client_takes_the_place_of_the_password(node, move, tmp_path) -> None:
+    tls, password = tmp_path / "tls", "a long password of the cluster"
+    (tmp_path / "password").write_text(password)
+    for words in (["init", str(tls)], ["client", str(tls), "mover"]):
+        assert not CliRunner().invoke(main, ["tls", *words]).exit_code
+    entry.tls, entry.password = trusting(tls), password
+    cluster = node("etcd", tls=str(tls), password_file=str(tmp_path / "password"))
+    words = "import", snapshot_with(tmp_path / "a", 5), "--target", cluster.door("etcd", 1)
+    assert "--password-file" in move(*words, "--tls", tls / "ca.crt", code=1)
+    assert move(*words, "--tls", next(tls.rglob("mover")))["copied"] == 1
 
 
 def test_users_are_named_as_left_out(node, move, tmp_path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,8 +12,10 @@ from kazoo.client import KazooClient
 from kazoo.security import READ_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
 
-from comitia.cli import _zookeeper_trees, main
+from comitia.cli import _zookeeper_link, main
+from comitia.cli._zookeeper_link import Link
 from comitia.cli._zookeeper_trees import counter
+from comitia.machines.zookeeper.loading import LOAD
 from comitia.net.operators.remote import entry
 from comitia.net.peers.certificates import trusting
 
@@ -118,25 +119,22 @@ def test_a_tree_moves_in_and_back_with_data_acls_versions_and_counters(
 def test_an_import_goes_on_wherever_it_was_interrupted(
     old, original, node, move, digests, monkeypatch
 ) -> None:
-    port, answer = node("zookeeper").door("zookeeper", 1), _zookeeper_trees._answer
+    port, send = node("zookeeper").door("zookeeper", 1), Link._send
     words = "import", f"zookeeper://127.0.0.1:{original}", "--target", port, digests
-    left = 0
+    runs = 0
 
-    def interrupted(result):
-        nonlocal left
-        left -= 1
-        if not left:
+    def interrupted(link, operation, nodes):
+        reply = send(link, operation, nodes)
+        if operation == LOAD:
             raise KeyboardInterrupt
-        return answer(result)
+        return reply
 
-    monkeypatch.setattr(_zookeeper_trees, "_answer", interrupted)
-    for answers in itertools.count(10, 19):
-        left = answers
-        told = move(*words, code=None)
-        if left > 0:
-            break
+    monkeypatch.setattr(_zookeeper_link, "MOST", 2)
+    monkeypatch.setattr(Link, "_send", interrupted)
+    while isinstance(told := move(*words, code=None), str):
         assert "run the same command again" in told
-    assert answers > 60 and told["left_out"] == 0
+        runs += 1
+    assert runs > 8 and not (told["left_out"] or told["different"])
     with connected(port) as new:
         assert tree(new) == tree(old)
 
@@ -148,16 +146,58 @@ def test_an_import_names_what_it_leaves_out_and_gets_it_when_told_how(
     words = "import", f"zookeeper://127.0.0.1:{original}", "--target", port
     with connected(port) as new:
         new.create("/app/config", b"other", makepath=True)
-        reasons = move(*words, "--catch-up", 100, code=1)["reasons"]
-        assert {name: why.rpartition("--")[2].split()[0] for name, why in reasons.items()} == {
-            "/private and all below it": "digest-file)",
-            "/frozen and all below it": "digest-file)",
-            "/app/config": "replace",
-            "the sequence counter of /app/queue": "catch-up",
-        }
+        told = move(*words, "--catch-up", 100, code=1)
+        assert set(told["reasons"]) == {"/private and all below it", "/frozen and all below it"}
+        assert told["different"] == {"/app/config": "its data; its version is 0, not 7"}
         assert new.get("/app/config")[0] == b"other"
         move(*words, digests, "--replace")
         assert tree(new) == tree(old)
+
+
+def test_a_comparison_and_a_second_import_name_each_kind_of_difference(
+    old, original, node, move, digests
+) -> None:
+    port = node("zookeeper").door("zookeeper", 1)
+    words = f"zookeeper://127.0.0.1:{original}", "--target", port, digests
+    move("import", *words)
+    with connected(port) as new:
+        new.create("/app/own lock", ephemeral=True)
+        assert move("compare", *words)["equal"] == len(tree(old))
+        old.delete("/app/queue/item-0000000000")
+        assert list(move("import", *words, code=1)["extra"]) == ["/app/queue/item-0000000000"]
+        old.create("/new")
+        old.set_acls("/app/nothing", OWNER)
+        new.set("/private/child", b"changed")
+        told = move("compare", *words, code=1)
+    assert (list(told["missing"]), len(told["extra"])) == (["/new"], 1)
+    assert told["different"].pop("/").startswith("its sequence counter")
+    assert told["different"] == {
+        "/app/nothing": "its ACL",
+        "/private/child": "its data; its version is 1, not 0",
+    }
+
+
+def test_a_node_that_is_too_large_is_named_and_the_others_move(
+    old, original, node, move, digests
+) -> None:
+    port = node("zookeeper", zookeeper_max_request_bytes="100000").door("zookeeper", 1)
+    told = move("import", f"zookeeper://127.0.0.1:{original}", "--target", port, digests, code=1)
+    assert list(told["reasons"]) == ["/app/large é"]
+    assert "zookeeper_max_request_bytes" in told["reasons"]["/app/large é"]
+    assert told["copied"] == len(tree(old)) - 1
+
+
+def test_an_export_names_a_node_that_is_too_large_and_nodes_that_only_zookeeper_has(
+    old, original, node, move
+) -> None:
+    port = node("zookeeper", zookeeper_max_request_bytes="2000000").door("zookeeper", 1)
+    with connected(port) as new:
+        new.create("/back/large", bytes(1_500_000), makepath=True)
+        new.create("/back/small", bytes(1_020_000))
+    old.create("/back/stale", makepath=True)
+    told = move("export", f"zookeeper://127.0.0.1:{original}/back", "--source", port, code=1)
+    assert list(told["reasons"]) == ["/back/large and all below it"]
+    assert list(told["extra"]) == ["/back/stale"] and old.exists("/back/small")
 
 
 def test_a_subtree_moves_alone_into_a_protected_cluster(

@@ -22,7 +22,7 @@ from comitia.machines.redis.building import last_step, steps
 from comitia.machines.redis.command import LEVEL
 from comitia.machines.redis.dumps import restored
 from comitia.machines.redis.files import Damaged, Entry, Saved
-from comitia.machines.redis.payloads import opened, sealed
+from comitia.machines.redis.payloads import checksum, opened, sealed
 from comitia.machines.redis.values import Container
 from comitia.net.ports import free_ports
 from comitia.serve.port_client import PortClient
@@ -84,8 +84,10 @@ def test_a_second_run_changes_nothing_unless_it_is_told_to(port: int, client: re
     imported(port, FILES[0])
     client.set("string", "newer")
     client.rpush("list", "newer")
-    told = facts(imported(port, FILES[0], "-o", "json"))
-    assert (told["copied"], told["there_already"]) == (0, 13)
+    result = imported(port, FILES[0], "-o", "json")
+    told = facts(result)
+    assert (result.exit_code, told["copied"], told["there_already"]) == (1, 0, 13)
+    assert told["different"] == {"key 'string'": "its value", "key 'list'": "its value"}
     assert client.get("string") == "newer" and client.llen("list") == 12
     told = facts(imported(port, FILES[0], "--replace", "-o", "json"))
     assert (told["copied"], told["there_already"]) == (13, 0)
@@ -115,6 +117,53 @@ def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
     assert client.xlen("stream") == 2
     left = [key for key in client.keys("*") if key.startswith("comitia:")]
     assert all(client.ttl(key) > 0 for key in left)  # what was begun ends by itself
+
+
+# -- comparing --
+
+
+def compared(port: int, file: Path) -> tuple[int, Any]:
+    words = ["compare", str(file), "--target", f"127.0.0.1:{port}", "-o", "json"]
+    result = CliRunner().invoke(main, words, catch_exceptions=False)
+    return result.exit_code, facts(result)
+
+
+@pytest.mark.parametrize(
+    ("change", "kind", "name"),
+    [
+        ("DEL hash", "missing", "key 'hash'"),
+        ("SET new 1", "extra", "key 'new'"),
+        ("PERSIST lasting", "different", "key 'lasting'"),
+        ("EXPIRE string 1000", "different", "key 'string'"),
+        ("SET list string", "different", "key 'list'"),
+        ("LSET list 3 other", "different", "key 'list'"),
+        ("HSET hash a 2", "different", "key 'hash'"),
+        ("SADD set c", "different", "key 'set'"),
+        ("ZADD zset 77 c", "different", "key 'zset'"),
+        ("XSETID stream 9-9", "different", "key 'stream'"),
+        ("XGROUP CREATE stream h 0", "different", "key 'stream'"),
+        ("XAUTOCLAIM stream g you 0 0", "different", "key 'stream'"),
+        ("FUNCTION FLUSH", "missing", "library"),
+    ],
+)
+def test_a_comparison_names_each_kind_of_difference(
+    port: int, client: redis.Redis, change: str, kind: str, name: str
+) -> None:
+    file = FILES[1]
+    assert imported(port, file).exit_code == compared(port, file)[0] == 0
+    client.execute_command(*change.split())
+    code, told = compared(port, file)
+    found = [(each, key) for each in ("missing", "different", "extra") for key in told[each]]
+    assert code == 1 and [(each, key[: len(name)]) for each, key in found] == [(kind, name)]
+
+
+def test_a_first_import_may_join_other_keys_but_a_second_one_fails_on_them(
+    port: int, client: redis.Redis
+) -> None:
+    client.set("job", "deleted at the source")
+    for code in (0, 1):
+        result = imported(port, FILES[0])
+        assert result.exit_code == code and "only in the target: 1\n  key 'job'" in result.output
 
 
 # -- damage --
@@ -166,6 +215,20 @@ def test_whoever_cannot_be_reached_is_named_at_once() -> None:
     assert result.exit_code == 1 and f"no node takes data:\n  127.0.0.1:{port}" in result.output
 
 
+def test_a_type_of_a_newer_server_is_not_taken_for_damage(
+    port: int, client: redis.Redis, tmp_path: Path
+) -> None:
+    array = b"\x1c\x05array\x02\x01\x01\x00\x03\x01a\x01\x01" + bytes(8)
+    content = b"REDIS0014\xfa\x09redis-ver\x039.9" + array + b"\x00\x01k\x01v\x63\x03new?\xff"
+    (file := tmp_path / "dump.rdb").write_bytes(content + checksum(content))
+    result = imported(port, file)
+    assert result.exit_code == 1 and client.keys() == ["k"] and "damaged" not in result.output
+    assert "key 'array': an array" in result.output
+    assert "Redis 9.9 has given the key 'new' the unknown type 99" in result.output
+    file.write_bytes(content + checksum(content + b"other"))
+    assert "damaged" in imported(port, file).output
+
+
 # -- append-only files --
 
 
@@ -199,6 +262,29 @@ def test_commands_are_executed_first_so_that_only_their_result_is_moved(
     assert client.script_exists("63143b6f8007b98c53ca2149822777b3566f9241") == [True]
     assert "JSON.SET" in result.output and "database 40" in result.output
     assert f"{file} is damaged or cut off at byte" in result.output
+
+
+def test_every_key_that_is_left_out_is_counted_and_each_command_is_listed_once(
+    port: int, tmp_path: Path
+) -> None:
+    (file := tmp_path / "a.aof").write_bytes(commands(*(f"ARSET a{n} 0 x" for n in range(25))))
+    said = imported(port, file).output
+    assert "not copied: 25" in said and "and 15 more" in said
+    assert "ARSET is unknown here: 25 times" in said
+
+
+def test_a_large_stream_keeps_pending_entries_that_were_deleted(
+    port: int, client: redis.Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_moving, "LARGE", 0)
+    (file := tmp_path / "a.aof").write_bytes(
+        commands(
+            "XADD s 1 a 1", "XADD s 2 a 2", "XGROUP CREATE s g 0",
+            "XREADGROUP GROUP g me STREAMS s >", "XTRIM s MAXLEN 1",
+        )
+    )  # fmt: skip
+    assert imported(port, file).exit_code == 0
+    assert (client.xlen("s"), client.xpending("s", "g")["pending"]) == (1, 2)
 
 
 def test_commands_as_people_type_them_are_a_file_too(

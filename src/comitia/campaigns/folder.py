@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import json
-import os
 import socket
 import uuid
 from collections.abc import Iterator, Mapping

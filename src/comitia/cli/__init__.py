@@ -34,6 +34,7 @@ TASKS = {
         "backup",
         "restore",
         "import",
+        "compare",
         "export",
         "rescue",
         "doctor",

@@ -33,6 +33,7 @@ class Snapshot:
     """The time to live of each lease, in seconds."""
     accounts: list[str] = field(default_factory=list)
     """The users and roles, which do not move: each as "user NAME" or "role NAME"."""
+    authenticates: bool = False
 
 
 def read(path: Path) -> tuple[Snapshot, bytes]:
@@ -72,6 +73,7 @@ def _snapshot(database: bolt.Reader, path: Path) -> Snapshot:
     for _, value in database.items(b"lease"):
         lease = LEASE.decode(value)
         snapshot.leases[lease.get("ID", 0)] = lease.get("TTL", 0)
+    snapshot.authenticates = (b"authEnabled", b"\1") in database.items(b"auth")
     for kind, bucket in (("user", b"authUsers"), ("role", b"authRoles")):
         names = (name.decode(errors="replace") for name, _ in database.items(bucket))
         snapshot.accounts += [f"{kind} {name}" for name in names]

@@ -5,11 +5,15 @@ from __future__ import annotations
 import http.client
 import json
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from comitia.cli._differences import Differences, key_name, listing
 from comitia.cli._etcd_files import Snapshot
 from comitia.cli._tally import PATIENCE_S, Stopped, Tally
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.leases import SHORTEST_S
 from comitia.machines.etcd.loading import NOT_EMPTY
 from comitia.net.operators.remote import connected, entry
 from comitia.wire.etcd import METHODS
@@ -24,6 +28,20 @@ ANSWER_S: Final = 20.0
 AGAIN: Final = (4, 14)
 """The codes of gRPC for a timeout and for a cluster without a leader."""
 EXPIRED_TOKEN: Final = 16
+SURE_BYTES: Final = 1 << 10
+"""Every cluster takes a request of this size."""
+TOO_LARGE: Final = ("too large", "larger than max", "the request exceeds")
+"""Parts of the errors for a request beyond a limit."""
+ADVICE: Final = {
+    errors.NO_SPACE.text: (
+        "the cluster is out of space: raise etcd_quota_bytes on all members or make room on their "
+        "disks, and then run `etcdctl alarm disarm`"
+    ),
+    "etcdserver: user name is empty": (
+        "the cluster wants to know its client: give the password with --password-file, or the "
+        "folder of a client's certificate with --tls"
+    ),
+}
 ACCOUNTS: Final = "users and roles do not move; create it again with etcdctl"
 
 
@@ -68,7 +86,7 @@ class Store:
             text = response.read()
         finally:
             connection.close()
-        if response.status == 404 and name == "Load" and b'"code"' not in text:
+        if response.status == 404 and name in ("Load", "Range") and b'"code"' not in text:
             raise Stopped(f"{at} takes no import: it is not the etcd port of a Comitia cluster")
         try:
             answer = json.loads(text)
@@ -82,7 +100,7 @@ class Store:
         if code == EXPIRED_TOKEN and self._token:
             self._token = ""
         elif code not in AGAIN:
-            raise Stopped(message)
+            raise Stopped(f"{message}; {ADVICE[message]}" if message in ADVICE else message)
         raise ConnectionError(message)
 
 
@@ -96,6 +114,9 @@ def load(
     id, count = int.from_bytes(digest[:7]) + 1, len(snapshot.records)
     for account in snapshot.accounts:
         tally.leave_out(account, ACCOUNTS)
+    large = _too_large(store, snapshot)
+    tally.warnings |= large
+    repeated = False
     try:
         for part in _parts(snapshot, tally):
             store.call("Load", ID=id, **part)
@@ -103,8 +124,12 @@ def load(
             tell()
     except Stopped as error:
         if str(error) != NOT_EMPTY.text:
+            tally.counts["copied"] = 0  # clients see nothing of an unfinished import
+            if large and any(part in str(error) for part in TOO_LARGE):
+                raise Stopped("\n".join(listing("keys too large to import", large))) from error
             raise
         tally.counts.update(copied=-tally.counts["copied"], there_already=count)
+        repeated = True
     try:
         store.call("Load", ID=id, revision=snapshot.revision, count=count)
     except Stopped as error:
@@ -115,6 +140,60 @@ def load(
             "import it into a new cluster, before any etcd client writes"
         ) from error
     tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
+    if repeated:  # otherwise the store has just checked that it has every key, and no other
+        tally.differences = compare(store, snapshot, tell)
+
+
+def _too_large(store: Store, snapshot: Snapshot) -> dict[str, str]:
+    """Return the keys that no client could write again, each with advice."""
+
+    def refused(size: int) -> bool:
+        try:
+            store.call("Range", key=bytes(size), count_only=True)
+        except Stopped as error:
+            if any(part in str(error) for part in TOO_LARGE):
+                return True
+            raise
+        return False
+
+    sizes = sorted({len(each) for each in snapshot.records.values() if len(each) > SURE_BYTES})
+    if not sizes or not refused(sizes[-1]):
+        return {}
+    least = sizes[bisect_left(sizes, True, hi=len(sizes) - 1, key=refused)]
+    return {
+        key_name(key): f"it has {len(record):,} bytes, which no client can write here: raise "
+        "etcd_max_request_bytes"
+        for key, record in snapshot.records.items()
+        if len(record) >= least
+    }
+
+
+def compare(store: Store, source: Snapshot, tell: Callable[[], None]) -> Differences:
+    """Return how a store differs from a snapshot.  Raises Stopped."""
+    target, found = take(store, Tally("keys"), tell), Differences()
+    for key, record in source.records.items():
+        ours, theirs = KEY_VALUE.decode(target.records.pop(key, b"")), KEY_VALUE.decode(record)
+        if not ours:
+            ended = theirs.get("lease") and theirs["lease"] not in target.leases
+            found.missing[key_name(key)] = "its lease has ended" if ended else ""
+        elif fields := [name for name in ours | theirs if ours.get(name) != theirs.get(name)]:
+            found.different[key_name(key)] = ", ".join(fields)
+        else:
+            found.equal += 1
+    found.extra = dict.fromkeys(map(key_name, target.records), "")
+    for id, ttl_s in source.leases.items():
+        if id not in target.leases:
+            found.missing[f"lease {id:x}"] = ""
+        elif target.leases[id] != max(ttl_s, SHORTEST_S):
+            found.different[f"lease {id:x}"] = "its time to live"
+    found.extra |= {f"lease {id:x}": "" for id in target.leases if id not in source.leases}
+    found.missing |= {name: ACCOUNTS for name in source.accounts if name not in target.accounts}
+    found.extra |= {name: "" for name in target.accounts if name not in source.accounts}
+    if source.authenticates and not store.call("AuthStatus").get("enabled"):
+        found.different["authentication"] = "it is off: run `etcdctl auth enable`"
+    if target.revision < source.revision:
+        found.different["the revision"] = f"it is {target.revision:,}, not {source.revision:,}"
+    return found
 
 
 def _parts(snapshot: Snapshot, tally: Tally) -> Iterator[Values]:
@@ -162,6 +241,7 @@ def take(store: Store, tally: Tally, tell: Callable[[], None]) -> Snapshot:
         snapshot.leases[id] = store.call("LeaseTimeToLive", ID=id).get("grantedTTL", 1)
     for kind in ("user", "role"):
         for name in store.call(f"{kind.title()}List").get(f"{kind}s", ()):
-            tally.leave_out(f"{kind} {name}", ACCOUNTS)
+            snapshot.accounts.append(f"{kind} {name}")
+    tally.left_out |= dict.fromkeys(snapshot.accounts, ACCOUNTS)
     tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
     return snapshot

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from hashlib import sha1
 from itertools import chain, islice
 from typing import Any, Final
 
 import hiredis
 
-from comitia.cli._redis_files import Item, shown
-from comitia.cli._tally import PATIENCE_S, Stopped
+from comitia.cli._differences import key_name
+from comitia.cli._redis_replay import Item
+from comitia.cli._tally import PATIENCE_S, Stopped, Tally
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.building import counting, last_step, steps
 from comitia.machines.redis.databases import COUNT
@@ -36,6 +40,8 @@ AGAIN: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MAS
 """Temporary errors."""
 FATAL: Final = ("OOM", "NOAUTH", "NOPERM", "WRONGPASS")
 """Errors that would affect every other key as well."""
+BUILDING: Final = b"comitia:import:"
+"""Begins the name of a large container while it is built."""
 
 Command = Sequence[bytes]
 
@@ -47,27 +53,17 @@ class Again(Exception):
 class Moving:
     """Moves items into the cluster with the Redis ports `targets`."""
 
-    def __init__(self, targets: Sequence[Address], replace: bool) -> None:
+    def __init__(self, targets: Sequence[Address], replace: bool, tally: Tally) -> None:
         """Existing keys stay as they are, unless they are to be replaced."""
         self._targets, self._replace = targets, replace
-        self._now_ms = time.time_ns() // 1_000_000
-        self.moved = 0
-        """The number of keys moved into the cluster."""
-        self.kept = 0
-        """The number of keys that existed already."""
-        self.ended = 0
-        """The number of keys whose time to live was over."""
-        self.others = 0
-        """The number of scripts and libraries of functions."""
-        self.left_out: dict[str, str] = {}
-        """The first keys that the cluster cannot accept, with the reasons."""
-        self.lost = 0
-        """The total number of such keys."""
+        self._now_ms = 0  # by a member's clock: that of this machine may be wrong
+        self._tally = tally
+        tally.add({"there_already": 0, "expired": 0})
         self._progress_s = time.monotonic()
 
     async def run(self, items: Iterator[Item | None], tell: Callable[[], None]) -> None:
         """Move all `items`; `tell` is called at times.  Raises Stopped, and errors of `items`."""
-        await self._look()
+        self._now_ms = await reach(self._targets)
         batches = self._batches(items)
         try:
             async with asyncio.TaskGroup() as group:
@@ -75,22 +71,6 @@ class Moving:
                     group.create_task(self._client(number, batches, tell))
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
-
-    async def _look(self) -> None:
-        """Raise Stopped if no node answers at the start: then waiting is useless."""
-        reasons = []
-        for at in self._targets:
-            try:
-                client = await PortClient.open(at, ANSWER_S)
-            except OSError as error:
-                reasons.append(f"{at}: {error or 'no answer'}")
-                continue
-            (pong,) = await client.ask([b"PING"])
-            client.close()
-            if not isinstance(pong, hiredis.ReplyError) or str(pong).startswith(AGAIN):
-                return
-            reasons.append(f"{at}: {pong}")
-        raise Stopped("no node takes data:\n  " + "\n  ".join(reasons))
 
     def _batches(self, items: Iterator[Item | None]) -> Iterator[list[Item]]:
         """Yield the items to send together: those for one database, or a single large one.
@@ -104,11 +84,11 @@ class Moving:
                 yield []
                 continue
             if isinstance(item, Entry):
-                if (why := self._refused(item)) is not None:
-                    self._leave_out(item, why)
+                if (why := refused(item)) is not None:
+                    self._tally.leave_out(name_of(item), why)
                     continue
                 if item.deadline_ms is not None and item.deadline_ms <= self._now_ms:
-                    self.ended += 1
+                    self._tally.counts["expired"] += 1
                     continue
                 if item.database != database and batch:
                     yield batch
@@ -125,22 +105,6 @@ class Moving:
                 batch, size = [], 0
         if batch:
             yield batch
-
-    def _refused(self, entry: Entry) -> str | None:
-        """Return why the cluster cannot accept this key, if it cannot."""
-        if isinstance(entry.value, Foreign):
-            return str(entry.value)
-        if entry.database >= COUNT:
-            return f"it is in database {entry.database}, and there are {COUNT}"
-        if isinstance(entry.value, bytes) and len(entry.value) > MAX_STRING:
-            return f"a string of {len(entry.value):,} bytes, and {MAX_STRING:,} are the most"
-        return None
-
-    def _leave_out(self, item: Item, why: str) -> None:
-        self.lost += 1
-        name = f"key {shown(item.key)}" if isinstance(item, Entry) else type(item).__name__.lower()
-        if len(self.left_out) < 10:
-            self.left_out[name] = why
 
     # -- one connection --
 
@@ -182,11 +146,11 @@ class Moving:
         select = [b"SELECT", b"%d" % database]
         if _is_large(items[0]):
             (selected,) = await client.ask(select)
-            _check(selected)
+            check(selected)
             replies = [await self._build(client, items[0])]
         else:
             selected, *replies = await client.ask(select, *map(self._command, items))
-            _check(selected)
+            check(selected)
         left = []
         for item, reply in zip(items, replies, strict=True):
             try:
@@ -222,7 +186,7 @@ class Moving:
             (there,) = await client.ask([b"EXISTS", entry.key])
             if there == 1:
                 return 0
-        name = b"comitia:import:" + os.urandom(8).hex().encode()
+        name = BUILDING + os.urandom(8).hex().encode()
         parts = steps(name, entry.value)
         while some := [*islice(parts, STEPS)]:
             built = await self._execute(client, some)
@@ -251,17 +215,63 @@ class Moving:
 
     def _count(self, item: Item, reply: Any, first: bool) -> None:
         """Count a reply.  Raises Again, Stopped."""
-        there = str(reply).startswith("BUSYKEY") or "already exists" in str(reply)
+        there = isinstance(reply, hiredis.ReplyError) and "already exists" in str(reply)
         if isinstance(reply, hiredis.ReplyError) and not there:
-            _check(reply)
-            self._leave_out(item, str(reply))
+            check(reply)
+            self._tally.leave_out(name_of(item), str(reply))
         elif not isinstance(item, Entry):
-            self.others += 1
+            self._tally.counts["others"] += not there
         elif first and (there or reply in (None, 0)):
-            self.kept += 1
+            self._tally.counts["there_already"] += 1
         else:  # an existing key at a second attempt came from the first
-            self.moved += 1
+            self._tally.counts["copied"] += 1
         self._progress_s = time.monotonic()
+
+
+async def reach(targets: Sequence[Address]) -> int:
+    """Return the time of the first node that answers, in ms; 0 if it does not tell.
+
+    Raises Stopped if no node answers at the start: then waiting is useless.
+    """
+    reasons = []
+    for at in targets:
+        try:
+            client = await PortClient.open(at, ANSWER_S)
+            with closing(client):
+                pong, now = await client.ask([b"PING"], [b"TIME"])
+        except OSError as error:
+            reasons.append(f"{at}: {error or 'no answer'}")
+            continue
+        if not isinstance(pong, hiredis.ReplyError) or str(pong).startswith(AGAIN):
+            return cluster_time_ms(now)
+        reasons.append(f"{at}: {pong}")
+    raise Stopped("no node takes data:\n  " + "\n  ".join(reasons))
+
+
+def cluster_time_ms(reply: Any) -> int:
+    """Return the time in a reply to TIME, or 0 if that is an error."""
+    return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
+
+
+def refused(entry: Entry) -> str | None:
+    """Return why the cluster cannot accept this key, if it cannot."""
+    if isinstance(entry.value, Foreign):
+        return str(entry.value)
+    if entry.database >= COUNT:
+        return f"it is in database {entry.database}, and there are {COUNT}"
+    if isinstance(entry.value, bytes) and len(entry.value) > MAX_STRING:
+        return f"a string of {len(entry.value):,} bytes, and {MAX_STRING:,} are the most"
+    return None
+
+
+def name_of(item: Item) -> str:
+    """Return the name of an item in reports."""
+    if isinstance(item, Entry):
+        return key_name(item.key, item.database)
+    if isinstance(item, Script):
+        return f"script {sha1(item.text, usedforsecurity=False).hexdigest()}"
+    named = re.match(rb"#!.*?\bname=\W?(\w+)", item.text, re.IGNORECASE)
+    return f"library {named[1].decode() if named else 'without a name'}"
 
 
 def _size(item: Entry) -> int:
@@ -275,7 +285,7 @@ def _is_large(item: Item) -> bool:
     return isinstance(item, Entry) and isinstance(item.value, Container) and _size(item) > LARGE
 
 
-def _check(reply: Any) -> None:
+def check(reply: Any) -> None:
     """Raise Again or Stopped if `reply` is an error that concerns more than one key."""
     if isinstance(reply, hiredis.ReplyError):
         if str(reply).startswith(AGAIN):

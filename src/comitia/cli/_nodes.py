@@ -31,8 +31,12 @@ def address(text: str) -> str:
         raise click.BadParameter(str(error)) from error
 
 
+TLS_PATH = "comitia.tls"
+"""The key of the value of `--tls` in the `meta` of click's context."""
+
+
 def _trust(context: click.Context, option: click.Parameter, path: Path | None) -> None:
-    entry.tls = None
+    entry.tls, context.meta[TLS_PATH] = None, path
     if path is not None:
         from comitia.net.peers.certificates import CertificateError, trusting
 

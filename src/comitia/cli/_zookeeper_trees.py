@@ -1,4 +1,4 @@
-"""Copies a ZooKeeper tree from one service to another, with the requests of an ordinary client.
+"""Reads a tree from a running ZooKeeper, and copies one to it, with the requests of a client.
 
 No request sets a node's version or the number of its next sequential child, but programs rely on
 both.  The copy therefore raises them step by step, in transactions that leave no other trace.
@@ -25,6 +25,8 @@ from kazoo.protocol.serialization import SetData
 from kazoo.security import ACL, ANYONE_ID_UNSAFE, Permissions, make_digest_acl
 
 from comitia.cli._tally import PATIENCE_S, Stopped, Tally
+from comitia.machines.zookeeper import access
+from comitia.machines.zookeeper.loading import Znode, counter_of
 
 T = TypeVar("T")
 
@@ -34,6 +36,8 @@ STEPS: Final = 500
 """One transaction raises a number by at most this much."""
 REQUEST_BYTES: Final = 1_000_000
 """ZooKeeper refuses requests of 1 MiB."""
+ATTEMPTS: Final = 3
+"""A larger request counts as refused if it has cost the connection this often."""
 CONNECT_S: Final = 10.0
 RESERVED: Final = "/zookeeper"
 """The subtree in which each service describes itself."""
@@ -105,11 +109,8 @@ class Node:
 
 
 def counter(stat: Any) -> int:
-    """Return the number that a node gives its next sequential child.
-
-    `cversion` counts creations and deletions, in 32 bits; the number counts creations only.
-    """
-    return int((stat.cversion + stat.numChildren) % (1 << 32) // 2)
+    """Return the number that a node gives its next sequential child."""
+    return counter_of(stat.cversion, stat.numChildren)
 
 
 def below(path: str, name: str) -> str:
@@ -117,38 +118,45 @@ def below(path: str, name: str) -> str:
     return f"{path.rstrip('/')}/{name}"
 
 
-class Copy:
-    """One copy between two connected clients."""
+def _children(path: str, names: list[str]) -> list[str]:
+    return [child for name in names if (child := below(path, name)) != RESERVED]
 
-    def __init__(
-        self,
-        source: Any,
-        target: Any,
-        tally: Tally,
-        digests: Sequence[str],
-        replace: bool,
-        catch_up: int,
-    ) -> None:
-        """The copy raises no number by more than `catch_up`."""
-        self._source, self._target = source, target
-        self._replace, self._catch_up = replace, catch_up
-        self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
-        """The entry that lets the copy work on a protected node until the node is complete."""
-        self._unfinished: dict[str, Node] = {}
-        """The nodes whose numbers or ACL are still to be set, parents before their children."""
-        self._tally = tally
 
-    def run(self, root: str, tell: Callable[[], None]) -> None:
-        """Copy the subtree at `root` to the same path; call `tell` at times.  Raises Stopped."""
-        self._tell = tell
-        self._patiently(self._begin, root)
-        waiting = [root]
+def _znode(node: Node) -> Znode:
+    grants = [(each.perms, each.id.scheme.encode(), each.id.id.encode()) for each in node.acl]
+    acl, stat = access.read_acl(access.encoded(grants), 0)[0], node.stat
+    return Znode(
+        node.path.encode(), node.data, acl, 0, stat.czxid, stat.mzxid, stat.ctime, stat.mtime,
+        stat.version, counter(stat), stat.aversion, stat.pzxid,
+    )  # fmt: skip
+
+
+class Walk:
+    """Reads the tree of a connected client."""
+
+    def __init__(self, source: Any, tally: Tally, tell: Callable[[], None]) -> None:
+        """`tell` is called at times."""
+        self._source, self._tally, self._tell = source, tally, tell
+        self.unread: set[bytes] = set()
+        """The nodes that are left out, with all below them."""
+
+    def nodes(self, root: str) -> dict[bytes, Znode]:
+        """Return the persistent nodes of the subtree at `root`, by path.  Raises Stopped."""
+        self._patiently(self._find, root)
+        found, waiting = {}, [root]
         while waiting:
             paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
-            waiting += self._patiently(self._create, paths)
-        while self._unfinished:
-            count = min(TOGETHER, len(self._unfinished))
-            self._patiently(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
+            counts, read = self._patiently(self._read, paths)
+            self._tally.add({**counts, "read": len(read)})
+            for node, names in read:
+                found[node.path.encode()] = _znode(node)
+                waiting += _children(node.path, names)
+        return found
+
+    def _find(self, root: str) -> None:
+        _answer(self._source.sync_async(root))
+        if _answer(self._source.exists_async(root)) is None:
+            raise Stopped(f"the source has no node {root}")
 
     def _patiently(self, step: Callable[[Any], T], argument: Any) -> T:
         """Repeat `step` until no connection breaks during it.  Raises Stopped."""
@@ -158,7 +166,7 @@ class Copy:
                 done = step(argument)
             except PASSING as error:
                 if time.monotonic() - self._progress_s > PATIENCE_S:
-                    lost = "source" if self._target.connected else "target"
+                    lost = "target" if self._source.connected else "source"
                     raise Stopped(f"the {lost} has not answered for {PATIENCE_S:.0f} s") from error
                 time.sleep(0.3)
             except errors.KazooException as error:
@@ -167,46 +175,10 @@ class Copy:
                 self._tell()
                 return done
 
-    def _begin(self, root: str) -> None:
-        """Make sure that the source has `root`, and the target its parent."""
-        _answer(self._source.sync_async(root))
-        _answer(self._target.sync_async("/"))
-        if _answer(self._source.exists_async(root)) is None:
-            raise Stopped(f"the source has no node {root}")
-        if parent := root.rpartition("/")[0]:
-            _answer(self._target.ensure_path_async(parent))
-
-    # -- first pass, from the root down: nodes and data --
-
-    def _create(self, paths: list[str]) -> list[str]:
-        """Create the nodes at `paths`; return the paths of their children."""
+    def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[Node, list[str]]]]:
+        """Return counts, and the persistent nodes among `paths` with their children's names."""
         counts: Counter[str] = Counter()
-        read = [*self._read(paths, counts)]
-        created = [
-            self._target.create_async(node.path, node.data, self._provisional(node))
-            for node, _ in read
-        ]
-        there, children = [], []
-        for (node, names), result in zip(read, created, strict=True):
-            try:
-                _answer(result)
-                counts["copied"] += 1
-                self._remember(node)
-            except errors.InvalidACLError:
-                schemes = ", ".join(sorted({entry.id.scheme for entry in node.acl}))
-                self._leave_out(node.path, f"the target does not accept its ACL ({schemes})")
-                continue
-            except (errors.NodeExistsError, errors.NoAuthError):
-                if node.path != "/" and not self._may_exist(result, node):
-                    continue
-                there.append(node)
-            children += [below(node.path, name) for name in names]
-        self._compare(there, counts)
-        self._tally.add(counts)
-        return [path for path in children if path != RESERVED]
-
-    def _read(self, paths: list[str], counts: Counter[str]) -> Iterator[tuple[Node, list[str]]]:
-        """Yield the persistent nodes among `paths`, each with the names of its children."""
+        read = []
         source = self._source
         asked = [
             (source.get_async(path), source.get_acls_async(path), source.get_children_async(path))
@@ -225,7 +197,107 @@ class Copy:
             elif any(entry.id.scheme == "digest" and entry.id.id.endswith(":x") for entry in acl):
                 self._leave_out(path, "the source shows its ACL to admins only (--digest-file)")
             else:
-                yield Node(path, data, acl, stat), names
+                read.append((Node(path, data, acl, stat), names))
+        return counts, read
+
+    def _leave_out(self, path: str, why: str) -> None:
+        self.unread.add(path.encode())
+        self._tally.leave_out(f"{path} and all below it", why)
+
+
+class Copy(Walk):
+    """One copy between two connected clients."""
+
+    def __init__(
+        self,
+        source: Any,
+        target: Any,
+        tally: Tally,
+        tell: Callable[[], None],
+        digests: Sequence[str],
+        replace: bool,
+        catch_up: int,
+    ) -> None:
+        """The copy raises no number by more than `catch_up`."""
+        super().__init__(source, tally, tell)
+        self._target, self._replace, self._catch_up = target, replace, catch_up
+        self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
+        """The entry that lets the copy work on a protected node until the node is complete."""
+        self._unfinished: dict[str, Node] = {}
+        """The nodes whose numbers or ACL are still to be set, parents before their children."""
+
+    def run(self, root: str) -> None:
+        """Copy the subtree at `root` to the same path.  Raises Stopped."""
+        self._patiently(self._begin, root)
+        waiting = [root]
+        while waiting:
+            paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
+            waiting += self._patiently(self._create, paths)
+        while self._unfinished:
+            count = min(TOGETHER, len(self._unfinished))
+            self._patiently(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
+
+    def _begin(self, root: str) -> None:
+        """Make sure that the source has `root`, and the target its parent."""
+        self._find(root)
+        _answer(self._target.sync_async("/"))
+        if parent := root.rpartition("/")[0]:
+            _answer(self._target.ensure_path_async(parent))
+
+    # -- first pass, from the root down: nodes and data --
+
+    def _create(self, paths: list[str]) -> list[str]:
+        """Create the nodes at `paths`; return the paths of their children."""
+        counts, read = self._read(paths)
+        read = [(node, names) for node, names in read if self._fits(node)]
+        created = [
+            self._target.create_async(node.path, node.data, self._provisional(node))
+            for node, _ in read
+        ]
+        there, children = [], []
+        for (node, names), result in zip(read, created, strict=True):
+            try:
+                _answer(result)
+                counts["copied"] += 1
+                self._remember(node)
+            except errors.InvalidACLError:
+                schemes = ", ".join(sorted({entry.id.scheme for entry in node.acl}))
+                self._leave_out(node.path, f"the target does not accept its ACL ({schemes})")
+                continue
+            except (errors.NodeExistsError, errors.NoAuthError):
+                if node.path != "/" and not self._may_exist(result, node):
+                    continue
+                there.append((node, names))
+            children += _children(node.path, names)
+        self._compare([node for node, _ in there], counts)
+        self._find_extra(there)
+        self._tally.add(counts)
+        return children
+
+    def _fits(self, node: Node) -> bool:
+        """Return whether the target takes a node.  It answers a larger request by disconnecting."""
+        if (size := len(node.data or b"")) <= REQUEST_BYTES:
+            return True
+        for _ in range(ATTEMPTS):
+            self._patiently(lambda path: _answer(self._target.exists_async(path)), "/")
+            trial = self._target.transaction()  # as large as the creation, and bound to fail
+            trial.create(node.path, node.data, self._provisional(node))
+            trial.check(f"{RESERVED}/{SCRATCH}", 0)
+            with contextlib.suppress(errors.ConnectionLoss):
+                _answer(trial.commit_async())
+                return True
+        self._leave_out(node.path, f"it has {size:,} bytes: raise jute.maxbuffer at the target")
+        return False
+
+    def _find_extra(self, parents: list[tuple[Node, list[str]]]) -> None:
+        """Name the children that only the target has, unless they are ephemeral."""
+        asked = [self._target.get_children_async(node.path) for node, _ in parents]
+        for (node, names), result in zip(parents, asked, strict=True):
+            with contextlib.suppress(errors.NoAuthError):  # `_compare` has named the node
+                for path in _children(node.path, sorted({*_answer(result)} - {*names})):
+                    stat = _answer(self._target.exists_async(path))
+                    if stat is not None and not stat.ephemeralOwner:
+                        self._tally.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: Node) -> bool:
         """Return whether the target has a node that it refused to create."""
@@ -269,9 +341,6 @@ class Copy:
         stat = node.stat
         if stat.version or counter(stat) or self._provisional(node) != node.acl:
             self._unfinished[node.path] = Node(node.path, None, node.acl, stat)
-
-    def _leave_out(self, path: str, why: str) -> None:
-        self._tally.leave_out(f"{path} and all below it", why)
 
     # -- second pass, from the leaves up: numbers and ACLs --
 

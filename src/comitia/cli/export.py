@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from comitia.cli._migrating import SCHEME, copy_tree, export_snapshot, tree_options
+from comitia.cli._migrating import SCHEME, digest_option, export_snapshot, export_tree
 from comitia.cli._nodes import address, entry_options, output_option
 
 
@@ -22,7 +22,14 @@ from comitia.cli._nodes import address, entry_options, output_option
     "[default: those of `comitia up`]",
 )
 @click.option("--replace", is_flag=True, help="Overwrite nodes, or the file, that exist already.")
-@tree_options
+@digest_option
+@click.option(
+    "--catch-up",
+    default=1_000_000,
+    show_default=True,
+    type=click.IntRange(0),
+    help="ZooKeeper: raise a node's version or sequence counter by at most this much.",
+)
 @entry_options
 @output_option
 def command(
@@ -38,11 +45,11 @@ def command(
     DESTINATION is zookeeper://HOST:PORT[/PATH], a running ZooKeeper that gets the tree, or a file
     that gets the etcd keys with their revisions and leases, for `etcdctl snapshot restore`.
 
-    The exit code is 1 if something was not copied.
+    The exit code is 1 if something was not copied, or a repeated export finds other nodes.
     """
     if destination.startswith(SCHEME):
-        copy_tree(
-            destination, sources, inward=False, digest_file=digest_file, replace=replace,
+        export_tree(
+            destination, sources, digest_file=digest_file, replace=replace,
             catch_up=catch_up, output=output,
         )  # fmt: skip
         return

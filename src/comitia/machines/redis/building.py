@@ -8,6 +8,7 @@ was executed begins again under a new name, and so adds no element twice.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
 from typing import Final
 
 from comitia.machines.redis.hashes import Hash
@@ -100,15 +101,20 @@ def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
 
 
 def _stream(name: bytes, value: Stream) -> Iterator[Command]:
-    for id, fields in value.between(0):
+    # XCLAIM needs an entry, so those that are pending but deleted exist until they are claimed.
+    pending = (id for each in value.groups.values() for id, _ in each.pending.between(0))
+    gone = sorted({id for id in pending if id not in value})
+    for id, fields in merge(value.between(0), ((id, (b"", b"")) for id in gone)):
         yield [b"XADD", name, _id(id), *fields]
     if not len(value):  # an ID that comes before all others creates the stream
         yield [b"XGROUP", b"CREATE", name, b"0", b"0", b"MKSTREAM"]
         yield [b"XGROUP", b"DESTROY", name, b"0"]
-    added, deleted = b"%d" % value.added, _id(value.deleted)
-    yield [b"XSETID", name, _id(value.last), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]
     for group, each in value.groups.items():
         yield from _group(name, group, each)
+    for id in gone:
+        yield [b"XDEL", name, _id(id)]
+    added, deleted = b"%d" % value.added, _id(value.deleted)
+    yield [b"XSETID", name, _id(value.last), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]
 
 
 def _group(name: bytes, title: bytes, group: Group) -> Iterator[Command]:

@@ -34,6 +34,7 @@ they are claimed.
 """
 _KNOWN_FIRST = 19
 """The last type that members of level 1 know."""
+EXPIRING_FIELDS = "a hash whose fields expire one by one"
 
 
 class Foreign(ValueError):
@@ -86,6 +87,11 @@ def restored(content: bytes, level: int, most: int) -> Value:
     if level > 1 and reader.unpacked + len(content) > MAX_STRING and longest(value) > MAX_STRING:
         raise Swollen(f"an element has more than {MAX_STRING} bytes")
     return value
+
+
+def is_readable(kind: int) -> bool:
+    """Return whether `value_of` knows this type."""
+    return kind in _READERS
 
 
 def value_of(reader: Reader, kind: int) -> Value:
@@ -194,7 +200,7 @@ def _mortal_by_field(reader: Reader) -> Hash:
 
 def _lasting(made: Hash, expiring: bool) -> Hash:
     if expiring:
-        raise Foreign("a hash whose fields expire one by one")
+        raise Foreign(EXPIRING_FIELDS)
     return made
 
 

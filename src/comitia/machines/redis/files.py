@@ -12,7 +12,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from comitia.machines.redis.arguments import MAX_STRING
-from comitia.machines.redis.dumps import Foreign, longest, pass_module, value_of
+from comitia.machines.redis.dumps import Foreign, is_readable, longest, pass_module, value_of
 from comitia.machines.redis.payloads import Content, Reader, checksum
 from comitia.machines.redis.values import Value
 
@@ -22,6 +22,9 @@ MOST: Final = 1 << 40
 """The limit in bytes to which packed strings may unpack, since the writing server had
 room for them.
 """
+ARRAY: Final = 28
+"""The type of the arrays of Redis 8.8."""
+_SLICE: Final = 1 << 20
 
 _is_head = re.compile(rb"REDIS\d{4}|VALKEY\d{3}").fullmatch
 
@@ -77,6 +80,10 @@ class Damaged(Exception):
         self.at = at
 
 
+class Newer(Damaged):
+    """The file is intact, but from byte `at` on it uses a format that this version lacks."""
+
+
 class Saved:
     """The contents of one file."""
 
@@ -86,6 +93,7 @@ class Saved:
             raise Damaged(0, "it does not begin as a file of Redis or Valkey does")
         self._content = content
         self._reader = Reader(content, HEAD, MOST)
+        self._writer = f"format {content[:HEAD].decode()}"
         self.at = HEAD
         """The position read so far: at the end, other data may follow."""
 
@@ -126,6 +134,8 @@ class Saved:
                     name, fact = reader.string(), reader.string()
                     if name == b"lua":
                         yield Script(fact)
+                    elif name in (b"redis-ver", b"valkey-ver"):
+                        self._writer = f"{name[:-4].title().decode()} {fact[:20].decode('latin-1')}"
                 case Mark.FUNCTIONS:
                     yield Library(reader.string())
                 case Mark.OF_MODULE:
@@ -135,13 +145,31 @@ class Saved:
                     for _ in range(reader.length()):
                         reader.take(4)
                         pass_module(reader)
+                case _ if mark != ARRAY and not is_readable(mark):
+                    raise self._unknown(mark)
                 case _:
                     key = reader.string()
                     yield Entry(database, key, self._value(mark), deadline_ms)
                     deadline_ms = None
 
+    def _unknown(self, kind: int) -> Damaged:
+        """Return the error for a type of value or a mark whose length is not known."""
+        content, checked = self._content, bytes(8)
+        end = len(content) - 8
+        for begin in range(0, end, _SLICE):
+            checked = checksum(content[begin : min(begin + _SLICE, end)], checked)
+        if content[end - 1 :] not in (b"\xff" + checked, b"\xff" + bytes(8)):
+            return Damaged(self.at, f"no value has type {kind}")
+        if kind > 127:  # marks are numbered from 255 down
+            return Newer(self.at, f"{self._writer} has written the unknown mark {kind}")
+        key = repr(self._reader.string()[:100])[1:]
+        return Newer(self.at, f"{self._writer} has given the key {key} the unknown type {kind}")
+
     def _value(self, kind: int) -> Value | Foreign:
         reader = self._reader
+        if kind == ARRAY:
+            _pass_array(reader)
+            return Foreign("an array")
         begin, unpacked = reader.at, reader.unpacked
         try:
             value = value_of(reader, kind)
@@ -152,6 +180,19 @@ class Saved:
             if size > MAX_STRING:
                 return Foreign(f"a string of {size:,} bytes, and {MAX_STRING:,} are the most")
         return value
+
+
+def _pass_array(reader: Reader) -> None:
+    """Skip an array: its position for insertions, and each index with a tag and an element."""
+    count = reader.length()
+    if reader.length():
+        reader.length()
+    for _ in range(count):
+        reader.length()
+        if reader.length() in (1, 2):  # an integer or a double
+            reader.take(8)
+        else:
+            reader.string()
 
 
 def is_saved(content: Content) -> bool:

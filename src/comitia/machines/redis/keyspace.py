@@ -125,6 +125,10 @@ class Keyspace:
         deadline = self.deadline(key)
         return deadline is not None and deadline <= self.time_ms
 
+    def passed(self, deadline_ms: int) -> bool:
+        """Has this deadline passed, so that a key which gets it ends at once?"""
+        return deadline_ms <= self.time_ms
+
     def __len__(self) -> int:
         return sum(map(len, self._shards))
 
@@ -202,7 +206,7 @@ class Keyspace:
         """Give `key` this string, and keep a deadline that has not passed."""
         deadline = self.deadline(key)
         self.put(key, value)
-        if deadline is not None and deadline > self.time_ms:
+        if deadline is not None and not self.passed(deadline):
             self._die_at(key, deadline)
 
     def writable(self, key: bytes, kind: type[C]) -> C:

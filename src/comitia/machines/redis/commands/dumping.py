@@ -105,7 +105,7 @@ def restore(db: Keyspace, args: Args) -> Reply:
         return _BAD_TTL
     value = value_in(content, level, UNPACKED)
     deadline_ms = ttl_ms + (0 if absolute else db.now_ms) if ttl_ms else None
-    if deadline_ms is not None and deadline_ms <= db.time_ms:
+    if deadline_ms is not None and db.passed(deadline_ms):
         db.remove(key)
     else:
         place(db, key, value, deadline_ms)

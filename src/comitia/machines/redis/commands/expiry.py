@@ -52,7 +52,7 @@ def _expire(db: Keyspace, args: Args, scale: int, start_ms: int) -> Reply:
         or (b"LT" in flags and old is not None and deadline_ms >= old)
     ):
         return 0
-    if deadline_ms <= db.time_ms:
+    if db.passed(deadline_ms):
         db.remove(key)
     else:
         db.expire(key, deadline_ms)

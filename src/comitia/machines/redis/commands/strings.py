@@ -190,7 +190,7 @@ def getex(db: Keyspace, args: Args) -> Reply:
         return None
     deadline_ms = options.deadline_ms(db, "getex")
     if deadline_ms is not None:
-        if deadline_ms <= db.time_ms:
+        if db.passed(deadline_ms):
             db.remove(args[1])
         else:
             db.expire(args[1], deadline_ms)
