@@ -126,10 +126,16 @@ def numbers(protocol: Protocol) -> list[str]:
         return ["  given again, if writes are missing: the numbers of INCR"]
     leaping = "fencing tokens, counters of comitia.connect, IDs that XADD chooses"
     again = "numbers in keys, such as those of INCR"
+    unused = "counters"
     if further_doors(protocol):
+        unused += " and revisions"
         leaping += ", zxids, etcd's revisions"
         again += "; suffixes of sequential nodes; versions of nodes and keys"
-    return [f"  leap ahead: {leaping}", f"  may be given again: {again}"]
+    return [
+        f"  leap ahead: {leaping}",
+        f"  may be given again: {again};",
+        f"    {unused} of a service that no client had used when the state was saved",
+    ]
 
 
 def beside(old: str, new: str, lost: bool) -> list[str]:

@@ -287,8 +287,9 @@ class Coordination:
     # -- the whole --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Resuming`."""
-        self._state.resume()
+        """Go on from a backup: see `Resuming`.  An unused machine leaves no trace in a state."""
+        if self.used:
+            self._state.resume()
 
     def digest(self) -> bytes:
         """Return 32 bytes that equal states share."""
