@@ -99,7 +99,7 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
         at = [Server("127.0.0.1", port) for port in servers.ports[:3]]
         line = etcd.Etcd([at[leader]], ttl_s=60)  # the lease must outlast a slow election
         line.renew()
-        term = term_of(line)
+        term, version = term_of(line), line._ask("/maintenance/status", {})["version"]
         (log,) = (tmp_path / f"etcd{leader}" / "member" / "wal").glob("0*.wal")
         with hanging_disk(servers.processes[leader].pid, log):
             others = [each for each in at if each != at[leader]]
@@ -111,8 +111,9 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
                         other._ask("/kv/range", {"key": "AA=="})["header"]["raft_term"] != term
                     )
                     other.end()
-            answer = line._ask("/lease/keepalive", {"ID": line._lease})
-            assert int(answer["result"]["TTL"]) > 0  # it answers as ever
+            if version.startswith("3.4."):  # it answers as ever; later versions notice the hang
+                answer = line._ask("/lease/keepalive", {"ID": line._lease})
+                assert int(answer["result"]["TTL"]) > 0
             with pytest.raises(Unreachable):
                 line.renew()
     finally:

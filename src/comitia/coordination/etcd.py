@@ -41,9 +41,10 @@ INVALID, NOT_PERMITTED, NOT_AUTHENTICATED = 3, 7, 16
 
 
 class Refusal(msgspec.Struct):
-    """An error returned by etcd."""
+    """An error returned by etcd; only some versions repeat the message as `error`."""
 
-    error: str
+    message: str = ""
+    error: str = ""
     code: int = 0
 
 
@@ -201,7 +202,7 @@ def _told(error: Exception) -> tuple[str, int]:
     except msgspec.MsgspecError:
         system = re.search(r"\] ([\w :]+)|'([\w ]+)'\)+$", text)  # the errors of three libraries
         return (system[1] or system[2]).strip() if system else text, 0
-    return refusal.error.removeprefix("etcdserver: "), refusal.code
+    return (refusal.message or refusal.error or text).removeprefix("etcdserver: "), refusal.code
 
 
 def _bytes(text: str) -> str:
