@@ -274,6 +274,11 @@ def test_a_mistake_is_named_at_its_line(spec: Make, text: str, message: str) -> 
     assert raised.value.place is not None and raised.value.place.line == 4
 
 
+def test_a_definition_cannot_see_the_variable_of_a_process(spec: Make) -> None:
+    with pytest.raises(SpecError, match=r"line 3, .* line 4"):
+        spec(braces("define { D == v } process (P = 1)\nvariable v = 0; { a: skip }"))
+
+
 def test_errors_in_a_step_point_into_the_algorithm(spec: Make) -> None:
     failed = spec(braces("variable x = 0; { a: x := 1;\n  assert x = 2 }")).check()
     assert failed.outcome == "broken" and "M.tla, line 4, column 3" in failed.reason

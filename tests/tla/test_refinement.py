@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
+from comitia.check import World, breadth_first
 from comitia.cli import main
+from comitia.kernel import Protocol
+from comitia.kernel.specification import Specification
+from comitia.protocols import raft
 from comitia.protocols.paxos import PROTOCOL
-from comitia.tla.refinement import path_of
+from comitia.protocols.raft.messages import RequestVote
+from comitia.tla.refinement import path_of, refining
 
 PAXOS = path_of(PROTOCOL.specifications[0]).read_text()
 
@@ -102,3 +108,98 @@ def test_a_protocol_of_ones_own_is_compared_as_the_page_says(tmp_path, monkeypat
     code_, said = run("check", "forgetful_leader:PROTOCOL", "--refines")
     assert code_ == 1
     assert block("text", "Refinement", page) in said
+
+
+@pytest.mark.slow
+def test_a_success_says_what_it_has_left_out() -> None:
+    code, said = run("check", "raft", "--refines", "--servers", 2, "--crashes", 0)
+    assert code == 0
+    assert "note: no step took RemoveConflict, ChangeMembers of Raft\n" in said
+    assert "raft also has replication, elects, figure_8" in said
+
+
+ASKING = r"""CONSTANT Server
+VARIABLES term, requests
+Init == term = [i \in Server |-> 0] /\ requests = {}
+Stand(i) == term' = [term EXCEPT ![i] = @ + 1] /\ UNCHANGED requests
+Ask(i, j, t) ==
+  /\ t = term[i]
+  /\ requests' = requests \cup {[to |-> j, term |-> t]}
+  /\ UNCHANGED term
+Hear(m) == term' = [term EXCEPT ![m.to] = m.term] /\ UNCHANGED requests
+Forget == requests' \in SUBSET requests /\ UNCHANGED term
+Next ==
+  \/ \E i \in Server : Stand(i) \/ \E j \in Server, t \in Nat : Ask(i, j, t)
+  \/ \E m \in requests : Hear(m)
+  \/ Forget
+"""
+
+
+def asking(server, exchange, state):
+    """The actions of ASKING in a step of Raft."""
+    if server.current_term > state["term"][server.id - 1]:
+        if exchange.received is None:
+            yield "Stand", server.id
+        else:
+            yield "Hear", {"to": server.id, "term": exchange.received[1].term}
+    for to, message in exchange.sent:
+        if isinstance(message, RequestVote):
+            yield "Ask", server.id, to, message.term
+
+
+def by_actions(actions) -> Protocol:
+    mapping = Specification(
+        __name__,
+        "M.tla",
+        lambda nodes: {"Server": set(nodes)},
+        lambda server, former: {"term": server.current_term},
+        actions=actions,
+    )
+    return replace(raft.PROTOCOL, promises=(), specification=mapping)
+
+
+def compared(actions, path: Path, crashes: int = 0):
+    refined = refining(by_actions(actions), path)
+    model = raft.elections(servers=2, crashes=crashes)
+    return breadth_first(World(model, refined.promises))
+
+
+def test_a_mapping_sees_the_messages_and_the_restarts_of_a_step(write) -> None:
+    seen = set()
+
+    def actions(server, exchange, state):
+        seen.add((exchange.restarted, exchange.received is not None))
+        return asking(server, exchange, state)
+
+    assert compared(actions, write(ASKING), crashes=1).outcome == "holds"
+    assert seen == {(False, False), (False, True), (True, False)}
+
+
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        (lambda a: (*a[:3], 7) if a[0] == "Ask" else a, "would need\n      t = term[i]"),
+        (lambda a: None if a[0] == "Ask" else a, "m = [to |-> 2, term |-> 1] in {}"),
+        (lambda a: None if a[0] == "Hear" else a, "differs from M after no action"),
+        (lambda a: a[:2] if a[0] == "Ask" else a, "M has no such action"),
+        (lambda a: ("Leap",), "M has no such action"),
+    ],
+)
+def test_a_step_whose_actions_are_not_allowed_is_refused(write, change, says) -> None:
+    report = compared(lambda *step: filter(None, map(change, asking(*step))), write(ASKING))
+    assert report.property == "Refinement" and says in report.reason, report.reason
+
+
+def test_an_action_of_a_mapping_must_lead_to_one_state(write) -> None:
+    def actions(server, exchange, state):
+        yield from asking(server, exchange, state)
+        if len(state["requests"]) > 1:
+            yield ("Forget",)
+
+    assert "Forget leads to several states" in compared(actions, write(ASKING)).reason
+
+
+def test_only_the_model_checker_takes_a_mapping_that_needs_messages(monkeypatch) -> None:
+    monkeypatch.setattr(raft, "ASKING", by_actions(asking), raising=False)
+    code, said = run("sim", "comitia.protocols.raft:ASKING", "--refines")
+    assert code == 2 and "only `comitia check` shows" in said

@@ -275,6 +275,7 @@ class Cast:
             if event.what is not None and event.what.kind == "request":
                 heard.insert(0, ("request", place.id, place.request(event.what)))
             before = None
+        heard += self._messages(place, event, step)
         face = place.locals.values[step.local].face
         return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
 
@@ -283,7 +284,17 @@ class Cast:
         place = self.places[index]
         step = place.start()
         node = place.nodes[place.locals.values[step.local].face]
-        return self.observers.loud(step.ends, None, node)
+        return self.observers.loud([*step.ends, *self._messages(place, None, step)], None, node)
+
+    def _messages(self, place: Place, event: Event | None, step: Step) -> list[tuple[Any, ...]]:
+        """Return the messages of a step, for invariants that ask for them."""
+        if not self.observers.see_messages:
+            return []
+        envelopes, received = self.envelopes.values, None
+        if event is not None and event.kind == "deliver":
+            received = envelopes[event.what].src, envelopes[event.what].message
+        sent = tuple((to, envelopes[number].message) for to, number in step.sent)
+        return [("messages", place.id, received, sent)]
 
     def _leaves_no_trace(self, event: Event, step: Step) -> bool:
         """Return whether a step without effect leaves no trace: its event may as well be late."""

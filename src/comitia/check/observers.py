@@ -20,10 +20,10 @@ from comitia.kernel.model import Script
 FORGET = 1 << 20
 """The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
 
-_BEFORE = ("request", "restart")
+_BEFORE = ("request", "restart", "messages")
 """The hooks that invariants hear before the step; the others come after it."""
 
-_HOOKS = ("on_request", "on_restart", "on_step", "on_deliver", "on_answer")
+_HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "on_answer")
 
 
 class Observers:
@@ -54,6 +54,7 @@ class Observers:
             ]
             for hook in _HOOKS
         }
+        self.see_messages = bool(self._listen["on_messages"])
         self._watch = [type(invariant).watch for invariant in first]
         self._memories: list[Numbers[Any]] = [Numbers() for _ in first]
         self._promises: list[list[Invariant]] = [[] for _ in first]

@@ -37,15 +37,17 @@ def protocol_named(name: str) -> Protocol:
         raise click.UsageError(f"{error}; or {own or 'MODULE:NAME, one of your own'}") from error
 
 
-def refined(protocol: Any, file: str) -> Protocol:
+def refined(protocol: Any, file: str, in_model: bool = False) -> Protocol:
     """Return `protocol`, which then also promises that its steps are allowed by the specification
     in `file`, by default its own.  Raises UsageError."""
     from comitia.kernel import Protocol
     from comitia.tla import SpecError
-    from comitia.tla.refinement import refining
+    from comitia.tla.refinement import ONLY_MODELS, refining, sees_messages
 
     if not isinstance(protocol, Protocol):
         raise click.UsageError(f"--refines wants a Protocol, and not a {type(protocol).__name__}")
+    if sees_messages(protocol) and not in_model:
+        raise click.UsageError(ONLY_MODELS)
     try:
         return refining(protocol, file or None)
     except SpecError as error:

@@ -46,6 +46,8 @@ class Target:
     view: Callable[[Any], View] | None
     codec: Codec | None
     breaks: str
+    others: tuple[str, ...] = ()
+    """The other models of its protocol."""
 
 
 @click.command(
@@ -176,6 +178,9 @@ def command(
     bounds += [("--property", value) for value in properties]
     words = [*arguments, *(word for bound in bounds for word in bound)]
     target = _target(protocol, list(words), refines)
+    refinement: Any = None if refines is None else target.promises[-1]
+    if refinement is not None:
+        refinement.covers = folder is None  # the workers of a folder do not report their actions
     try:
         if folder is None:
             report = _search(target, search, limits, seed, jobs)
@@ -183,6 +188,13 @@ def command(
             report = _search_on_disk(target, (protocol, words, refines), limits, folder, on, jobs)
     except WrongModel as error:
         raise click.UsageError(f"{target.name}: {error}") from error
+    if refinement is not None and not report.property:
+        report.cautions += refinement.left_out()
+        if target.others:
+            report.cautions.append(
+                f"this covers only one model; {protocol} also has {', '.join(target.others)}, as "
+                f"in: comitia check {protocol} {target.others[0]} --refines {refines}".rstrip()
+            )
     if trace is not None and report.story is not None:
         _write_trace(trace, protocol, target, report)
     if output == "json":
@@ -336,8 +348,9 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
     promises: tuple[Callable[[], Invariant], ...] = ()
     view = codec = None
+    others: tuple[str, ...] = ()
     if refines is not None:
-        found = refined(found, refines)
+        found = refined(found, refines, in_model=True)
     if isinstance(found, Protocol):
         promises, view, codec = found.promises, found.view, found.codec
         models: dict[str, Callable[..., Any]] = {}
@@ -348,7 +361,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
         if name and name not in models:
             raise click.UsageError(f"{found.name} has no model {name}; try {', '.join(models)}")
         name = name or next(iter(models))
-        found = models[name]
+        found, others = models[name], tuple(other for other in models if other != name)
     elif name:
         raise click.UsageError(f"{protocol} is no protocol that has models, what is {name}?")
     if callable(found):
@@ -364,7 +377,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     if refines is not None and isinstance(found, Model):
         found = replace(found, symmetry=None)  # a specification distinguishes the nodes
     title = f"{protocol} {name}" if ":" not in protocol else protocol
-    return Target(title, found, promises, view, codec, getattr(found, "breaks", ""))
+    return Target(title, found, promises, view, codec, getattr(found, "breaks", ""), others)
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:

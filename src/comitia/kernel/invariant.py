@@ -13,6 +13,10 @@ from typing import Any, ClassVar, Self
 from comitia.kernel.node import Micros, Node, NodeId, Slot
 from comitia.kernel.request import Request
 
+Addressed = tuple[NodeId, Any]
+"""A message with the node at its other end."""
+Sent = tuple[Addressed, ...]
+
 
 class Broken(Exception):
     """An invariant does not hold; the text says which node did what."""
@@ -41,6 +45,12 @@ class Invariant:
         """The same, for invariants about time: `now` is what the node's own clock shows.
 
         Runtimes with clocks call this after `on_step`; the model checker has none.
+        """
+
+    def on_messages(self, node: NodeId, received: Addressed | None, sent: Sent) -> None:
+        """In this step `node` handles the message `received`, if any, and sends those in `sent`.
+
+        Only the model checker calls this, before `on_step`.
         """
 
     def on_request(self, node: NodeId, request: Request) -> None:

@@ -14,9 +14,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from comitia.kernel.ballot import Ballot
+from comitia.kernel.invariant import Addressed, Sent
+
+
+class Exchange(NamedTuple):
+    """The messages of one step of a node."""
+
+    received: Addressed | None = None
+    """The sender and the message that the node has handled."""
+    sent: Sent = ()
+    """The receivers and the messages."""
+    restarted: bool = False
+    """Is this the first step after a crash?"""
 
 
 @dataclass(frozen=True)
@@ -51,6 +63,14 @@ class Specification:
     past: Callable[[Mapping[int, Any]], Iterable[Any]] | None = None
     """past(nodes): for a model whose nodes do not begin empty, the states that led there, in their
     order.  The specification must allow these steps, too.
+    """
+    actions: Callable[[Any, Exchange, Mapping[str, Any]], Iterable[tuple[Any, ...]]] | None = None
+    """actions(node, exchange, state): for a specification with messages, the actions that make up
+    one step of the class, each as its name and its arguments: `("RequestVote", 1, 2)`.
+
+    The specification takes them one by one, and `state` shows all its variables after those so far.
+    So it computes the variables that the class does not have; `variables` gives the others, which
+    must agree at the end.  The function may raise `Broken`.  Only the model checker supports it.
     """
 
 

@@ -6,7 +6,6 @@ variable of its `\\E` on this route, so that the set of this variable may be lar
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -18,7 +17,7 @@ from comitia.tla import syntax as s
 from comitia.tla.errors import Place
 from comitia.tla.expressions import ACTION
 from comitia.tla.reasons import Reasons, Refusal, nearest
-from comitia.tla.recorded import equals, members
+from comitia.tla.recorded import as_written, equals, members
 from comitia.tla.scopes import ByName, Local, Operator
 from comitia.tla.spec import Spec, State
 from comitia.tla.steps import Part, label_of
@@ -214,7 +213,7 @@ class Route:
         part = way.part
         self.events, self.way, self.name = events, way, part.name
         self.conjuncts = (*way.before, ByName(node, part.scope), *way.after)
-        self._parameters, self._variables = parameters, [name for name, _ in part.chosen]
+        self.parameters, self._variables = parameters, [name for name, _ in part.chosen]
         self.fields = {*parameters, *self._variables}
         """The names under which a line may record arguments."""
         passed = zip(parameters, map(_local, part.arguments), strict=False)
@@ -241,7 +240,7 @@ class Route:
         return label_of(self.name, given[0], Function(zip(self._variables, given[1], strict=True)))
 
     def is_meant(self, recorded: Mapping[str, Any], arguments: Any, values: Any) -> bool:
-        given = dict(zip(self._parameters, arguments, strict=False))
+        given = dict(zip(self.parameters, arguments, strict=False))
         given.update(zip(self._variables, values, strict=True))
         return all(equals(given[name], recorded[name]) for name in recorded if name in given)
 
@@ -279,7 +278,7 @@ class Route:
         if not values and binders and ends is not None:
             needs = "a member of this set, which is empty"
             if field and field in recorded:
-                needs = f"{field} = {json.dumps(recorded[field])} in {shorten(show(of), SHOWN)}"
+                needs = f"{field} = {as_written(recorded[field])} in {shorten(show(of), SHOWN)}"
             ends.append(DeadEnd(binders[at], known, needs))
         for value in values:
             more = value if split else (value,)

@@ -15,7 +15,7 @@ from typing import Any
 
 from comitia.kernel import Broken, Protocol
 from comitia.net.steps import Recording, TraceError
-from comitia.tla.refinement import refinement
+from comitia.tla.refinement import ONLY_MODELS, refinement, sees_messages
 
 
 @dataclass(frozen=True)
@@ -45,6 +45,8 @@ def compare(recording: Recording, protocol: Protocol, file: str | Path | None = 
 
     Raises TraceError, SpecError.
     """
+    if sees_messages(protocol):
+        raise TraceError(ONLY_MODELS)
     invariant = refinement(protocol, file)()
     nodes = recording.nodes(protocol)
     try:

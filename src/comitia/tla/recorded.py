@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import islice, product
 from typing import Any
 
@@ -24,6 +25,17 @@ from comitia.tla.values import (
 
 READINGS = 256
 """A recorded value that can be read in more ways is searched for in its set."""
+
+
+@dataclass(frozen=True)
+class Given:
+    """A value of TLA+ in the place of a recorded one."""
+
+    value: Any
+
+
+def as_written(recorded: Any) -> str:
+    return show(recorded.value) if isinstance(recorded, Given) else json.dumps(recorded)
 
 
 def members(of: Any, recorded: Any) -> list[Any]:
@@ -50,6 +62,8 @@ def _readings(recorded: Any) -> list[Any]:
     """Return values that `equals` takes for `recorded`; keys such as tuples are not among them."""
     found: Iterable[Any] = ()
     match recorded:
+        case Given():
+            found = [recorded.value]
         case bool():
             found = [TRUE if recorded else FALSE]
         case int():
@@ -77,6 +91,8 @@ def equals(value: Any, recorded: Any) -> bool:
     JSON has no sets: a list may be one, in any order.  The names of model values are strings, and
     so are all keys of objects.
     """
+    if isinstance(recorded, Given):
+        return bool(value == recorded.value)
     match value:
         case ModelValue():
             return bool(recorded == value.name)

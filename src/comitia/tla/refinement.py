@@ -9,20 +9,26 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import cached_property
 from importlib.util import find_spec
-from itertools import combinations, takewhile
+from itertools import combinations, pairwise, takewhile
 from operator import eq
 from pathlib import Path
 from typing import Any, ClassVar
 
 from comitia.kernel import Broken, Invariant, Node, NodeId, Protocol
-from comitia.kernel.specification import Specification, Through
+from comitia.kernel.invariant import Addressed, Sent
+from comitia.kernel.specification import Exchange, Specification, Through
 from comitia.tla.errors import SpecError
+from comitia.tla.events import Events
 from comitia.tla.occurring import Occurring, must_be_witnessed, news
 from comitia.tla.reasons import Reasons
+from comitia.tla.recorded import Given
 from comitia.tla.scopes import read
 from comitia.tla.spec import Spec, State, load
-from comitia.tla.values import Function, apply, changed, function, plain, show
+from comitia.tla.steps import label_of
+from comitia.tla.untaken import Untaken
+from comitia.tla.values import Function, apply, as_python, changed, function, plain, show
 
 
 def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
@@ -43,13 +49,19 @@ def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refin
         )
     path = Path(file) if file else None
     attributes: dict[str, Any] = {"mappings": found, "path": path, "known": {}}
-    invariant: type[Refinement] = type("Refinement", (Refinement,), attributes)
+    base = ByActions if sees_messages(protocol) else Refinement
+    invariant: type[Refinement] = type("Refinement", (base,), attributes)
     if len(found) == 1:
         voters = tuple(range(1, min(protocol.sizes) + 1))
         invariant.comparison(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
     elif path is not None:
         read(path)  # only the nodes of a run will tell which constants it has
     return invariant
+
+
+def sees_messages(protocol: Protocol) -> bool:
+    """Does a mapping of `protocol` need the messages, which only the model checker shows?"""
+    return any(each.actions is not None for each in protocol.specifications)
 
 
 def path_of(specification: Specification) -> Path:
@@ -73,6 +85,8 @@ class Refinement(Invariant):
     """The file that replaces the protocol's own, if any."""
     known: ClassVar[dict[Group, Comparison]]
     """By group: the constants of a simulation depend on the number of nodes."""
+    covers: ClassVar[bool] = False
+    """Does it note which actions the steps take?  That costs time."""
 
     def __init__(self) -> None:
         self.group: Group | None = None
@@ -118,7 +132,19 @@ class Refinement(Invariant):
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
             cls.known[group] = Comparison(cls.path or path_of(mapping), group[1], mapping)
-        return cls.known[group]
+        found = cls.known[group]
+        if cls.covers and found.untaken is None:
+            found.untaken = Untaken(found.spec)
+        return found
+
+    @classmethod
+    def left_out(cls) -> list[str]:
+        """Return a sentence for each specification with actions that no step has taken."""
+        return [
+            f"no step took {', '.join(each.untaken.names)} of {each.spec.module.name}"
+            for each in cls.known.values()
+            if each.untaken is not None and each.untaken.names
+        ]
 
     def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
         """Return the module's name and its variables as texts, for each of the nodes `ids` those
@@ -139,6 +165,33 @@ class Refinement(Invariant):
         return {"name": comparison.spec.module.name, "nodes": nodes}
 
 
+class ByActions(Refinement):
+    """The same, where the mapping sees the messages of a step and names its actions."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.exchange: Exchange | None = None
+        """That of the step which is about to be judged."""
+        self.restarted = False
+
+    def on_restart(self, node: Node) -> None:
+        self.restarted = True
+
+    def on_messages(self, node: NodeId, received: Addressed | None, sent: Sent) -> None:
+        self.exchange, self.restarted = Exchange(received, sent, self.restarted), False
+
+    def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
+        exchange, self.exchange = self.exchange, None
+        if exchange is None:
+            raise NotImplementedError(ONLY_MODELS)
+        try:
+            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
+            self.state = comparison.follow(self.state, node, exchange)
+        except ValueError as error:
+            raise Broken(str(error)) from error
+
+
+ONLY_MODELS = "a mapping with `actions` needs the messages, which only `comitia check` shows it"
 MOST = 10_000
 """So many states between the beginning and the end of a step are examined."""
 FEW = 5
@@ -163,6 +216,51 @@ class Comparison:
             raise SpecError(f"{path.name} must begin in one state, and not in {len(first)}")
         self.first: State = first[0]
         self._reasons: Reasons | None = None
+        self.untaken: Untaken | None = None
+
+    @cached_property
+    def _events(self) -> Events:
+        return Events(self.spec)
+
+    def follow(self, state: State, node: Node, exchange: Exchange) -> State:
+        """Return the state after the actions that the mapping names for a step; raise Broken unless
+        the specification allows them and then agrees with `node`."""
+        if self.mapping.actions is None:
+            return self.judge(node.id, self.ways(state, node))
+        module, names = self.spec.module.name, self.spec.variables
+        shown, taken = dict(self.spec.shown(state)), list[str]()
+        for name, *arguments in self.mapping.actions(node, exchange, shown):
+            values = tuple(map(value_of, arguments))
+            before, state = state, self.spec.run(self._take, node.id, state, name, values)
+            if self.untaken is not None:
+                self.untaken.note(before, state, name)
+            changes = zip(names, before, state, strict=True)
+            shown.update((each, as_python(new)) for each, old, new in changes if new is not old)
+            taken.append(name)
+        wanted = tuple(way[-1] for way in self.ways(state, node))
+        if wanted != state:
+            raise Broken(
+                f"n{node.id} differs from {module} after {', '.join(taken) or 'no action'} "
+                f"(specification -> class)\n{told(self.spec, node.id, state, wanted)}"
+            )
+        return state
+
+    def _take(self, id: NodeId, state: State, name: str, arguments: tuple[Any, ...]) -> State:
+        """Return the state after one action."""
+        module, label = self.spec.module.name, label_of(name, arguments, {})
+        routes = self._events.routes.get(name, [])
+        if not routes or len(routes[0].parameters) != len(arguments):
+            raise Broken(f"the mapping names {label}, and {module} has no such action")
+        given = dict(zip(routes[0].parameters, map(Given, arguments), strict=True))
+        found = {after for route in routes for _, after in route.steps(state, given)}
+        if not found:
+            reasons = map(str, self._events.refusals(routes, state, given))
+            raise Broken(
+                "\n".join([f"{module} does not allow {label} in a step of n{id}", *reasons])
+            )
+        if len(found - {state}) > 1:
+            raise Broken(f"{label} leads to several states: the mapping must name a part of it")
+        return next(iter(found - {state}), state)
 
     def ways(self, state: State, node: Node) -> Ways:
         """Return the values that each variable takes in a step that led to `node`."""
@@ -216,11 +314,15 @@ class Comparison:
 
     def allows(self, before: State, after: State) -> bool:
         """Does the specification allow this step?"""
+        self._open(before, after)
+        return self.spec.allowed(before, after)
+
+    def _open(self, before: State, after: State) -> None:
+        """Let the sets without an end hold what occurs in this step."""
         if self.open:
             brought = news(before, after)
             for each in self.open:
                 each.occur(brought)
-        return self.spec.allowed(before, after)
 
     def stuck(self, ways: Ways) -> Positions | None:
         """Return None if the specification allows the step, or else the farthest point on the way.
@@ -245,6 +347,8 @@ class Comparison:
                 then = tuple([place + (index in move) for index, place in enumerate(at)])
                 if then not in seen and self.allows(state, state_at(ways, then)):
                     if then == end:
+                        if self.untaken is not None and self.untaken.parts:
+                            self._note(self.untaken, ways, [*(at for at, _ in open_), end])
                         return None
                     seen.add(then)
                     farthest = max(farthest, then, key=sum)
@@ -253,6 +357,11 @@ class Comparison:
             else:
                 open_.pop()
         return farthest
+
+    def _note(self, untaken: Untaken, ways: Ways, path: list[Positions]) -> None:
+        for before, after in pairwise(state_at(ways, at) for at in path):
+            self._open(before, after)
+            untaken.note(before, after)
 
 
 def state_at(ways: Ways, positions: Iterable[int]) -> State:
@@ -290,7 +399,9 @@ def _only(id: NodeId, old: Any, new: Any) -> bool:
 
 def has(value: Any, id: NodeId) -> bool:
     """Is `id` in the domain of the function `value`?"""
-    return 0 < id <= len(value) if isinstance(value, tuple) else id in value
+    if isinstance(value, tuple):
+        return 0 < id <= len(value)
+    return isinstance(value, Function) and id in value
 
 
 def _constantly(value: Any) -> Callable[[Any], Any]:

@@ -324,12 +324,12 @@ def _following(body: list[p.Statement], at: int, after: str | None) -> str | Non
     return None if label is None else label.translated
 
 
-def wrapped(names: list[str]) -> Block:
+def wrapped(names: Iterable[Block | str]) -> Block:
     """Return the names with commas between them, in rows of a readable width."""
-    rows = [names[0]]
-    for name in names[1:]:
-        if len(rows[-1]) + len(name) < WIDTH:
-            rows[-1] += f", {name}"
+    rows: list[Block] = []
+    for name in names:
+        if rows and len(f"{rows[-1]}{name}") < WIDTH:
+            rows[-1] = beside(rows[-1], ", ", name)
         else:
-            rows.append(name)
-    return commas([beside(row) for row in rows])
+            rows.append(beside(name))
+    return commas(rows or [Block()])

@@ -61,13 +61,19 @@ class Translation:
         local = [variable for routine in algorithm.routines for variable in routine.declared]
         if any(each.value is None for each in (*algorithm.variables, *local)):
             yield beside("CONSTANT ", DEFAULT)
+        places = {each.translated: each.place for each in (*algorithm.variables, *local)}
+
+        def declared(names: list[str]) -> Block:
+            placed = [beside(name).at(places.get(name, algorithm.place)) for name in names]
+            return beside("VARIABLES ", wrapped(placed))
+
         if self.shared:
-            yield beside("VARIABLES ", wrapped(self.shared))
+            yield declared(self.shared)
         if algorithm.definitions is not None:
             yield algorithm.definitions
         if self.local:
-            yield beside("VARIABLES ", wrapped(self.local))
-        yield beside("vars == <<", wrapped(self.shared + self.local or [""]), ">>")
+            yield declared(self.local)
+        yield beside("vars == <<", wrapped(self.shared + self.local), ">>")
         if algorithm.concurrent:
             yield beside("ProcSet == ", joined(" \\cup ", map(_members, algorithm.processes)))
         yield _definition("Init", listed("/\\", [*self._initial()] or ["TRUE"]))
