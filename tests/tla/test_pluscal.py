@@ -279,6 +279,17 @@ def test_a_definition_cannot_see_the_variable_of_a_process(spec: Make) -> None:
         spec(braces("define { D == v } process (P = 1)\nvariable v = 0; { a: skip }"))
 
 
+def test_a_false_assertion_names_its_label_and_its_process(spec: Make) -> None:
+    report = spec(braces("process (P \\in 1..3) { a: skip; b: assert self # 2 }")).check()
+    assert report.reason.endswith(", in b(2) from the last state")
+
+
+def test_a_later_module_of_the_file_has_its_algorithm_and_its_lines(write: Write) -> None:
+    later = "====\n---- MODULE Later ----\n" + braces("{ a: goto nowhere }")
+    with pytest.raises(SpecError, match=r"M\.tla, line 7, .* has no label nowhere"):
+        load(write(braces("{ a: skip }") + "\nL == INSTANCE Later\n" + later))
+
+
 def test_errors_in_a_step_point_into_the_algorithm(spec: Make) -> None:
     failed = spec(braces("variable x = 0; { a: x := 1;\n  assert x = 2 }")).check()
     assert failed.outcome == "broken" and "M.tla, line 4, column 3" in failed.reason

@@ -28,6 +28,7 @@ from comitia.tla.packed import Packed, Questions
 from comitia.tla.runs import Claims
 from comitia.tla.spec import Spec, State
 from comitia.tla.standard import Running, as_json
+from comitia.tla.steps import Named
 from comitia.tla.symmetry import representative
 from comitia.tla.tableau import TRUE, Test
 from comitia.tla.values import FAILS, EvalError, Function, show, true
@@ -199,7 +200,9 @@ class SpecSpace(SystemSpace):
             if not Learning.allowed:
                 raise Unlearnt from error  # the parent process meets it again
             name, why = self._why(ERROR, error)
-            raise Violation(name, f"{why}, in a step from the last state") from error
+            action = Named(self.spec.actions, self.spec.behaviour.steps[0][0])
+            step = action.failing(self.unpack(state)) or "a step"
+            raise Violation(name, f"{why}, in {step} from the last state") from error
         if not found and not self._ends:
             reason = "no step is possible; if a run may end so, configure CHECK_DEADLOCK FALSE"
             raise Violation(DEADLOCK, reason)

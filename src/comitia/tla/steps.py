@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -14,7 +15,7 @@ from comitia.tla import syntax as s
 from comitia.tla.actions import CONDITIONS, Actions
 from comitia.tla.expressions import ACTION, NOW, Around, name, target, tuple_
 from comitia.tla.scopes import ByName, Local, Meaning, Operator, Scope
-from comitia.tla.values import Function, ordered, show
+from comitia.tla.values import EvalError, Function, ordered, show
 
 
 class Step(NamedTuple):
@@ -181,6 +182,23 @@ class Named(Apart):
                     known = Function(zip(names, values, strict=True))
                     for after in found:
                         yield part.name, arguments, known, after
+
+    def failing(self, state: Any) -> str:
+        """Return the first action in which an expression has no value in `state`, if any."""
+        for part, successors, shown in self.parts:
+            label = part.name
+            try:
+                for chosen in choices_of(part.choices, state, ()):
+                    with suppress(EvalError):
+                        arguments, values = shown(state, *chosen)
+                        names = [variable for variable, _ in part.chosen]
+                        known = dict(zip(names, values, strict=True))
+                        label = label_of(part.name, arguments, known)
+                    successors(state, *chosen)
+                    label = part.name
+            except (EvalError, RecursionError):
+                return label
+        return ""
 
     def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
         return self._function(part, self.actions.searched(node, part.scope))

@@ -117,6 +117,10 @@ class Translated:
         except SpecError as error:
             raise SpecError(error.text, error.place and self._original(error.place)) from error
         self._moved(module, set())
+        for name, text in module.appended.items():  # empty lines give such a module its place
+            rest = text.lstrip("\n")
+            line = self._original(module.place._replace(line=len(text) - len(rest) + 1)).line
+            module.appended[name] = "\n" * (line - 1) + rest
         return module
 
     def _original(self, place: Place) -> Place:

@@ -197,7 +197,7 @@ class Steps:
             text += (
                 f" of macro called at line {statement.call.line}, column {statement.call.column}"
             )
-        return beside("Assert(", commas([value, beside(f'"{text}."')]), ")")
+        return beside("Assert(", commas([value, beside(f'"{text}"')]), ")")
 
     def _branches(
         self, branches: list[tuple[list[p.Statement], str | None]], changed: set[str]
