@@ -1,7 +1,9 @@
 """Raft.tla refuses the steps of a broken server, in every order of events."""
 
+import os
 from dataclasses import replace
 
+import etcd_mapping
 import pytest
 import raft_mutants as m
 from refinements import REFINEMENT, explored
@@ -16,10 +18,12 @@ from test_raft_models import (
     with_mutant,
 )
 
+from comitia.check import Limits, World, breadth_first
 from comitia.kernel import Network
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.models import elections, figure_8, members, replication, snapshots
 from comitia.sim.mutants import Mutant
+from comitia.tla.refinement import refining
 
 slow = pytest.mark.slow
 CASES = [
@@ -59,3 +63,16 @@ test and the simulator catch it."""
 def test_the_specification_refuses(mutant, model) -> None:
     report = explored(PROTOCOL, with_mutant(model, mutant), 100_000)
     assert report.property == REFINEMENT, report
+
+
+ETCD = os.environ.get("COMITIA_ETCD_RAFT")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not ETCD, reason="set COMITIA_ETCD_RAFT to the file etcdraft.tla")
+def test_the_specification_of_etcd_allows_the_class_and_refuses_a_second_vote() -> None:
+    promises = refining(etcd_mapping.PROTOCOL, ETCD).promises[-1:]
+    model, limits = elections(crashes=0), Limits(states=300)
+    assert breadth_first(World(model, promises), limits).outcome == "cut"
+    broken = with_mutant(model, m.VOTES_TWICE)
+    assert breadth_first(World(broken, promises), limits).property == REFINEMENT
