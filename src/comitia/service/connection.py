@@ -51,6 +51,9 @@ class Port(Protocol):
     def goodbye(self, connection: Any) -> None:
         """A client has gone."""
 
+    def stalled(self, connection: Any) -> None:
+        """`connection` has input, and waits for its turn."""
+
 
 class Connection(asyncio.Protocol):
     """The state of a client in the event loop."""
@@ -230,8 +233,11 @@ class Connection(asyncio.Protocol):
 
     def _take_kept(self) -> bool:
         """Take as much of the stored input as the scheduler allows; return whether that is any."""
+        if self._taking:
+            return False
         scheduler = self.port.budget.scheduler
-        if self._taking or not (most := scheduler.allowance(self, self._kept)):
+        if not (most := scheduler.allowance(self, self._kept)):
+            self.port.stalled(self)
             return False
         data = self._backlog[0] if len(self._backlog) == 1 else b"".join(self._backlog)
         self._backlog.clear()

@@ -190,6 +190,10 @@ class Port(Reporter, Generic[C]):
         self.connections.pop(connection.id, None)
         self.strangers.pop(connection.id, None)
 
+    def stalled(self, connection: C) -> None:
+        """`connection` has input, and waits for its turn."""
+        self.budget.scheduler.enqueue(connection)
+
 
 def _keep_alive(listen: socket.socket) -> None:
     """Let the system test silent clients on `listen` by keep-alive.

@@ -52,7 +52,7 @@ class Scheduler:
         self._scheduled = False
 
     def allowance(self, connection: Waiting, size: int) -> int:
-        """Return how many of its `size` bytes a connection may take now; with 0, it waits."""
+        """Return how many of its `size` bytes a connection may take now, which may be 0."""
         intake = connection.intake
         if size <= SHORT and intake.size < 2 * MAX_UNDER_WAY:
             return size
@@ -62,12 +62,15 @@ class Scheduler:
                     return intake.limit
             elif intake.size <= self._in_flight:  # a turn lasts until a request is complete
                 return self._slice
+        return 0
+
+    def enqueue(self, connection: Waiting) -> None:
+        """Let `connection` proceed when it is its turn."""
         if connection not in self._queued:
             self._queued.add(connection)
             self._ports.setdefault(connection.port, deque()).append(connection)
-        if not intake.full:
+        if not connection.intake.full:
             self.wake()
-        return 0
 
     def spent(self, since_s: float) -> None:
         """A connection has been taking input since this value of `perf_counter`."""
