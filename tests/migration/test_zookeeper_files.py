@@ -14,6 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.protocol.serialization import Create
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
+from zookeeper_clients import connected
 
 from comitia.cli import _zookeeper_files
 from comitia.cli._tally import Stopped, Tally
@@ -39,17 +40,6 @@ class CreateForAnHour(Create):
 def call(client: KazooClient, request: Create) -> None:
     client._call(request, result := client.handler.async_result())
     result.get(60)
-
-
-@contextlib.contextmanager
-def connected(port: int):
-    client = KazooClient(f"127.0.0.1:{port}", timeout=60, auth_data=[("digest", "app:secret")])
-    client.start(60)
-    try:
-        yield client
-    finally:
-        client.stop()
-        client.close()
 
 
 def tree(client: KazooClient) -> dict[str, object]:
@@ -176,6 +166,14 @@ def test_every_older_snapshot_leads_to_the_same_tree(left, files) -> None:
     snapshots[0].write_bytes(snapshots[0].read_bytes().replace(b"quota", b"quotb"))
     with pytest.raises(Stopped, match="does not match its checksum"):
         read(files)
+
+
+def test_a_snapshot_may_show_any_number_of_later_transactions(files) -> None:
+    expected, (first, *others, last) = read(files), listed(files, "snapshot")
+    for snapshot in others:
+        snapshot.unlink()
+    last.replace(first)
+    assert read(files) == expected
 
 
 @pytest.mark.parametrize("compression", ["gz", "snappy"])

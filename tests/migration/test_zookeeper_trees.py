@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from click.testing import CliRunner
 from kazoo.client import KazooClient
 from kazoo.security import READ_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
+from zookeeper_clients import connected
 
 from comitia.cli import _zookeeper_link, main
 from comitia.cli._zookeeper_link import Link
@@ -21,17 +21,6 @@ from comitia.net.peers.certificates import trusting
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
 OWNER = [make_digest_acl("app", "secret", all=True)]
-
-
-@contextlib.contextmanager
-def connected(port: int) -> Iterator[KazooClient]:
-    client = KazooClient(f"127.0.0.1:{port}", timeout=60, auth_data=[("digest", "app:secret")])
-    client.start(60)
-    try:
-        yield client
-    finally:
-        client.stop()
-        client.close()
 
 
 @pytest.fixture(scope="module")

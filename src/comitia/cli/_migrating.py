@@ -125,8 +125,11 @@ class Migration:
                 run(moving.run(source.items(), partial(progress, "copying")))
             else:
                 run(reach(targets))
-            comparing = Comparison(targets).run(source.items(), partial(progress, "comparing"))
-            tally.differences = run(comparing)
+            comparison = Comparison(targets)
+            tally.differences = run(comparison.run(source.items(), partial(progress, "comparing")))
+            if comparison.unlisted:
+                report = tally.warnings if self.copying else tally.left_out
+                report["keys that only the cluster has"] = comparison.unlisted
             failed = {why: f"{count:,} times" for why, count in source.failed.most_common()}
             tally.troubles += listing("commands whose effect is lacking", failed)
             tally.troubles += source.damage.splitlines()

@@ -47,6 +47,7 @@ PAGE: Final = 1000
 """The most elements that one command reads."""
 NO_KEY, NO_DEADLINE = -2, -1
 """Replies to PEXPIRETIME."""
+_DEADLINE: Final = "its time to live"
 
 
 class Probe(NamedTuple):
@@ -71,6 +72,8 @@ class Comparison:
         self._keys: defaultdict[int, set[bytes]] = defaultdict(set)  # of the source, by database
         self._libraries: set[str] = set()
         self.found = Differences()
+        self.unlisted = ""
+        """Why the keys that only the cluster has are not known: registers cannot be listed."""
 
     async def run(self, items: Iterable[Item | None], tell: Callable[[], None]) -> Differences:
         """Compare all `items`; `tell` is called at times.  Raises Stopped, errors of `items`."""
@@ -105,7 +108,7 @@ class Comparison:
             return
         self.found.equal += 1  # until a probe fails
         deadline_ms = NO_DEADLINE if entry.deadline_ms is None else entry.deadline_ms
-        yield Probe("its time to live", [b"PEXPIRETIME", entry.key], deadline_ms)
+        yield Probe(_DEADLINE, [b"PEXPIRETIME", entry.key], deadline_ms)
         yield from _of_value(entry.key, entry.value)
 
     async def _probe(self, batch: list[tuple[Entry, Probe]]) -> None:
@@ -113,20 +116,21 @@ class Comparison:
         *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
         found, now_ms = self.found, cluster_time_ms(now)
         for (entry, probe), reply in zip(batch, replies, strict=True):
-            wrong_type = isinstance(reply, hiredis.ReplyError)
-            if not wrong_type and probe.view(reply) == probe.expected:
+            failed, of_deadline = isinstance(reply, hiredis.ReplyError), probe.aspect == _DEADLINE
+            if failed and of_deadline and probe.expected == NO_DEADLINE:
+                continue  # registers of ABD know no deadlines
+            if not failed and probe.view(reply) == probe.expected:
                 continue
-            name, absent = name_of(entry), probe.command[0] == b"PEXPIRETIME" and reply == NO_KEY
-            if name in found.missing or name in found.different:
-                continue
-            if entry.deadline_ms is not None and entry.deadline_ms <= now_ms:
-                self._keys[entry.database].discard(entry.key)  # the source no longer has it
+            name, keys = name_of(entry), self._keys[entry.database]
+            if name in found.missing or name in found.different or entry.key not in keys:
                 continue
             found.equal -= 1
-            if absent:
+            if entry.deadline_ms is not None and entry.deadline_ms <= now_ms:
+                keys.discard(entry.key)  # the source no longer has it
+            elif of_deadline and reply == NO_KEY:
                 found.missing[name] = ""
             else:
-                found.different[name] = "its value" if wrong_type else probe.aspect
+                found.different[name] = "its value" if failed else probe.aspect
 
     async def _text(self, item: Library | Script) -> None:
         if isinstance(item, Script):
@@ -158,7 +162,8 @@ class Comparison:
                 scan = [b"SCAN", cursor or b"0", b"COUNT", b"%d" % PAGE]
                 (reply,) = await self._ask(database, scan)
                 if isinstance(reply, hiredis.ReplyError):
-                    raise Stopped(f"the cluster does not list its keys: {reply}")
+                    self.unlisted = str(reply)
+                    return
                 cursor, keys = reply
                 for key in keys:
                     if key not in known and not key.startswith(BUILDING):

@@ -120,8 +120,11 @@ class Import:
                 Znode(path, b"", access.OPEN, 0, zxid, zxid, now_ms, now_ms, pzxid=zxid)
             )
         verdicts = self._verdicts(reversed(ancestors))
-        for _ in self._store([node for node, (flags, *_) in verdicts if flags & loading.MISSING]):
+        missing = [node for node, (flags, *_) in verdicts if flags & loading.MISSING]
+        for _ in self._store(missing):
             pass
+        why = "it lies above the subtree, and was created without data and open to everybody"
+        self._tally.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
         """Return the nodes to store, and those to finish when their children have arrived."""

@@ -1,0 +1,30 @@
+"""A cluster without a log takes strings too, although it cannot list its keys."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from comitia.net.local import LocalCluster, Ports
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["abd", "caspaxos"])
+def test_an_import_succeeds_but_no_comparison_claims_equality(
+    protocol, move, tmp_path: Path
+) -> None:
+    (file := tmp_path / "commands").write_text("SET k v\n")
+    cluster = LocalCluster(
+        tmp_path / "data", Ports.free(1), {"protocol": protocol, "timeout_ms": "30000"}
+    )
+    try:
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        words = file, "--target", cluster.ports[1].redis
+        assert list(move("import", *words, "--replace")["warnings"]) == [
+            "keys that only the cluster has"
+        ]
+        assert move("compare", *words, code=1)["equal"] == 1
+    finally:
+        cluster.stop()
