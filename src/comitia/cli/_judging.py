@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import json
 import signal
-import sys
 import threading
 import time
 from collections import Counter
@@ -231,12 +230,12 @@ def model_of(how: How) -> Model:
 
 def own_model(name: str) -> type[Model]:
     """Return the class named by MODULE:CLASS, which may be in the current folder."""
+    from comitia.cli._named import importable
     from comitia.history import Model
     from comitia.kernel.blame import RAISED
 
     module, _, attribute = name.partition(":")
-    if "" not in sys.path:
-        sys.path.insert(0, "")
+    module = importable(module)
     try:
         found = getattr(importlib.import_module(module), attribute)
     except RAISED as error:

@@ -187,7 +187,7 @@ def _other(process: int) -> subprocess.Popen[bytes]:
     """Return the process with other hashes that belongs to this `process`."""
     seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     other = subprocess.Popen(
-        [sys.executable, "-c", "from comitia.embedded.rehearsal import repeat; repeat()"],
+        [sys.executable, "-P", "-c", "from comitia.embedded.rehearsal import repeat; repeat()"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)},

@@ -20,7 +20,8 @@ from comitia.net.ports import free_ports
 
 OUTDATED = 3
 """The exit code of `comitia serve` on an older copy of its disk: it must not be restarted."""
-COMITIA = ("-m", "comitia")
+COMITIA = ("-P", "-m", "comitia")
+"""The arguments of Python; with -P, no file in the current folder replaces a module."""
 START_S = 60.0
 STOP_S = 10.0
 

@@ -305,7 +305,7 @@ class Faults:
         while True:
             done = await asyncio.to_thread(
                 subprocess.run,
-                [sys.executable, "-m", "comitia", *words],
+                [sys.executable, "-P", "-m", "comitia", *words],
                 capture_output=True,
                 text=True,
             )
