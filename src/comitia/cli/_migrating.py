@@ -16,6 +16,7 @@ from comitia.cli._loop import run
 from comitia.cli._nodes import TLS_PATH, address
 from comitia.cli._tally import Stopped, Tally
 from comitia.net.operators.remote import entry
+from comitia.text import TextError, text_in
 from comitia.wire.bolt import is_bolt
 
 if TYPE_CHECKING:
@@ -248,11 +249,14 @@ def export_tree(
 
 
 def _digests(file: Path | None) -> list[str]:
-    lines = file.read_text(errors="replace").splitlines() if file else []
+    try:
+        lines = text_in(file.read_bytes()).split("\n") if file else []
+    except TextError as error:
+        raise click.UsageError(f"{file}, {error}") from error
     for number, line in enumerate(lines, 1):
-        if line and ":" not in line:
+        if line.strip() and ":" not in line:
             raise click.UsageError(f"line {number} of {file} is not USER:PASSWORD")
-    return list(filter(None, lines))
+    return [line for line in lines if line.strip()]
 
 
 def export_snapshot(file: Path, cluster: Sequence[str], output: str) -> None:

@@ -7,7 +7,6 @@ import json
 import re
 import shlex
 import sys
-import tempfile
 from collections.abc import Callable
 from contextlib import redirect_stdout
 from dataclasses import dataclass, replace
@@ -23,6 +22,7 @@ from comitia.cli._engines import PROCESSES, bundle_of, on_option, slots
 from comitia.cli._named import named, protocol_named, refined
 from comitia.cli._signals import stopping_like_ctrl_c
 from comitia.cli._specifications import loaded, recording, specification_options
+from comitia.cli._traces import traces_folder
 
 if TYPE_CHECKING:
     from comitia.check import Limits, Progress, Report, Space, System
@@ -319,9 +319,7 @@ def _space(protocol: str, words: list[str], refines: str | None) -> Space:
 
 
 def _usual_place(target: Target, ending: str = ".jsonl") -> str:
-    folder = Path(tempfile.gettempdir()) / "comitia-traces"
-    folder.mkdir(exist_ok=True)
-    return str(folder / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
+    return str(traces_folder() / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
 
 
 def _write_trace(path: str, protocol: str, target: Target, report: Report) -> None:

@@ -9,7 +9,15 @@ from pathlib import Path
 import click
 
 from comitia.cli._nodes import output_option
-from comitia.net.config import Config, ConfigError, gathered, load, password_in
+from comitia.net.config import (
+    Config,
+    ConfigError,
+    gathered,
+    invisible_in,
+    load,
+    password_in,
+    passwords_in,
+)
 
 
 @click.group(epilog="Example: comitia config check node1.toml")
@@ -37,6 +45,8 @@ def check(file: Path) -> None:
         config = load(file, os.environ, {})
         protocol = protocol_named(config.protocol)
         password = password_in(config.password_file, os.environ)
+        if warning := invisible_in(passwords_in(config.password_file, os.environ)):
+            click.echo(f"warning: {warning}", err=True)
         check_protected(config, password, signed=protocol.keys is not None)
         certificates = None
         if config.tls:

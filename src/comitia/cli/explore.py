@@ -10,6 +10,7 @@ import click
 from comitia.cli._named import protocol_named, refined
 from comitia.cli._pages import browser_option, port_option, serve
 from comitia.cli._specifications import loaded, recording, specification_options
+from comitia.text import TextError, lines_in, text_in
 
 if TYPE_CHECKING:
     from starlette.applications import Starlette
@@ -84,11 +85,11 @@ def _of_run(what: str) -> Starlette | None:
     from comitia.tla.walk import recorded
 
     try:
-        text = Path(what).read_bytes() if what.endswith(".json") else b""
+        text = text_in(Path(what).read_bytes()).encode() if what.endswith(".json") else b""
         return _of_specification(recorded(text)) if b'"specification"' in text else None
     except OSError as error:
         raise click.ClickException(f"{what} cannot be read: {error.strerror}") from error
-    except SpecError as error:
+    except (SpecError, TextError) as error:
         raise click.ClickException(f"{what}: {error}") from error
 
 
@@ -119,9 +120,9 @@ def _of_file(path: Path) -> dict[str, Any]:
     from comitia.history.trace import TraceError, read_trace
 
     try:
-        with path.open("rb") as lines:
-            return of_trace(*read_trace(lines))
+        with path.open("rb") as file:
+            return of_trace(*read_trace(lines_in(file)))
     except OSError as error:
         raise click.ClickException(f"{path} cannot be read: {error.strerror}") from error
-    except TraceError as error:
+    except (TraceError, TextError) as error:
         raise click.ClickException(f"{path} is no trace: {error}") from error

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -19,6 +18,7 @@ import click
 from comitia.cli._engines import PROCESSES, bundle_of, on_option, slots
 from comitia.cli._named import protocol_named, refined
 from comitia.cli._signals import stopping_like_ctrl_c
+from comitia.cli._traces import traces_folder
 
 if TYPE_CHECKING:
     from comitia.campaigns.results import Line, Results
@@ -366,7 +366,7 @@ def _tell(
         failure = told.failure
         click.echo(f"\n{told}")
         name = f"{protocol.name}-{failure.seed}.{SUFFIXES[form]}"
-        folder = Path(tempfile.gettempdir()) / "comitia-traces" if trace is None else trace
+        folder = traces_folder() if trace is None else trace
         is_file = trace is not None and seed is not None and not trace.is_dir()
         _write(folder if is_file else folder / name, form, told.header, told.events)
     if not tally.failed and seed is not None and trace is not None:

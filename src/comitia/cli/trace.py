@@ -12,6 +12,7 @@ import click
 
 from comitia.cli._named import protocol_named
 from comitia.cli._specifications import loaded, recording
+from comitia.text import TextError, lines_in
 
 if TYPE_CHECKING:
     from comitia.tla.processes import Compared
@@ -107,13 +108,13 @@ def check(
     spec = loaded(recording(path, config, constants, invariants, ()))
     try:
         # The specification may print.
-        with click.open_file(trace, encoding="utf-8-sig") as lines, redirect_stdout(sys.stderr):
-            found = follow(spec, read_trace(lines))
+        with click.open_file(trace, "rb") as file, redirect_stdout(sys.stderr):
+            found = follow(spec, read_trace(lines_in(file)))
     except SpecError as error:
         raise click.UsageError(str(error)) from error
-    except UnicodeDecodeError as error:
+    except TextError as error:
         raise click.UsageError(
-            f"{trace} is no text in UTF-8; for the steps of nodes, name their folder"
+            f"{trace}, {error}; for the steps of nodes, name their folder"
         ) from error
     if output == "json":
         print(json.dumps(found.as_json()))

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import click
 
+from comitia.text import TextError, decode, encode_like
+
 
 @click.command(epilog="Example: comitia translate Transfer.tla")
 @click.argument(
@@ -30,11 +32,13 @@ def command(files: tuple[Path, ...], check: bool) -> None:
     for path in files:
         try:
             # All bytes outside the translation stay as they are, whatever their encoding.
-            text = path.read_bytes().decode(errors="surrogateescape")
-            mark = "\ufeff" * text.startswith("\ufeff")
-            made = mark + translate(text.removeprefix(mark), path.name)
+            data = path.read_bytes()
+            text = decode(data, "surrogateescape")
+            made = translate(text, path.name)
             if made != text and not check:
-                path.write_bytes(made.encode(errors="surrogateescape"))
+                path.write_bytes(encode_like(data, made))
+        except TextError as error:
+            raise click.UsageError(f"{path}, {error}") from error
         except SpecError as error:
             raise click.UsageError(str(error)) from error
         except OSError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import tempfile
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -13,7 +14,7 @@ from types import FrameType
 import click
 
 from comitia.kernel import Protocol
-from comitia.net.config import ConfigError, pairs, password_in
+from comitia.net.config import ConfigError, invisible_in, pairs, passwords_in
 from comitia.net.disk import papers
 from comitia.net.disk.segment import Corrupt, Identity
 from comitia.net.disk.snapshots import SnapshotError
@@ -122,9 +123,12 @@ def command(
     try:
         settings["options"] = options_of(served, options)
         chosen = doors_of(doors, further_doors(served))
-        entry.password = password_in(password_file or "", os.environ) or ""
+        passwords = passwords_in(password_file or "", os.environ)
     except ConfigError as error:
         raise click.ClickException(str(error)) from error
+    entry.password = next(iter(passwords), "")
+    if warning := invisible_in(passwords):
+        click.echo(f"  warning: {warning}")
     ports = {
         id + 1: Ports(port + gated + id, port + 100 + id, port + 200 + id) for id in range(size)
     }
@@ -139,6 +143,7 @@ def command(
     others = [cluster.door(name, id) for name in cluster.doors for id in ports]
     used = [port, *(each for at in ports.values() for each in at), *others]
     check_ports(used)
+    check_writable(Path(data))
     unnamed = [name for name in further_doors(served) if name not in chosen]
     cluster.doors |= usual_doors(unnamed, port, size, used)
     for number in STOPPING:
@@ -266,8 +271,21 @@ def check_ports(ports: Iterable[int]) -> None:
         if reason := why_taken(port):
             raise click.ClickException(
                 f"port {port} is taken ({reason}); is a cluster running "
-                "already? Else choose others: comitia up --port PORT"
+                "already? A second one needs other ports and a folder of its own: "
+                "comitia up --port PORT --data FOLDER"
             )
+
+
+def check_writable(data: Path) -> None:
+    """Make the folder `data`.  Raises ClickException when this user cannot write to it."""
+    try:
+        data.mkdir(parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=data).close()
+    except OSError as error:
+        raise click.ClickException(
+            f"{data} cannot hold the data ({error.strerror}); choose a folder: "
+            "comitia up --data FOLDER"
+        ) from error
 
 
 def why_taken(port: int) -> str | None:
@@ -305,6 +323,8 @@ def show(cluster: LocalCluster, gateway: LocalGateway | None = None) -> None:
     for name in cluster.doors:
         at = " ".join(str(cluster.door(name, id)) for id in cluster.ids)
         click.echo(f"  {name} 127.0.0.1:{at}")
+    pids = "  ".join(f"n{id} {process.pid}" for id, process in cluster.processes.items())
+    click.echo(f"  processes {pids}")
     at = "" if ports[0].http == 7201 else f" --node 127.0.0.1:{ports[0].http}"
     for status in up:
         if status.outside is not None:
@@ -392,6 +412,7 @@ class Keeper:
             if due_s <= now_s:
                 del self._due_s[id]
                 cluster.start(id)
+                click.echo(f"  n{id} is now process {cluster.processes[id].pid}")
         gateway = self._gateway
         if gateway is not None and gateway.process is not None and gateway.process.poll():
             click.echo(f"  the gateway ended, see {gateway.log}; started again")

@@ -93,6 +93,8 @@ def read_trace(lines: Iterable[bytes | str]) -> tuple[Header, list[TraceEvent]]:
     """Return the arguments that `write_trace` received.  Raises TraceError."""
     header, events = None, []
     for number, line in enumerate(lines, 1):
+        if not line.strip():
+            continue
         try:
             if header is None:
                 header = _header(line)

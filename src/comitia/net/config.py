@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import tomllib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Literal
 
@@ -13,6 +14,7 @@ import msgspec
 
 from comitia.errors import Error
 from comitia.net.peers.book import Address
+from comitia.text import TextError, text_in, undecoded
 
 Reads = Literal["lease", "index", "stale"]
 TIMEOUT_MS = 1500
@@ -277,14 +279,16 @@ def gathered(
     found: dict[str, tuple[Any, str]] = {}
     if path is not None:
         try:
-            text = path.read_text(encoding="utf-8")
+            text = text_in(path.read_bytes(), "surrogateescape")
             found = {
                 name: (value, f"{path}, line {_line(text, name)}")
-                for name, value in tomllib.loads(text).items()
+                for name, value in _settings(text).items()
             }
         except OSError as error:
             raise ConfigError(f"{path}: {error.strerror}") from error
-        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        except TextError as error:
+            raise ConfigError(f"{path}, {error}") from error
+        except tomllib.TOMLDecodeError as error:
             raise ConfigError(f"{path}: {error}") from error
     for field in Config.__struct_fields__:
         if (said := environment.get(variable := f"COMITIA_{field.upper()}")) is not None:
@@ -312,6 +316,18 @@ def load(path: Path | None, environment: Mapping[str, str], flags: Mapping[str, 
     return config
 
 
+def _settings(text: str) -> dict[str, Any]:
+    """Return the settings in TOML, in which only comments may have bytes that are not UTF-8."""
+    for number, line in enumerate(text.split("\n"), 1):
+        if why := undecoded(line.partition("#")[0]):
+            raise TextError(f"line {number}: {why}")
+    settings = tomllib.loads(text)
+    for name, value in settings.items():  # within a string, "#" begins no comment
+        if why := undecoded(json.dumps([name, value], ensure_ascii=False, default=str)):
+            raise TextError(f"line {_line(text, name)}: {why}")
+    return settings
+
+
 def _line(text: str, name: str) -> int:
     """Return the line at which a TOML file sets `name`."""
     begins = re.compile(rf"""\s*\[?\s*["']?{re.escape(name)}["']?\s*[].=]""")
@@ -321,19 +337,37 @@ def _line(text: str, name: str) -> int:
 def passwords_in(path: str | Path, environment: Mapping[str, str]) -> tuple[str, ...]:
     """Return the passwords in a file, one per line, or without a file the one in COMITIA_PASSWORD.
 
-    Raises ConfigError.
+    A line that looks empty is no password.  Raises ConfigError.
     """
     if not path or not str(path):
-        return tuple(filter(None, [environment.get("COMITIA_PASSWORD")]))
+        password = environment.get("COMITIA_PASSWORD", "")
+        if password and not any(map(_is_visible, password)):
+            raise ConfigError("COMITIA_PASSWORD: white space is no password; set one, or unset it")
+        return (password,) if password else ()
     try:
-        lines = Path(path).read_text(encoding="utf-8").split("\n")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "want text in UTF-8"
+        lines = text_in(Path(path).read_bytes()).split("\n")
+    except (OSError, TextError) as error:
+        reason = error.strerror if isinstance(error, OSError) else error
         raise ConfigError(f"password_file: {path}: {reason}") from error
-    found = tuple(filter(None, (line.rstrip("\r") for line in lines)))
+    found = tuple(line for line in lines if any(map(_is_visible, line)))
     if not found:
         raise ConfigError(f"password_file: {path}: it is empty; want the password, in one line")
     return found
+
+
+def _is_visible(character: str) -> bool:
+    return character.isprintable() and not character.isspace()
+
+
+def invisible_in(passwords: Iterable[str]) -> str | None:
+    """Return a warning if a password has characters that an editor does not show."""
+    for number, password in enumerate(passwords, 1):
+        if password != password.strip() or not password.isprintable():
+            return (
+                f"password {number} has white space at an end, or an invisible character, "
+                "which clients must send too"
+            )
+    return None
 
 
 def password_in(path: str | Path, environment: Mapping[str, str]) -> str | None:

@@ -11,6 +11,7 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
+from comitia.text import TextError, text_in
 from comitia.tla.standard import (
     READS,
     as_dict,
@@ -52,7 +53,9 @@ def from_json(text: str) -> Any:
 
 def read_text(path: Any) -> str:
     try:
-        return Path(path).read_text(encoding="utf-8")
+        return text_in(Path(path).read_bytes())
+    except TextError as error:
+        raise EvalError(f"{path}, {error}") from error
     except OSError as error:
         raise EvalError(f"{path}: {error.strerror}") from error
 

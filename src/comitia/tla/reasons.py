@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
+from comitia.text import text_in
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.expressions import ACTION, NOW, THEN, Around, call, const, function, tuple_
@@ -112,7 +113,7 @@ class Reasons(Named):
         if file not in self._lines:
             paths = [folder / file for folder in self.spec.folders]
             path = next((path for path in paths if path.exists()), None)
-            text = "" if path is None else path.read_text(encoding="utf-8", errors="replace")
+            text = "" if path is None else text_in(path.read_bytes(), "replace")
             self._lines[file] = text.expandtabs(8).split("\n")
         return self._lines[file]
 

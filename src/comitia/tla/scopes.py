@@ -8,6 +8,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Any, TypeAlias
 
+from comitia.text import TextError, text_in
 from comitia.tla import syntax as s
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.modules import EMPTY, INCLUDED, MODULES
@@ -172,8 +173,15 @@ class Library:
 
 def read(path: Path) -> s.Module:
     """Return the module in a file.  Raises SpecError."""
+    return read_module(source_in(path), path.name)
+
+
+def source_in(path: Path) -> str:
+    """Return the text of a module or a configuration.  Raises SpecError."""
     try:
-        return read_module(path.read_text(encoding="utf-8-sig", errors="replace"), path.name)
+        return text_in(path.read_bytes(), "surrogateescape")  # comments may hold any bytes
+    except TextError as error:
+        raise SpecError(f"{path}, {error}") from error
     except OSError as error:
         raise SpecError(f"{path}: {error.strerror}") from error
 

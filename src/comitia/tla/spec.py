@@ -29,6 +29,7 @@ from comitia.tla.scopes import (
     Value,
     Variable,
     read,
+    source_in,
 )
 from comitia.tla.semantics import Level, Semantics
 from comitia.tla.standard import Running
@@ -469,11 +470,7 @@ def load(
     if not isinstance(config, Config):
         beside = Path(config) if config is not None else path.with_suffix(".cfg")
         if beside.exists() or config is not None:
-            try:
-                text = beside.read_text(encoding="utf-8-sig", errors="replace")
-                config = read_config(text, beside.name)
-            except OSError as error:
-                raise SpecError(f"{beside}: {error.strerror}") from error
+            config = read_config(source_in(beside), beside.name)
         else:
             config = Config()
     for name, value in (constants or {}).items():

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from comitia.text import undecoded
 from comitia.tla.errors import Place, SpecError
 
 KEYWORDS = {
@@ -103,7 +104,7 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
         part = PART.match(text, at)
         place = Place(file, line, column)
         if part is None:
-            raise SpecError(f"{text[at]!r} has no meaning in TLA+", place)
+            raise SpecError(undecoded(text[at]) or f"{text[at]!r} has no meaning in TLA+", place)
         kind, word = str(part.lastgroup), part.group()
         at = part.end()
         if kind == "line":
@@ -133,6 +134,8 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
         elif kind == "number" and word.startswith("\\"):
             word = str(int(word[2:], BASES[word[1].lower()]))
         elif kind == "string":
+            if why := undecoded(word):
+                raise SpecError(why, place)
             word = re.sub(r"\\(.)", lambda m: ESCAPED.get(m[1], m[1]), word[1:-1])
         yield Token(kind, SAME.get(word, word) if kind == "symbol" else word, place)
         if kind == "end":

@@ -7,11 +7,10 @@ it goes, with a note.
 
 from __future__ import annotations
 
-import codecs
-import json
 import zlib
 
 from comitia.history.operation import HistoryError
+from comitia.text import TextError, decode
 
 _GZIP = b"\x1f\x8b"
 _UNREADABLE = {
@@ -33,16 +32,10 @@ def text_of(data: bytes) -> tuple[str, list[str]]:
     for magic, why in _UNREADABLE.items():
         if data.startswith(magic):
             raise HistoryError(f"this file is {why}")
-    encoding = json.detect_encoding(data)
-    decoder = codecs.getincrementaldecoder(encoding)()
     try:
-        text = decoder.decode(data)  # not final: the last character may be cut
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise HistoryError(
-            f"line {line}: byte 0x{data[error.start]:02x} is not {encoding.upper()}; "
-            "save the history as UTF-8"
-        ) from error
+        text = decode(data, final=False)
+    except TextError as error:
+        raise HistoryError(str(error).replace("the file", "the history")) from error
     text = text.replace("\r\n", "\n").replace("\n\ufeff", "\n")
     return (text if "\n" in text else text.replace("\r", "\n")), notes
 

@@ -13,7 +13,7 @@ from hashlib import blake2b
 from typing import Final
 
 from comitia.kernel import NodeId
-from comitia.net.config import ConfigError, passwords_in
+from comitia.net.config import ConfigError, invisible_in, passwords_in
 from comitia.net.journal import Journal
 from comitia.net.pauses import pause
 
@@ -52,7 +52,12 @@ class Passwords:
         self._path, self._take = path, take
         self.found = passwords_in(path, os.environ)
         if self.found:
-            take(*self.found)
+            self._hand_over()
+
+    def _hand_over(self) -> None:
+        if warning := invisible_in(self.found):
+            log.warning("check the password", reason=warning)
+        self._take(*self.found)
 
     def renew(self) -> None:
         """Check whether the file has changed; an unusable file has no effect."""
@@ -63,7 +68,7 @@ class Passwords:
             return
         if found != self.found:
             self.found = found
-            self._take(*found)
+            self._hand_over()
             log.info("passwords renewed", count=len(found))
 
     async def keep_renewed(self) -> None:
