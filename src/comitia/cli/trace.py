@@ -114,7 +114,7 @@ def check(
         raise click.UsageError(str(error)) from error
     except TextError as error:
         raise click.UsageError(
-            f"{trace}, {error}; for the steps of nodes, name their folder"
+            f"{trace} is no text ({error}); for the steps of nodes, name their folder"
         ) from error
     if output == "json":
         print(json.dumps(found.as_json()))
