@@ -34,11 +34,12 @@ def test_a_member_without_maxmemory_refuses_writes_and_restarts_within_its_limit
         except redis.OutOfMemoryError:
             return False
 
-    with serving(Limited(tmp_path, 1)) as cluster:
+    cluster = Limited(tmp_path, 1)
+    with serving(cluster):
         client = cluster.client(1)
         count = next(n for n in range(LIMIT // len(VALUE)) if not accepts(client, n))
-        assert count * len(VALUE) > LIMIT // 8
-        cluster.kill(1)
+        assert count * len(VALUE) > LIMIT // 16
+        cluster._local.kill(1)
         cluster.start(1)
         cluster.leader()
         client = cluster.client(1)

@@ -8,6 +8,7 @@ import resource
 import sys
 import threading
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path, PurePosixPath
 
 # For each kind of file system, the files in which a control group states a limit.  Beyond
@@ -65,7 +66,14 @@ def peak_bytes() -> int:
 
 def cgroup_limits(process: Path = Path("/proc/self")) -> Iterator[int]:
     """Yield the memory limits of the control groups, of version 1 or 2, that hold a process."""
-    groups = {}
+    for path in _limit_files(process):
+        if (limit := _text(path).strip()).isdigit():
+            yield int(limit)
+
+
+@cache  # limits are read every second, and a host may have thousands of mounts
+def _limit_files(process: Path) -> list[Path]:
+    groups, paths = {}, []
     for line in _text(process / "cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
         if not controllers or "memory" in controllers.split(","):
@@ -80,9 +88,8 @@ def cgroup_limits(process: Path = Path("/proc/self")) -> Iterator[int]:
         group = groups[kind]
         below = group.relative_to(root) if group.is_relative_to(root) else PurePosixPath()
         for folder in (below, *below.parents):
-            for name in _LIMIT_FILES[kind]:
-                if (limit := _text(Path(point, folder, name)).strip()).isdigit():
-                    yield int(limit)
+            paths += [Path(point, folder, name) for name in _LIMIT_FILES[kind]]
+    return [path for path in paths if os.path.exists(path)]
 
 
 def _text(path: Path) -> str:

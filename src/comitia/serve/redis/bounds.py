@@ -57,7 +57,7 @@ class Bounds:
         ] = {}  # by group of shards: bytes and keys at the last check
         self._next = 0
         self._removing = False
-        self._spare = PLENTY  # the bytes that the data may still take, at the last check
+        self._spare = 0  # the bytes that the data may still take, at the last check
         self._looking = Regularly(self._pause_s, self.look)
         self.short = False
         """Whether commands are refused because memory runs out, although there is no limit."""
