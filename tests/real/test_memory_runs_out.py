@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import resource
+import signal
 import sys
 from pathlib import Path
 
@@ -39,7 +40,7 @@ def test_a_member_without_maxmemory_refuses_writes_and_restarts_within_its_limit
         client = cluster.client(1)
         count = next(n for n in range(LIMIT // len(VALUE)) if not accepts(client, n))
         assert count * len(VALUE) > LIMIT // 16
-        cluster._local.kill(1)
+        cluster.signal(1, signal.SIGKILL)
         cluster.start(1)
         cluster.leader()
         client = cluster.client(1)
