@@ -55,6 +55,7 @@ def test_an_argument_or_a_set_is_computed_only_as_far_as_it_is_needed(spec, inva
         ("\\A i \\in 1..2 : In(q', {<<1>>})", 2),
         ("q' \\subseteq {1, 2}", 5),
         ("(q' = <<1>>) \\cdot (q' = q \\o q) /\\ Len(q') = 2", 2),
+        ("(LET later == q' IN later) = <<1>>", 2),
         ("Even(2) /\\ q' = <<1>>", 2),
     ],
 )
@@ -80,3 +81,21 @@ def test_a_limit_of_the_checker_has_the_status_of_a_search_that_did_not_end(writ
     assert "a limit of the checker: M.tla, line" in result.output
     assert says in result.output
     assert "✘" not in result.output
+
+
+def test_a_name_for_a_random_choice_has_one_value_and_its_set_is_not_written_out(spec):
+    body = """VARIABLES x, y, z
+Some == RandomSubset(3, [1..20 -> [a : 0..10^9, b : SUBSET (1..40)]])
+Set(value) == x' = value /\\ y' = value
+Init == x = 0 /\\ y = 0 /\\ z \\in Some
+Next == /\\ x = 0 /\\ UNCHANGED z
+        /\\ \\/ LET r == RandomElement(1..10^9) IN x' = r /\\ y' = r
+           \\/ x = 0 /\\ Set(RandomElement(1..10^9))
+Inv == x = y /\\ z \\in Some"""
+    head = "EXTENDS Integers, TLC, Randomization\n"
+    report = spec(body, "INVARIANT Inv CHECK_DEADLOCK FALSE", head=head).check()
+    assert (report.outcome, report.states) == ("holds", 9)
+
+
+def test_a_set_that_is_only_described_is_written_out_for_its_text(value):
+    assert value('ToString({n \\in 1..99 : n < 3}) \\o ToString("a")') == '{1, 2}"a"'

@@ -172,3 +172,8 @@ def test_a_configuration_replaces_an_action_by_FALSE_and_an_operator_of_one_inst
 def test_formulas_that_no_checker_evaluates_may_stand_in_a_module(value):
     before = "A == \\EE y : [](y = 1)\nB == A -+-> A\nAXIOM \\A n : n = n"
     assert value("<(1, 2) /\\ \\cup({1}, {2}) = {1, 2}", before) is True
+
+
+def test_a_replacement_may_use_the_definition_that_it_replaces(spec):
+    body = "Op(n) == n + 1\nTwice(n) == 2 * Op(n)\nV == Op(3)"
+    assert spec(body, "CONSTANT Op <- Twice").value("V") == 8

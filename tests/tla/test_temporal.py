@@ -212,3 +212,12 @@ def test_random_runs_judge_temporal_properties_and_repeat_with_their_seed(spec):
     runs = [dice.simulate(Limits(states=9000), seed=seed).story for seed in (1, 2, 1)]
     assert runs[0] == runs[2] != runs[1]
     assert [run[-1][1] for run in runs] == [{"x": 7}] * 3
+
+
+def test_the_steps_of_a_loop_are_those_that_a_constraint_on_the_level_has_allowed(spec):
+    body = """VARIABLE x
+Next == x' = 1 - x \\/ x' = x + 2
+Spec == x = 0 /\\ [][Next]_x /\\ WF_x(Next)
+Short == x >= 0 /\\ TLCGet("level") < 4
+P == <>[](x > 1)"""
+    assert spec(body, "SPECIFICATION Spec CONSTRAINT Short PROPERTY P").check().property == "P"

@@ -23,6 +23,7 @@ from comitia.tla.expressions import (
     ACTION,
     LOCAL,
     NOW,
+    RANDOM,
     STATE,
     UNBOUND,
     Around,
@@ -58,6 +59,7 @@ class Slot(NamedTuple):
 Values = tuple[Slot, ...]
 DEEP = 12
 """The most loops within each other; Python allows 20, and other parts of the code add some."""
+VARYING = STATE | LOCAL | RANDOM
 FREE = Slot(Known.NO, "UNBOUND")
 Then = Callable[[Values], list[ast.stmt]]
 """Writes the code that follows, given which variables have values."""
@@ -241,31 +243,26 @@ class Actions:
         behind = len(self.variables) if isinstance(variable, Barred) else 0
         return variable.index + behind
 
-    def _variable(self, node: s.Node, scope: Scope, search: Search) -> Variable | Barred | None:
-        """Return the variable whose next value `node` stands for, if it is one."""
-        if search.primes:
-            if not isinstance(node, s.Apply) or node.name != "'":
-                return self._primed_name(node, scope, search)
-            node = node.arguments[0]
-        return self._plain_name(node, scope, search)
-
-    def _primed_name(self, node: s.Node, scope: Scope, search: Search) -> Variable | Barred | None:
-        """An argument put in by name may be a primed variable."""
-        if isinstance(node, s.Apply) and not node.arguments and not node.path:
-            found = scope.get(node.name)
-            if isinstance(found, ByName):
-                return self._variable(found.node, found.scope, search)
-        return None
-
-    def _plain_name(self, node: s.Node, scope: Scope, search: Search) -> Variable | Barred | None:
-        if isinstance(node, s.Apply) and not node.arguments and not node.path:
-            found = scope.get(node.name)
-            if isinstance(found, Variable) or (isinstance(found, Barred) and found in search.bars):
-                return found
-            if isinstance(found, ByName):
-                return self._plain_name(found.node, found.scope, search)
-            if isinstance(found, Operator) and isinstance(found.definition.body, s.Apply):
-                return self._plain_name(found.definition.body, found.scope, search)
+    def _variable(
+        self, node: s.Node, scope: Scope, search: Search, primed: bool
+    ) -> Variable | Barred | None:
+        """Return the variable for which `node` stands, with a prime or without, through names."""
+        if isinstance(node, s.Let):
+            return self._variable(node.body, self.compiler.within(node, scope), search, primed)
+        if not isinstance(node, s.Apply):
+            return None
+        if node.name == "'" and primed:
+            return self._variable(node.arguments[0], scope, search, False)
+        if node.arguments:
+            return None
+        found, _ = self.compiler.meaning(node, scope)
+        if isinstance(found, Variable) or (isinstance(found, Barred) and found in search.bars):
+            return None if primed else found
+        if isinstance(found, ByName):
+            return self._variable(found.node, found.scope, search, primed)
+        if isinstance(found, Operator) and not self.compiler.is_recursive(found):
+            body, inner = self.compiler.inlined(found, [], Around(scope, NOW, None))
+            return self._variable(body, inner.scope, search, primed)
         return None
 
     # Branches.
@@ -539,7 +536,7 @@ class Actions:
     def _applied(self, node: s.Apply, here: Here) -> list[ast.stmt]:
         compiler, scope, primes = self.compiler, here.around.scope, here.search.primes
         if node.name in ("=", "\\in", "\\subseteq") and not node.path:
-            variable = self._variable(node.arguments[0], scope, here.search)
+            variable = self._variable(node.arguments[0], scope, here.search, primes)
             if variable is not None:
                 return self._binding(node, variable, here)
         elif node.name == "UNCHANGED" and primes:
@@ -585,7 +582,7 @@ class Actions:
                 depends = compiler.traits(argument, outside)
                 simple = isinstance(inner.scope.names[parameter.name], Local | Variable)
                 open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
-                if parameter.arity or simple or depends & open_ or not depends & (STATE | LOCAL):
+                if parameter.arity or simple or depends & open_ or not depends & VARYING:
                     continue
                 own = compiler.fresh()
                 steps.append(_assign(own, compiler.lazy(argument, now)))
@@ -612,7 +609,7 @@ class Actions:
                 break
         if isinstance(node, s.TupleOf):
             return self._all([s.Apply(i.place, "UNCHANGED", [i]) for i in node.items], here)
-        variable = self._plain_name(node, here.around.scope, here.search)
+        variable = self._variable(node, here.around.scope, here.search, False)
         if variable is None:
             still = self.compiler.unchanged(node, self._around(here))
             return [ast.If(still, here.follows(), [])]

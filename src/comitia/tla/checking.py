@@ -387,6 +387,10 @@ class SpecSearch(Judging, ParallelBreadthFirst):
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
         self._view = space.view
+        self._steps: dict[Packed, list[Packed]] | None = None
+        """The successors of each state, if it may have others when it is expanded again."""
+        if space.claims.of_runs and space.questions.impure:
+            self._steps = {}
         self._seen: dict[Any, Packed] = {}
         """By what VIEW shows of them: the states that stand for all that look alike."""
 
@@ -401,6 +405,11 @@ class SpecSearch(Judging, ParallelBreadthFirst):
             if "exit" in self.running.registers:
                 self.cut = 'the specification said TLCSet("exit", TRUE)'
                 return
+
+    def enter(self, successors: list[Packed], parent: Packed | None) -> list[Packed]:
+        if self._steps is not None and parent is not None:
+            self._steps[parent] = successors
+        return super().enter(successors, parent)
 
     def made(self, successors: list[Packed]) -> int:
         return len(successors) + self.space.excluded
@@ -418,9 +427,9 @@ class SpecSearch(Judging, ParallelBreadthFirst):
     def _runs(self) -> Report:
         """Return the verdict on whole runs, after all states and steps have passed."""
         space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
-        graph = stuttering((key, map(self._stands_for, space.expand(key))) for key in self.parents)
-        self.running.level = 1
-        first = list(map(self._stands_for, space.initial()))
+        after = space.expand if self._steps is None else self._steps.__getitem__
+        graph = stuttering((key, map(self._stands_for, after(key))) for key in self.parents)
+        first = [state for state, parent in self.parents.items() if parent is None]
         if (broken := self.refuted(graph, first)) is not None:
             return broken
         fairness = space.claims.fairness

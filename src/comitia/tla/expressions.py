@@ -30,13 +30,15 @@ from comitia.tla.scopes import (
     Value,
     Variable,
 )
-from comitia.tla.standard import PRELUDE, READS, Builtin
+from comitia.tla.standard import PRELUDE, Builtin, Effect
 from comitia.tla.strictness import Strictness
 
 FILE = "<TLA+>"
-STATE, ACTION, TEMPORAL, LOCAL, IMPURE, FILES = 1, 2, 4, 8, 16, 32
+STATE, ACTION, TEMPORAL, LOCAL, FILES, RANDOM, REGISTERS = 1, 2, 4, 8, 16, 32, 64
 """The things on which an expression may depend; 0 for constants."""
-FIRST = 6
+IMPURE = RANDOM | REGISTERS
+EFFECTS = {None: 0, Effect.READS: FILES, Effect.RANDOM: RANDOM, Effect.OTHER: REGISTERS}
+FIRST = 7
 """The bit of the first variable; the others follow, so that it is known which are used."""
 NEVER = 1 << 30
 FEW = 64
@@ -244,6 +246,8 @@ class Compiler:
         self._functions: dict[tuple[Operator, tuple[Passing, ...]], str] = {}
         self._strictness = Strictness(lambda node, scope: self.meaning(node, scope)[0])
         self._recursive: dict[s.Definition, bool] = {}
+        self._drawn_once: set[Operator] = set()
+        """Constants of a module that are chosen at random: all uses get the same value."""
         self._held: set[str] = set()
         """The variables of the generated code whose values need not be plain."""
         self._traits: dict[Operator, int] = {}
@@ -441,7 +445,7 @@ class Compiler:
             case ByName():
                 return self.traits(meaning.node, meaning.scope)
             case Builtin():
-                return IMPURE if not meaning.pure else FILES if meaning.code == READS else 0
+                return EFFECTS[meaning.effect]
             case Operator():
                 found = self._traits.get(meaning)
                 return self._of_operator(meaning) if found is None else found
@@ -465,6 +469,9 @@ class Compiler:
                     found |= self.traits(over.over, meaning.scope)
         finally:
             del self._open[meaning]
+        if found == RANDOM and meaning.definition.outermost and not bound:
+            self._drawn_once.add(meaning)
+            found = 0
         if self._deepest >= depth:
             self._traits[meaning] = found
             self._deepest = outside
@@ -901,7 +908,8 @@ class Compiler:
             made = self.code([*states, *(local.python for local in names.values())], body)
             if self.is_truth(body):
                 self._truths.add(key)
-            self.globals[key] = self.globals[made]
+            code = self.globals[made]
+            self.globals[key] = Lazy(code) if meaning in self._drawn_once else code
         return self._functions[meaning, passing]
 
     def defined(self, definition: s.Definition, around: Around) -> ast.expr:
@@ -1105,7 +1113,7 @@ class Compiler:
         traits = self.traits_of(operator)
         if (
             traits & ACTION
-            or not traits & (LOCAL | STATE)
+            or not traits & (LOCAL | STATE | RANDOM)
             or isinstance(definition.body, s.Instance)
             or self._primed_parameters(operator)
             or (traits & STATE and definition.name in self._primed(rest, inner, False))

@@ -13,6 +13,7 @@ from typing import Any
 
 from comitia.text import TextError, text_in
 from comitia.tla.standard import (
+    IMPURE,
     READS,
     as_dict,
     as_json,
@@ -164,17 +165,17 @@ JSON = table(
         lambda path, value: write_text(path, as_text(function(as_dict(value)))),
         2,
         "",
-        False,
+        IMPURE,
     ),
-    ("JsonDeserialize", lambda path: from_json(read_text(path)), 1, READS),
+    ("JsonDeserialize", lambda path: from_json(read_text(path)), 1, "", READS),
     (
         "ndJsonSerialize",
         lambda path, items: write_text(path, "".join(f"{as_text(i)}\n" for i in sequence(items))),
         2,
         "",
-        False,
+        IMPURE,
     ),
-    ("ndJsonDeserialize", lambda path: tuple(map(from_json, lines_of(path))), 1, READS),
+    ("ndJsonDeserialize", lambda path: tuple(map(from_json, lines_of(path))), 1, "", READS),
 )
 CSV = table(
     (
@@ -182,21 +183,21 @@ CSV = table(
         lambda form, values, path: write_text(path, formatted(form, values) + "\n", add=True),
         3,
         "",
-        False,
+        IMPURE,
     ),
-    ("CSVWriteRecord", write_record, 4, "", False),
-    ("CSVRead", read_records, 3, "", False),
-    ("CSVRecords", lambda path: len(lines_of(path)) if Path(path).exists() else 0, 1, "", False),
+    ("CSVWriteRecord", write_record, 4, "", IMPURE),
+    ("CSVRead", read_records, 3, "", IMPURE),
+    ("CSVRecords", lambda path: len(lines_of(path)) if Path(path).exists() else 0, 1, "", IMPURE),
 )
 IO_UTILS = table(
     ("IOEnv", lambda: Function(os.environ), 0),
     ("atoi", number_in, 1),
     ("zeroPadN", lambda n, width: str(number(n)).zfill(number(width)), 2),
-    ("Serialize", write_value, 3, "", False),
-    ("Deserialize", read_value, 2, READS),
+    ("Serialize", write_value, 3, "", IMPURE),
+    ("Deserialize", read_value, 2, "", READS),
     ("IOSerialize", unsupported("IOSerialize, which writes objects of Java"), 3),
     ("IODeserialize", unsupported("IODeserialize, which reads objects of Java"), 2),
-    *((f"IO{name}", no_program, arity, "", False) for name, arity in [
+    *((f"IO{name}", no_program, arity, "", IMPURE) for name, arity in [
         ("Exec", 1), ("EnvExec", 2), ("ExecTemplate", 2), ("EnvExecTemplate", 3),
     ]),
 )  # fmt: skip
@@ -221,6 +222,6 @@ SVG = table(
         ),
         3,
         "",
-        False,
+        IMPURE,
     ),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from comitia.tla import syntax as s
@@ -190,7 +191,7 @@ class Parser:
         elif token.kind == STOP:
             self.fail("expected ==== at the end of the module")
         else:
-            module.units.append(self.definition())
+            module.units.append(replace(self.definition(), outermost=True))
 
     def declarations(self) -> list[s.Declaration]:
         kind = self.take().text.removesuffix("S")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import copy
 from dataclasses import dataclass, field
 from difflib import get_close_matches
 from functools import cached_property
@@ -142,11 +143,16 @@ class Spec:
         if "!" in name:
             self.compiler.meaning(self._name(name), self.scope)
             key = name
-        self.compiler.replaced[key] = (
-            Value(config.values[name])
-            if name not in config.replaced
-            else ByName(self._name(config.replaced[name]), self.scope)
-        )
+        if name not in config.replaced:
+            self.compiler.replaced[key] = Value(config.values[name])
+            return
+        other = self._name(config.replaced[name])
+        scope, found = self.scope, self.scope.get(other.name)
+        if isinstance(former, Operator) and isinstance(found, Operator) and not other.path:
+            # Within the replacement, the name keeps its former meaning.
+            kept = found.scope.within({name: Operator(copy(former.definition), former.scope)})
+            scope = scope.within({other.name: Operator(found.definition, kept)})
+        self.compiler.replaced[key] = ByName(other, scope)
 
     def _name(self, name: str) -> s.Apply:
         """Return `Op` or `I!Op` as an expression.  Raises SpecError."""

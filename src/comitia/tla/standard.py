@@ -7,11 +7,13 @@ import random
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
 from comitia.tla.comparison import same, subset
+from comitia.tla.sets import is_large
 from comitia.tla.values import (
     INT,
     MISUSE,
@@ -19,11 +21,15 @@ from comitia.tla.values import (
     TRUE,
     EvalError,
     Function,
+    Functions,
     Infinite,
     LimitError,
     ModelValue,
+    Records,
     Sequences,
+    Subsets,
     Truth,
+    Tuples,
     as_set,
     beyond,
     domain,
@@ -38,8 +44,17 @@ from comitia.tla.values import (
     true,
 )
 
-READS = "reads"
-"""The `code` of an operator that reads a file, which the specification may write first."""
+
+class Effect(Enum):
+    """Why an operator may have other values at other times."""
+
+    READS = auto()
+    """It reads a file, which the specification may write first."""
+    RANDOM = auto()
+    OTHER = auto()
+
+
+READS, RANDOM, IMPURE = Effect
 
 
 @dataclass(eq=False, slots=True)
@@ -49,8 +64,7 @@ class Builtin:
     call: Callable[..., Any]
     arity: int
     code: str = ""
-    pure: bool = True
-    """Does it say the same whenever it is asked?"""
+    effect: Effect | None = None
     lazy: bool = False
     """Does it get its arguments as functions that compute them?"""
 
@@ -165,7 +179,7 @@ def fails(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
 
 
 def printed(text: Any, value: Any = True) -> Any:
-    print(text if type(text) is str else show(text))
+    print(text_of(text))
     return value
 
 
@@ -218,11 +232,40 @@ Running.now = Running()
 
 
 def some(values: Any) -> Any:
-    return Running.now.dice.choice(ordered(values))
+    """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
+    dice = Running.now.dice
+    match values if is_large(values) else None:
+        case range():
+            return dice.randrange(values.start, values.stop)
+        case Functions():
+            return function({key: some(values.range) for key in ordered(values.domain)})
+        case Records():
+            return Function({name: some(kind) for name, kind in values.fields.items()})
+        case Tuples():
+            return tuple(map(some, values.factors))
+        case Subsets():
+            return frozenset(item for item in ordered(values.of) if dice.getrandbits(1))
+    return dice.choice(ordered(values) or no_value("RandomElement of an empty set"))
+
+
+def some_subset(count: Any, values: Any) -> frozenset[Any]:
+    """`RandomSubset(count, values)`"""
+    is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
+    if not (is_product and is_large(values)) or 2 * number(count) > size(values):
+        return frozenset(Running.now.dice.sample(ordered(values), min(count, size(values))))
+    found = set()
+    while len(found) < count:
+        found.add(some(values))
+    return frozenset(found)
 
 
 def text_of(value: Any) -> str:
-    return value if type(value) is str else show(value)
+    return value if type(value) is str else written(value)
+
+
+def written(value: Any) -> str:
+    """`ToString(value)`"""
+    return show(value if type(value) is range else plain(value))
 
 
 CONFIGURATION = Function(mode="bfs", worker=1, deadlock=TRUE)
@@ -272,6 +315,11 @@ def counterexample() -> Function:
 def stored(name: Any, value: Any) -> bool:
     Running.now.registers[plain(name)] = plain(value)
     return True
+
+
+def is_bag(value: Any) -> bool:
+    is_function = isinstance(plain(value), tuple | Function)
+    return is_function and all(type(n) is int and n > 0 for n in as_dict(value).values())
 
 
 def bag_sum(one: Any, other: Any, sign: int = 1) -> Any:
@@ -373,23 +421,23 @@ FINITE_SETS = table(
     ("Cardinality", size, 1),
 )
 TLC = table(
-    ("Print", printed, 2, "", False),
-    ("PrintT", printed, 1, "", False),
-    ("Assert", asserted, 2, "", True, True),
-    ("JavaTime", lambda: int(time.time()), 0, "", False),
-    ("TLCGet", got, 1, "", False),
-    ("TLCSet", stored, 2, "", False),
+    ("Print", printed, 2, "", IMPURE),
+    ("PrintT", printed, 1, "", IMPURE),
+    ("Assert", asserted, 2, "", None, True),
+    ("JavaTime", lambda: int(time.time()), 0, "", IMPURE),
+    ("TLCGet", got, 1, "", IMPURE),
+    ("TLCSet", stored, 2, "", IMPURE),
     (":>", lambda key, value: function({plain(key): plain(value)}), 2),
     ("@@", merged, 2),
     ("Permutations", orders, 1),
     ("SortSeq", sorted_by, 2),
-    ("RandomElement", some, 1, "", False),
+    ("RandomElement", some, 1, "", RANDOM),
     ("Any", constant(ANY), 0),
-    ("ToString", text_of, 1),
+    ("ToString", written, 1),
     ("TLCEval", plain, 1),
 )
 BAGS = table(
-    ("IsABag", lambda bag: all(type(n) is int and n > 0 for n in as_dict(bag).values()), 1),
+    ("IsABag", is_bag, 1),
     ("BagToSet", domain, 1),
     ("SetToBag", lambda values: function(dict.fromkeys(elements(values), 1)), 1),
     ("BagIn", lambda item, bag: plain(item) in as_dict(bag), 2),
@@ -424,26 +472,20 @@ STANDARD: dict[str, dict[str, Builtin]] = {
     "Bags": NATURALS | BAGS,
     "TLCExt": table(
         ("AssertEq", asserted_equal, 2),
-        ("AssertError", fails, 2, "", True, True),
-        ("PickSuccessor", lambda _: True, 1, "", True, True),
+        ("AssertError", fails, 2, "", None, True),
+        ("PickSuccessor", lambda _: True, 1, "", None, True),
         *((name, unsupported(name), 1) for name in ("TLCDefer", "TLCFP", "TLCEvalDefinition")),
         ("TLCModelValue", lambda text: ModelValue(text), 1),
-        ("TLCGetOrDefault", got_or, 2, "", False),
-        ("TLCGetAndSet", got_and_set, 4, "", False),
+        ("TLCGetOrDefault", got_or, 2, "", IMPURE),
+        ("TLCGetAndSet", got_and_set, 4, "", IMPURE),
         ("TLCNoOp", plain, 1),
         ("TLCCache", lambda value, _: plain(value), 2),
-        ("CounterExample", counterexample, 0, "", False),
+        ("CounterExample", counterexample, 0, "", IMPURE),
         ("ToTrace", lambda found: function(dict(found["state"])), 1),
-        ("Trace", unsupported("Trace"), 0, "", False),
+        ("Trace", unsupported("Trace"), 0, "", IMPURE),
     ),
     "Randomization": table(
-        (
-            "RandomSubset",
-            lambda n, values: frozenset(Running.now.dice.sample(ordered(values), n)),
-            2,
-            "",
-            False,
-        ),
+        ("RandomSubset", some_subset, 2, "", RANDOM),
         (
             "RandomSetOfSubsets",
             lambda n, average, values: frozenset(
@@ -454,7 +496,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
             ),
             3,
             "",
-            False,
+            RANDOM,
         ),
         (
             "TestRandomSetOfSubsets",

@@ -229,6 +229,8 @@ class Definition:
     """The bounds of a function's definition, whose body may use its own name."""
     labels: dict[str, Definition] = field(default_factory=dict)
     """The parts of the body that have a label."""
+    outermost: bool = False
+    """Does it stand in a module, and in no LET?"""
     theorem: bool = False
     recursive: bool = False
     """Is it declared as RECURSIVE?"""
