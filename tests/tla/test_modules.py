@@ -177,3 +177,9 @@ def test_formulas_that_no_checker_evaluates_may_stand_in_a_module(value):
 def test_a_replacement_may_use_the_definition_that_it_replaces(spec):
     body = "Op(n) == n + 1\nTwice(n) == 2 * Op(n)\nV == Op(3)"
     assert spec(body, "CONSTANT Op <- Twice").value("V") == 8
+
+
+def test_a_configuration_gives_an_infix_operator_its_meaning(spec):
+    body = "CONSTANT _ \\prec _\nLess(a, b) == a < b\nOf(F(_)) == F({{1}})\n"
+    body += "V == <<1 \\prec 2, Of(UNION)>>"
+    assert spec(body, "CONSTANT \\prec <- Less").value("V") == (True, {1})

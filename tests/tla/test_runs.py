@@ -433,3 +433,12 @@ def test_a_note_names_the_variables_that_the_subscript_lacks(spec):
         COUNTER + "Part == Init /\\ [][Next]_x", "SPECIFICATION Part PROPERTY Same"
     ).check()
     assert "lacks y" in report.cautions[0]
+
+
+def test_the_state_within_a_composed_step_counts_as_generated(spec):
+    body = """VARIABLE x
+Up == x' = (x + 1) % 4
+Spec == x = 0 /\\ [][Up \\cdot Up]_x
+Twice == [][Up \\cdot Up]_x"""
+    report = spec(body, "SPECIFICATION Spec PROPERTY Twice").check()
+    assert (report.outcome, report.states, report.generated) == ("holds", 2, 5)

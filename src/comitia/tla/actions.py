@@ -152,7 +152,9 @@ class Actions:
             "ways_of_each": ways_of_each,
         }
         self.coverage = Coverage()
-        compiler.globals |= {"VARIABLES": variables}
+        self.composes, self.passed = False, 0
+        """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
+        compiler.globals |= {"VARIABLES": variables, "passing": self._passing}
         compiler.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
         compiler.enabled, compiler.successors = self.enabled, self.successors
 
@@ -570,7 +572,13 @@ class Actions:
         middle, (first, second) = self.compiler.fresh(), node.arguments
         rest = replace(here, around=Around(here.around.scope, Reader(name(middle)), None))
         over = self.successors(first, here.around)
+        if here.search.covers:
+            self.composes, over = True, call("passing", over)
         return self._loop(target(middle), over, self.branch(second, rest), here)
+
+    def _passing(self, states: list[Any]) -> list[Any]:
+        self.passed += len(states)
+        return states
 
     def _inlined(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
         """An operator's body, with arguments that are values computed once."""

@@ -99,7 +99,7 @@ class SpecSpace(SystemSpace):
 
     def __init__(self, spec: Spec, reduced: bool = True) -> None:
         """`reduced`: do SYMMETRY and VIEW let one state stand for others?"""
-        self.spec, config = spec, spec.config
+        self.spec, self.actions, config = spec, spec.actions, spec.config
         if not spec.behaviour.steps:
             raise SpecError(
                 f"{config.specification} has no part [][Next]_vars, so no step would be checked"
@@ -171,7 +171,7 @@ class SpecSpace(SystemSpace):
         return kept
 
     def initial(self) -> list[Packed]:
-        self.excluded = 0
+        self.excluded = self.actions.passed = 0
         first = [self.pack(state) for state in self._first]
         for claim in self.claims.claims:
             for test, state in product(claim.initial, first):
@@ -194,6 +194,7 @@ class SpecSpace(SystemSpace):
     def expand(self, state: Packed) -> list[Packed]:
         if self._tag:
             state &= (1 << self._tag) - 1
+        self.actions.passed = 0
         try:
             found = self._after(state)
         except FAILS as error:
@@ -355,7 +356,7 @@ class Judging(Search):
             report.cut, report.reason = f"{LIMIT}: {violation.reason}", violation.reason
         else:
             report = super().report(outcome, violation)
-        report.never_taken = self.space.spec.actions.coverage.never_taken()
+        report.never_taken = self.space.actions.coverage.never_taken()
         return report
 
     def judge_end(self, report: Report) -> None:
@@ -412,7 +413,7 @@ class SpecSearch(Judging, ParallelBreadthFirst):
         return super().enter(successors, parent)
 
     def made(self, successors: list[Packed]) -> int:
-        return len(successors) + self.space.excluded
+        return len(successors) + self.space.excluded + self.space.actions.passed
 
     def surpassed(self, state: Packed) -> bool:
         """Has the search met a state that looks the same?"""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from comitia.tla.errors import Place, SpecError
+from comitia.tla.tokens import SAME
 from comitia.tla.values import FALSE, TRUE, Function, ModelValue, show
 
 LISTS = {
@@ -29,7 +30,10 @@ SINGLE = {
 }  # fmt: skip
 CONSTANTS = ("CONSTANT", "CONSTANTS")
 WORD = re.compile(
-    r"""\s+|\\\*[^\n]*|(?P<comment>\(\*)|(?P<word>"(?:\\.|[^"\\])*"|<-|-?[0-9]+(?![A-Za-z0-9_])|[A-Za-z0-9_!]+|[={},\[\]])"""
+    r"""\s+|\\\*[^\n]*|(?P<comment>\(\*)
+    |(?P<word>"(?:\\.|[^"\\])*"|<-|-?[0-9]+(?![A-Za-z0-9_])|[A-Za-z0-9_!]+|[={},\[\]])
+    |(?P<operator>[^\s"]+?)(?=\s*<-)""",
+    re.X,
 )
 
 
@@ -104,6 +108,8 @@ class _Reader:
                     depth, at = depth + (1 if mark.group() == "(*" else -1), mark.end()
             elif found["word"]:
                 self.words.append((found["word"], place))
+            elif found["operator"]:
+                self.words.append((SAME.get(found["operator"], found["operator"]), place))
         self.at = 0
         self.seen: set[str] = set()
 

@@ -122,6 +122,7 @@ class Questions:
         parts = []
         for touches, code in self.spec.parts:
             memory = self._memory(touches)
+            memory.remembers &= not self.spec.actions.composes  # its code must run to count
             mine = [(at, *columns[at]) for at in range(len(columns)) if touches >> FIRST + at & 1]
             code = self._with_dice(code) if touches & IMPURE else code
             parts.append((memory.mask, memory.known, memory, code, mine))

@@ -384,7 +384,7 @@ class Parser:
 
     def is_nonfix(self, token: Token) -> bool:
         """Does an operator stand before its arguments that usually does not, as in `<(a, b)`?"""
-        usual = token.text in INFIX or token.text in POSTFIX
+        usual = token.text in INFIX or token.text in (*POSTFIX, "-.")
         return usual and token.text not in PREFIX and self.peek(1).text == "("
 
     def junction(self) -> s.Node:
@@ -463,7 +463,14 @@ class Parser:
         """An expression, or an operator by itself."""
         token, after = self.peek(), self.peek(1)
         alone = after.kind == STOP or after.text in (",", ")") or after.kind in ("name", "keyword")
-        if token.kind == "symbol" and (token.text in INFIX or token.text == "-.") and alone:
+        is_infix = token.kind == "symbol" and token.text in INFIX and alone
+        is_other = token.kind in ("symbol", "keyword") and token.text in (
+            *PREFIX,
+            *POSTFIX,
+            "-.",
+            "'",
+        )
+        if is_infix or (is_other and after.kind == "symbol" and after.text in (",", ")")):
             self.take()
             return s.Apply(token.place, token.text)
         return self.expression()
