@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
 from itertools import product
 from typing import Any
 
@@ -142,6 +143,9 @@ class SpecSpace(SystemSpace):
         if self.view is not None and questions.is_impure(spec.named(config.view)):
             self._tag = BITS * len(spec.variables) + 1
             self.width += 4
+        if reduced and self.claims.of_runs and questions.impure:
+            # Whole runs are judged after the search, when a state might have other successors.
+            self.expand = cache(self.expand)  # type: ignore[method-assign]
 
     def _labelled(self, state: State) -> list[tuple[str, State]]:
         """The steps by the names of their actions, for a story."""
@@ -388,10 +392,6 @@ class SpecSearch(Judging, ParallelBreadthFirst):
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
         self._view = space.view
-        self._steps: dict[Packed, list[Packed]] | None = None
-        """The successors of each state, if it may have others when it is expanded again."""
-        if space.claims.of_runs and space.questions.impure:
-            self._steps = {}
         self._seen: dict[Any, Packed] = {}
         """By what VIEW shows of them: the states that stand for all that look alike."""
 
@@ -406,11 +406,6 @@ class SpecSearch(Judging, ParallelBreadthFirst):
             if "exit" in self.running.registers:
                 self.cut = 'the specification said TLCSet("exit", TRUE)'
                 return
-
-    def enter(self, successors: list[Packed], parent: Packed | None) -> list[Packed]:
-        if self._steps is not None and parent is not None:
-            self._steps[parent] = successors
-        return super().enter(successors, parent)
 
     def made(self, successors: list[Packed]) -> int:
         return len(successors) + self.space.excluded + self.space.actions.passed
@@ -428,8 +423,7 @@ class SpecSearch(Judging, ParallelBreadthFirst):
     def _runs(self) -> Report:
         """Return the verdict on whole runs, after all states and steps have passed."""
         space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
-        after = space.expand if self._steps is None else self._steps.__getitem__
-        graph = stuttering((key, map(self._stands_for, after(key))) for key in self.parents)
+        graph = stuttering((key, map(self._stands_for, space.expand(key))) for key in self.parents)
         first = [state for state, parent in self.parents.items() if parent is None]
         if (broken := self.refuted(graph, first)) is not None:
             return broken

@@ -8,14 +8,16 @@ and mostly by looking up the shapes of the two values.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import count
 from typing import Any, NoReturn
 
 from comitia.tla import values as v
 from comitia.tla.values import EvalError, Function, ModelValue, Truth, plain, show
 
 SCALARS = frozenset([int, str, Truth, ModelValue])
-SHORT = 4
+SHORT, FEW = 4, 256
 SHAPES = 1 << 14
 """The most values whose shapes are remembered."""
 
@@ -25,7 +27,8 @@ def same(one: Any, other: Any) -> bool:
     kind = type(one)
     if kind is type(other) and kind in SCALARS:
         return one == other  # type: ignore[no-any-return]
-    one, other = plain(one), plain(other)
+    if kind not in v.PLAIN or type(other) not in v.PLAIN:
+        one, other = plain(one), plain(other)
     if one == other:
         return True
     if not differ(one, other):
@@ -41,11 +44,14 @@ def becomes(one: Any, other: Any) -> bool:
 
 def member(item: Any, whole: Any) -> bool:
     """`item \\in whole`, for a plain item.  Raises EvalError where TLA+ does not say."""
-    if type(whole) is not frozenset:
-        whole = v.as_set(whole)
-    if item in whole:
+    if type(whole) is frozenset:
+        if item in whole:
+            return True
+        if not whole or type(item) is ModelValue or _shapes[item] in _shapes[whole].comparable:
+            return False
+    elif item in v.as_set(whole):
         return True
-    if whole and type(item) is not ModelValue and not is_outside(item, whole):
+    if not is_outside(item, whole):
         _undefined(f"{show(item)} cannot be compared with the elements of {show(whole)}")
     return False
 
@@ -99,10 +105,12 @@ def is_outside(item: Any, whole: Any) -> bool:
     if kind is ModelValue:
         return True
     if type(whole) is frozenset:
-        shape: Any = kind if kind in SCALARS else _shapes[item]
-        if not _clash_within(shape, _shapes[whole]):
-            return True
-        return all(differ(item, other) for other in whole)
+        shape, of_set = _shapes[item], _shapes[whole]
+        if any(_clash(shape, other) for other in of_set.parts):
+            return all(differ(item, other) for other in whole)
+        if len(of_set.comparable) < FEW:
+            of_set.comparable.add(shape)
+        return True
     match whole:
         case range():
             return kind is int or not whole
@@ -126,25 +134,37 @@ def _undefined(text: str) -> NoReturn:
     raise EvalError(f"{text}: TLA+ does not say whether values of different kinds are equal")
 
 
-class _Shapes(dict[Any, Any]):
-    """The shapes of values: the type of a scalar, and else the type with the shapes of the parts.
+@dataclass(frozen=True, eq=False, slots=True)
+class Shape:
+    """The type of a value, and the shapes of its parts.
 
     Those of a function or a short tuple stand with their keys; a long tuple counts as a `list`.
     """
 
-    def __missing__(self, value: Any) -> Any:
-        kind, of = type(value), self.__getitem__
-        found: Any = kind
-        if kind is frozenset:
-            found = frozenset, frozenset(map(of, value))
-        elif kind is Function or (kind is tuple and len(value) <= SHORT):
-            pairs = value.items() if kind is Function else enumerate(value)
-            found = kind, frozenset([(key, of(item)) for key, item in pairs])
-        elif kind is tuple:
-            found = list, frozenset(map(of, value))
+    kind: type
+    parts: frozenset[Any]
+    comparable: set[Shape] = field(default_factory=set)
+    """For a set: shapes that are known to clash with none of its elements."""
+
+
+_shape = lru_cache(maxsize=SHAPES)(Shape)
+"""Equal shapes are mostly one object, which Python compares quickly."""
+
+
+class _Shapes(dict[Any, Shape]):
+    """The shapes of the values that were met last."""
+
+    def __missing__(self, value: Any) -> Shape:
+        kind: Any = type(value)
+        of, parts = self.__getitem__, frozenset[Any]()
+        if kind is Function or (kind is tuple and len(value) <= SHORT):
+            keys, items = (value, value.values()) if kind is Function else (count(), value)
+            parts = frozenset(zip(keys, map(of, items), strict=False))
+        elif kind is frozenset or kind is tuple:
+            kind, parts = frozenset if kind is frozenset else list, frozenset(map(of, value))
         if len(self) >= SHAPES:
             self.clear()
-        self[value] = found
+        found = self[value] = _shape(kind, parts)
         return found
 
 
@@ -152,21 +172,12 @@ _shapes = _Shapes()
 
 
 @lru_cache(maxsize=SHAPES)
-def _clash(one: Any, other: Any) -> bool:
+def _clash(one: Shape, other: Shape) -> bool:
     """May two values of these shapes be such that TLA+ cannot compare them?"""
-    if one is ModelValue or other is ModelValue:
-        return False
-    if type(one) is not tuple or type(other) is not tuple:
-        return one is not other
-    (kind, mine), (another, its) = one, other
-    if kind is not another:
-        return frozenset in (kind, another)  # else they are functions on different domains
-    if kind is frozenset or kind is list:
-        return any(_clash(a, b) for a in mine for b in its)
-    mine, its = dict(mine), dict(its)
+    kinds = {one.kind, other.kind}
+    if len(kinds) > 1:  # functions on different domains differ
+        return ModelValue not in kinds and not kinds <= {tuple, list, Function}
+    if one.kind is frozenset or one.kind is list:
+        return any(_clash(a, b) for a in one.parts for b in other.parts)
+    mine, its = dict(one.parts), dict(other.parts)
     return mine.keys() == its.keys() and any(_clash(mine[key], its[key]) for key in mine)
-
-
-@lru_cache(maxsize=SHAPES)
-def _clash_within(item: Any, whole: Any) -> bool:
-    return any(_clash(item, other) for other in whole[1])

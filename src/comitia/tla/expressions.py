@@ -261,6 +261,8 @@ class Compiler:
         self._priming: dict[Operator, set[int]] = {}
         self._truths: set[str] = set()
         """Operators that are certain to say TRUE or FALSE."""
+        self._numbers: set[str] = set()
+        """Those that are certain to give a number."""
         self.replaced: dict[Any, Meaning] = {}
         """Definitions for which the configuration gives others, wherever they are used; those of an
         instance by their names, such as I!Op."""
@@ -290,7 +292,7 @@ class Compiler:
         known = self.known(over)
         if isinstance(known, frozenset | range) and v.size(known) < FEW:
             return self.constant(tuple(v.ordered(known)))
-        if isinstance(over, ast.Call) and getattr(over.func, "id", "") == "elements":
+        if isinstance(over, ast.Call) and _callee(over) == "elements":
             over = over.args[0]
         return call("ordered", over)
 
@@ -303,8 +305,9 @@ class Compiler:
         """Return what a loop runs through; Python would also run through a function."""
         if not isinstance(pattern, str):
             return call("tuples", over, const(len(pattern)))
-        known = self.known(over)
-        return over if v.is_set(known) and not sets.is_large(known) else call("elements", over)
+        known, over = self.known(over), _written(over)
+        is_small = v.is_set(known) and not sets.is_large(known)
+        return over if is_small or _callee(over) == "frozenset" else call("elements", over)
 
     def mark(self, node: ast.expr, place: Place) -> ast.expr:
         """Give `node` the line number that stands for `place`."""
@@ -612,7 +615,9 @@ class Compiler:
             body = self.mark(self._expression(node, around), node.place)
             if isinstance(body, ast.Lambda):
                 return body
-            return self.constant(self.globals[self.code((), body)]())
+            value = self.globals[self.code((), body)]()
+            is_few = type(value) is range and v.size(value) < FEW
+            return self.constant(frozenset(value) if is_few else value)
         except UNFOLDED:
             return None
 
@@ -638,7 +643,7 @@ class Compiler:
 
     def plain(self, node: s.Node, around: Around) -> ast.expr:
         """As `expression`, for a part of a value: a set that is only described is written out."""
-        found = self.expression(node, around)
+        found = _written(self.expression(node, around))
         if self.is_truth(found):
             if isinstance(found, ast.Constant):
                 return name("TRUE" if found.value else "FALSE")
@@ -648,20 +653,20 @@ class Compiler:
         if (known := self.known(found)) is not None:
             with suppress(*v.FAILS):  # an error only if the code gets here
                 return self.constant(v.plain(known))
-        if self._is_plain(node, found):
+        if self._is_plain(found):
             return found
         return self.mark(call("plain", found), node.place)
 
-    def _is_plain(self, node: s.Node, found: ast.expr) -> bool:
-        """Is it certain that the code for `node` gives a plain value?"""
+    def _is_plain(self, found: ast.expr) -> bool:
+        """Is it certain that this code gives a plain value?"""
         match found:
             case ast.Name(id=python) if python.startswith(("v_", "p_")):
                 return python not in self._held
             case ast.Constant() | ast.Subscript() | ast.BinOp() | ast.Call(func=ast.Name(id="at")):
                 return True
-        if isinstance(node, s.RecordOf):
-            return not node.of_sets
-        return isinstance(node, s.SetOf | s.TupleOf | s.Image) or type(self.known(found)) in v.PLAIN
+        if self.is_number(found) or _callee(found) in ("frozenset", "tuple", "Function"):
+            return True
+        return isinstance(found, ast.Tuple) or type(self.known(found)) in v.PLAIN
 
     def held(self, node: s.Node, around: Around) -> tuple[ast.expr, bool]:
         """Return the value that a name is to hold, and whether it is certain to be plain."""
@@ -671,7 +676,7 @@ class Compiler:
                 found = self.constant(sets.held(known))
         if self.is_truth(found):
             return ast.IfExp(found, name("TRUE"), name("FALSE")), True
-        if self._is_plain(node, found):
+        if self._is_plain(found):
             return found, True
         if self.known(found) is not None or isinstance(found, ast.Name):
             return found, False
@@ -788,21 +793,21 @@ class Compiler:
         found = [self.expression(argument, around) for argument in arguments]
         if meaning.lazy:
             found = [function([], each) for each in found]
-        if meaning.code and all(map(self.is_number, arguments, found)):
+        if meaning.code and all(map(self.is_number, found)):
             if meaning.code in ARITHMETIC:
                 return ast.BinOp(found[0], ARITHMETIC[meaning.code], found[1])
             if meaning.code in COMPARISONS:
                 return ast.Compare(found[0], [COMPARISONS[meaning.code]], [found[1]])
         called = self.constant(meaning.call)
-        if meaning.code in COMPARISONS and isinstance(called, ast.Name):
-            self._truths.add(called.id)
+        if meaning.code and isinstance(called, ast.Name):
+            (self._truths if meaning.code in COMPARISONS else self._numbers).add(called.id)
         return call(called, *found)
 
-    def is_number(self, node: s.Node, found: ast.expr) -> bool:
+    def is_number(self, found: ast.expr) -> bool:
         """Is it certain that this is a number?  Else the operator looks."""
         if isinstance(found, ast.Constant):
             return type(found.value) is int
-        return isinstance(found, ast.BinOp)
+        return isinstance(found, ast.BinOp) or _callee(found) in self._numbers
 
     def operator(
         self, meaning: Operator, arguments: list[s.Node], around: Around, node: s.Apply
@@ -1164,6 +1169,10 @@ class Compiler:
         one, other = (self.expression(argument, around) for argument in node.arguments)
         assigns = node.name == "=" and isinstance(one, ast.Subscript) and one.value is THEN.whole
         found = call("becomes" if assigns else "same", one, other)
+        if self.is_number(one) and self.is_number(other):
+            found = ast.Compare(one, [ast.Eq()], [other])
+        elif _callee(one) == "at" and isinstance(self.known(other), v.ModelValue):
+            found = ast.Compare(one, [ast.Is()], [other])
         return ast.UnaryOp(ast.Not(), found) if node.name == "#" else found
 
     def member(self, node: s.Apply, around: Around) -> ast.expr:
@@ -1221,6 +1230,19 @@ class Compiler:
 
 def _no_enabled(node: s.Node, around: Around) -> ast.expr:
     raise SpecError("ENABLED has no meaning here", node.place)
+
+
+def _callee(found: ast.expr) -> str:
+    """Return the name of the function that this code calls, if it is such a call."""
+    return found.func.id if isinstance(found, ast.Call) and isinstance(found.func, ast.Name) else ""
+
+
+def _written(found: ast.expr) -> ast.expr:
+    """Return the quickest code for a value that is written out at once."""
+    match found:
+        case ast.Call(func=ast.Name(id="Filtered"), args=[_, _, ast.Lambda(body=made)]):
+            return made
+    return found
 
 
 def _is_at_hand(found: ast.expr) -> bool:

@@ -14,6 +14,8 @@ SMALL = 1 << 12
 
 def is_large(value: Any) -> bool:
     """Is this a set that is only described, and may have many elements?  Raises EvalError."""
+    while type(value) is v.Filtered:
+        value = value.of
     return type(value) is not frozenset and v.most(v.as_set(value)) > SMALL
 
 
@@ -28,7 +30,9 @@ def held(value: Any) -> Any:
 def union(one: Any, other: Any) -> Any:
     if type(one) is frozenset and type(other) is frozenset:
         return one | other
-    return union_of([one, other])
+    if is_large(one) or is_large(other):
+        return union_of([one, other])
+    return v.plain(one) | v.plain(other)
 
 
 def union_of(sets: Iterable[Any]) -> Any:
@@ -52,6 +56,8 @@ def intersection(one: Any, other: Any) -> Any:
         if len(found) < len(one) and len(found) < len(other):
             must_be_comparable(one, other)
         return found
+    if not is_large(one) and not is_large(other):
+        return intersection(v.plain(one), v.plain(other))
     if v.most(v.as_set(other)) < v.most(v.as_set(one)):
         one, other = other, one
     return _part(one, other, True)
@@ -63,7 +69,9 @@ def difference(one: Any, other: Any) -> Any:
         if found and len(found) + len(other) > len(one):  # something was looked for in vain
             must_be_comparable(found, other)
         return found
-    return _part(one, v.as_set(other), False)
+    if is_large(one) or is_large(other):
+        return _part(one, v.as_set(other), False)
+    return difference(v.plain(one), v.plain(other))
 
 
 def _part(whole: Any, other: Any, inside: bool) -> Any:

@@ -88,15 +88,14 @@ def number(value: Any) -> int:
 
 
 def sequence(value: Any) -> tuple[Any, ...]:
-    value = plain(value)
-    if type(value) is not tuple:
+    if type(value) is not tuple and type(value := plain(value)) is not tuple:
         raise EvalError(f"{show(value)} is no sequence")
     return value
 
 
 def sliceable(value: Any) -> Any:
     """Return a sequence or a string: TLC can cut a string, but has no value for one character."""
-    return value if type(value) is str else sequence(value)
+    return value if type(value) in (tuple, str) else sequence(value)
 
 
 def power(base: Any, exponent: Any) -> int:
@@ -116,11 +115,11 @@ def remainder(one: Any, other: Any) -> int:
 
 
 def head(items: Any) -> Any:
-    return sequence(items)[0] if plain(items) != () else no_value("Head of an empty sequence")
+    return (sequence(items) or no_value("Head of an empty sequence"))[0]
 
 
 def tail(items: Any) -> Any:
-    return sliceable(items)[1:] if length(items) else no_value("Tail of an empty sequence")
+    return (sliceable(items) or no_value("Tail of an empty sequence"))[1:]
 
 
 def part(items: Any, first: Any, last: Any) -> Any:
@@ -253,7 +252,7 @@ def some_subset(count: Any, values: Any) -> frozenset[Any]:
     is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
     if not (is_product and is_large(values)) or 2 * number(count) > size(values):
         return frozenset(Running.now.dice.sample(ordered(values), min(count, size(values))))
-    found = set()
+    found: set[Any] = set()
     while len(found) < count:
         found.add(some(values))
     return frozenset(found)
@@ -404,7 +403,7 @@ INTEGERS = NATURALS | table(
 )
 SEQUENCES = table(
     ("Seq", Sequences, 1),
-    ("Len", length, 1),
+    ("Len", length, 1, "len"),
     ("\\o", joined, 2),
     ("Append", lambda items, item: (*sequence(items), plain(item)), 2),
     ("Head", head, 1),
@@ -418,7 +417,7 @@ SEQUENCES = table(
 )
 FINITE_SETS = table(
     ("IsFiniteSet", is_finite, 1),
-    ("Cardinality", size, 1),
+    ("Cardinality", size, 1, "len"),
 )
 TLC = table(
     ("Print", printed, 2, "", IMPURE),

@@ -14,6 +14,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, lru_cache
 from itertools import combinations, product, repeat
+from operator import contains
 from typing import Any, ClassVar, NoReturn
 
 MOST = 20_000_000
@@ -233,12 +234,12 @@ class Functions(Described):
         self.infinite = is_infinite(domain) or is_infinite(range_)
 
     def __contains__(self, value: Any) -> bool:
-        if not isinstance(value, tuple | Function | Computed):
+        if not isinstance(value, (tuple, Function, Computed)):
             return False
         if plain(domain(value)) != plain(self.domain):
             return False
         values = value if isinstance(value, tuple) else value.values()
-        return all(item in self.range for item in values)
+        return all(map(self.range.__contains__, values))
 
     def size(self) -> int:
         return int(size(self.range) ** size(self.domain))
@@ -272,7 +273,7 @@ class Records(Described):
         return (
             isinstance(value, Function)
             and value.keys() == self.fields.keys()
-            and all(value[name] in kind for name, kind in self.fields.items())
+            and all(map(contains, self.fields.values(), map(value.__getitem__, self.fields)))
         )
 
     def size(self) -> int:
@@ -306,7 +307,7 @@ class Tuples(Described):
         return (
             isinstance(value, tuple)
             and len(value) == len(self.factors)
-            and all(item in kind for item, kind in zip(value, self.factors, strict=True))
+            and all(map(contains, self.factors, value))
         )
 
     def size(self) -> int:
@@ -339,7 +340,7 @@ class Sequences(Described):
         return zip(value, repeat(self.of)) if type(value) is tuple else None
 
     def __contains__(self, value: Any) -> bool:
-        return isinstance(value, tuple) and all(item in self.of for item in value)
+        return isinstance(value, tuple) and all(map(self.of.__contains__, value))
 
     def __repr__(self) -> str:
         return f"Seq({show(self.of)})"
@@ -536,7 +537,7 @@ def included(value: Any, whole: Any) -> bool:
         return True
     if type(whole) is Union and type(value) is frozenset and value <= whole.found:
         return True
-    return all(item in whole for item in elements(value))
+    return all(map(whole.__contains__, elements(value)))
 
 
 def elements(value: Any) -> Iterable[Any]:
@@ -562,7 +563,7 @@ def ordered(value: Any) -> list[Any]:
     if len(items) < 2:
         return items
     kind = type(items[0])
-    if (kind is int or kind is str or kind is ModelValue) and all(type(i) is kind for i in items):
+    if (kind is int or kind is str or kind is ModelValue) and len({*map(type, items)}) == 1:
         items.sort()
     else:
         items.sort(key=rank)
@@ -625,14 +626,7 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
     """`[what EXCEPT !path = new(@)]`; what is outside the domain stays away, as in TLA+."""
     key = path[0]
     if type(what) is Computed:
-        former = what
-
-        def rule(argument: Any) -> Any:
-            if argument != key:
-                return former(argument)
-            return changed(former(key), path[1:], new) if len(path) > 1 else plain(new(former(key)))
-
-        return Computed(what.domain, rule)
+        return _changed_when_asked(what, path, new)
     if type(what) is tuple:
         if type(key) is not int or not 0 < key <= len(what):
             return what
@@ -645,6 +639,15 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
         return what
     old = what[key]
     return what.with_item(key, changed(old, path[1:], new) if len(path) > 1 else plain(new(old)))
+
+
+def _changed_when_asked(what: Computed, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
+    def rule(key: Any) -> Any:
+        if key != path[0]:
+            return what(key)
+        return changed(what(key), path[1:], new) if len(path) > 1 else plain(new(what(key)))
+
+    return Computed(what.domain, rule)
 
 
 ESCAPES = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))}
