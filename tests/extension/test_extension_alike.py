@@ -155,6 +155,9 @@ def clients_of_three_members(seed: int):
 )
 def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    monkeypatch.setattr(Intake, "worked", lambda *_: None)  # how fast they are may not matter
+    monkeypatch.setattr("comitia.service.scheduler.SLICE_S", 3600)
+    monkeypatch.setattr("comitia.service.replicated.FIRST_UNDER_WAY", 1 << 30)
     monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
     monkeypatch.setattr("comitia.service.outbox.Outbox.answers_soon", lambda self: False)
     monkeypatch.setattr("comitia.serve.redis.measuring.time", SimpleNamespace(time=lambda: 1.0))

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
+from unittest.mock import Mock
 
 import hiredis
 import pytest
@@ -348,6 +349,21 @@ def test_a_slow_reader_holds_neither_memory_nor_others(connect: Callable[[], Pee
     assert used_kib < 200 << 10
     for _ in range(count):
         assert len(slow.reply()) == (1 << 20) + 12
+
+
+def test_a_client_that_reads_large_replies_fast_lets_others_have_their_turn(stage) -> None:
+    written: list[int] = []
+
+    async def scene() -> None:
+        client = stage.front.door.connection()
+        client.connection_made(Mock(write=lambda data: written.append(len(data))))
+        client._replied([bytes(2 << 20)] * 5)
+        for passes in range(1, 6):
+            assert written == [(2 << 20) + 12] * passes
+            await asyncio.sleep(0)
+        client.connection_lost(None)
+
+    asyncio.run(scene())
 
 
 @pytest.mark.slow

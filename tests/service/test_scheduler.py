@@ -79,14 +79,14 @@ def test_a_ping_or_renewal_at_any_port_waits_for_no_flood():
     asyncio.run(scene())
 
 
-def test_one_client_of_another_service_gets_as_much_as_fifty_that_flood():
+def test_one_client_of_another_service_gets_as_many_turns_as_fifty_that_flood():
     async def scene():
         member, _ = flooded()
         other = member.connect(1)
-        other.data_received(bytes(LIMIT // 2))
+        other.data_received(bytes(scheduler.FIRST))
         assert other.taken == b""
         await member.answer()
-        assert len(other.taken) == LIMIT // 2
+        assert len(other.taken) == scheduler.FIRST
 
     asyncio.run(scene())
 
@@ -129,7 +129,7 @@ def test_the_limit_follows_the_cost_of_commands_in_both_directions():
     assert intake.limit == pytest.approx(100_000, abs=1)
     intake.worked(10, 5.0)
     assert intake.limit == LEAST_UNDER_WAY
-    for _ in range(6):
+    for _ in range(8):
         intake.worked(intake.limit, intake.limit * 1e-10)
     assert intake.limit == MAX_UNDER_WAY
 

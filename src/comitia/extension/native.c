@@ -192,6 +192,8 @@ static PyObject *join(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssi
     Output out = {NULL, 0, version == 2};
     if (version < 0 || !PyList_CheckExact(args[0]) || !put_replies(&out, args[0], false))
         return declined(NULL);
+    if (out.size > 1 << 20 && PyList_GET_SIZE(args[0]) > 1)
+        return declined(NULL); /* large replies leave one by one, as the client reads */
     PyObject *bytes = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)out.size);
     if (bytes) { /* no Python code has run since the first pass, so the replies are the same */
         out = (Output){PyBytes_AS_STRING(bytes), 0, out.resp2};

@@ -73,7 +73,10 @@ def unpack(value: bytes, /) -> tuple[int, int, int, int, int, Packed] | None:
     """Return the fields of the batch in `value`, if all its commands are known here."""
 
 def join(replies: Sequence[Any], version: int, /) -> bytes | None:
-    """Return `replies` in RESP, if all are OK, strings, None, integers or lists of these."""
+    """Return `replies` in RESP, if all are OK, strings, None, integers or lists of these.
+
+    It declines several replies of more than 1 MiB together.
+    """
 
 def misses(replies: Sequence[Any], /) -> int | None:
     """Return how many of `replies` are None, if all others are OK, strings or integers."""

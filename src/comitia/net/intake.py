@@ -18,8 +18,10 @@ from comitia.net.config import TIMEOUT_MS
 
 MAX_UNDER_WAY, MAX_COMMANDS = 16 << 20, 30_000
 """The most bytes and commands under way, even before the member knows what they cost."""
-LEAST_UNDER_WAY, WORK_S = 16 << 10, 0.1
+LEAST_UNDER_WAY, WORK_S = 4 << 10, 0.1
 """The limit is what the member has lately executed in this time, but at least this many bytes."""
+FIRST_UNDER_WAY = 128 << 10
+"""The limit of a member that measures its work, until it has done some."""
 PASSES, SILENCE = 64, 8
 """How often clients are read again, in all and in vain, before commands are handed in."""
 MANY = 4

@@ -61,9 +61,9 @@ class Connection(asyncio.Protocol):
     # Between two requests of a client, the kernel and other clients displace its state from the
     # processor's caches.  So the fields that every request reads are slots of one object.
     __slots__ = (
-        "__weakref__", "_backlog", "_choked", "_cut", "_ended", "_kept", "_paused", "_taking",
-        "_transport", "address", "busy", "closing", "id", "intake", "last_s", "local_address",
-        "port", "since_s",
+        "__weakref__", "_backlog", "_choked", "_cut", "_deferred", "_ended", "_kept", "_paused",
+        "_taking", "_transport", "address", "busy", "closing", "id", "intake", "last_s",
+        "local_address", "port", "since_s",
     )  # fmt: skip
 
     def __init__(self, port: Port) -> None:
@@ -80,6 +80,7 @@ class Connection(asyncio.Protocol):
         """Whether an answer is due."""
         self._transport: asyncio.Transport | None = None
         self._choked = False  # the client does not read its replies
+        self._deferred = False  # it is only choked until the scheduler lets it write
         self._paused = False  # the port does not read from the client
         self._ended = False  # the client will send no more, but may still read
         self._cut = False  # it sent more than the port will take
@@ -182,18 +183,26 @@ class Connection(asyncio.Protocol):
         return self._transport is not None and self._transport.can_write_eof()
 
     def pause_writing(self) -> None:
-        self._choked = True
-        # Not at once: the budget may abort this connection, whose transport is still writing.
-        asyncio.get_running_loop().call_soon(self.port.budget.unread.note, self)
+        self._choked, self._deferred = True, False  # the transport will resume the writing
+        self.port.budget.unread.note(self)  # at once: one batch may answer thousands of clients
 
     def resume_writing(self) -> None:
-        self._choked = False
         self.port.budget.unread.progressed(self)
-        self.flush()
-        if self.closing:  # asyncio would report the loss twice if this callback closed
-            asyncio.get_running_loop().call_soon(self.proceed)
-        elif not self.busy:
-            self.proceed()
+        self._deferred = True
+        self.port.budget.scheduler.write(self._write_again, at_once=True)
+
+    def defer(self) -> None:
+        """Write no more in this pass of the loop, even if the client reads fast: others wait."""
+        if not self._choked:
+            self._choked = self._deferred = True
+            self.port.budget.scheduler.write(self._write_again)
+
+    def _write_again(self) -> None:
+        if self._deferred:
+            self._choked = self._deferred = False
+            self.flush()
+            if not self.busy:
+                self.proceed()
 
     def _pause(self, pause: bool) -> None:
         if self._transport is not None and pause != self._paused and not self._ended:

@@ -25,6 +25,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch
 from comitia.net.application import Hosting
 from comitia.net.config import TIMEOUT_MS
+from comitia.net.intake import FIRST_UNDER_WAY
 from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
 from comitia.service.expiry import Expiry
 from comitia.service.gathering import MAX_BATCH, RESEND_MS, Gathered
@@ -72,6 +73,7 @@ class Service(Served):
         Otherwise it is linearizable; the protocol's option decides how, by lease or by index.
         """
         super().__init__(deadline_ms)
+        self.intake.limit = FIRST_UNDER_WAY
         self.sessions = Sessions(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[Gathered] = deque()  # not yet in a batch

@@ -6,12 +6,15 @@ A member is busy while its commands in flight are as much work as it does in a m
 - Short input goes first, without waiting: pings, renewals, new sessions, single commands.
 - The ports take turns, so each service gets an equal share, however many clients flood another.
 - The connections of one port take turns too, each with a slice of its input.
+
+Connections with long replies take turns in the same way, with a slice of time of their own.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from time import perf_counter
 from typing import Protocol
 
@@ -21,6 +24,8 @@ SHORT = 512
 """Input of at most this many bytes goes first."""
 BULK = 4 << 10
 """Input of more bytes is timed, and may be cut into slices of at least this size."""
+FIRST = 32 << 10
+"""The largest first slice of a turn; each further one is twice as large."""
 SLICE_S = 0.01
 """How long connections may take input before the loop does its other work."""
 
@@ -48,7 +53,8 @@ class Scheduler:
         self._queued: set[Waiting] = set()
         self._turn: Waiting | None = None  # the connection whose turn it is
         self._slice = self._in_flight = 0  # its share, and the bytes in flight before its turn
-        self._spent_s = 0.0
+        self._writers: deque[Callable[[], None]] = deque()
+        self._spent_s = self._written_s = 0.0
         self._scheduled = False
 
     def allowance(self, connection: Waiting, size: int) -> int:
@@ -61,7 +67,8 @@ class Scheduler:
                 if size <= BULK or not self._queued:
                     return intake.limit
             elif intake.size <= self._in_flight:  # a turn lasts until a request is complete
-                return self._slice
+                self._slice *= 2
+                return self._slice // 2
         return 0
 
     def enqueue(self, connection: Waiting) -> None:
@@ -78,6 +85,19 @@ class Scheduler:
         if self._spent_s >= SLICE_S:
             self.wake()
 
+    def write(self, writer: Callable[[], None], at_once: bool = False) -> None:
+        """Call `writer` when it is its turn; with `at_once`, that may be now."""
+        if at_once and not self._writers and self._written_s < SLICE_S:
+            self._timed(writer)
+        else:
+            self._writers.append(writer)
+            self.wake()
+
+    def _timed(self, writer: Callable[[], None]) -> None:
+        since_s = perf_counter()
+        writer()
+        self._written_s += perf_counter() - since_s
+
     def wake(self) -> None:
         """There may be room for more commands: go on in the next pass of the loop."""
         if not self._scheduled:
@@ -85,12 +105,17 @@ class Scheduler:
             asyncio.get_running_loop().call_soon(self._run)
 
     def _run(self) -> None:
-        self._scheduled, self._spent_s = False, 0.0
+        self._scheduled, self._spent_s, self._written_s = False, 0.0, 0.0
+        for _ in range(len(self._writers)):
+            if self._written_s >= SLICE_S:
+                self.wake()
+                break
+            self._timed(self._writers.popleft())
         while self._ports and self._spent_s < SLICE_S:
             port, queue = next(iter(self._ports.items()))
             if (intake := queue[0].intake).full:
                 return
-            self._slice = max(intake.limit // (2 * len(queue)), BULK)
+            self._slice = min(max(intake.limit // (2 * len(queue)), BULK), FIRST)
             self._turn, self._in_flight = queue.popleft(), intake.size
             self._queued.remove(self._turn)
             del self._ports[port]

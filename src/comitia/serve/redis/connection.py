@@ -51,10 +51,12 @@ STRANGE = 64 << 10
 """The longest command of a client that has yet to authenticate, in bytes."""
 PIECE = 32
 """The number of replies encoded at a time: large ones leave before the next are made."""
+LONG = 16 << 10
+"""A reply with more bytes or elements is encoded alone."""
 WRITE = 1 << 20
 """The bytes of replies handed to the transport at a time."""
 
-_name = itemgetter(0)
+_name, _SIZED = itemgetter(0), (bytes, list)
 
 
 class Connection(connection.Connection):
@@ -236,7 +238,7 @@ class Connection(connection.Connection):
             reply = replies[0]
             self._transport.write(b"+OK\r\n" if reply is OK else ENCODERS[self.version](reply))
         else:
-            self._transport.write(join(replies, self.version))
+            self._write(replies)
         unfinished = not self._packed and (self._commands or self._requests.error)
         if unfinished or self._kept or self._ended or self.closing:
             self.proceed()
@@ -247,16 +249,23 @@ class Connection(connection.Connection):
             self._replies.extend(replies)
             return
         pieces: list[bytes] = []
-        size = 0
-        for position in range(0, len(replies), PIECE):
+        size = position = 0
+        while position < len(replies):
             if self._choked:
                 self._replies.extend(replies[position:])
                 break
-            pieces.append(join(replies[position : position + PIECE], self.version))
-            size += len(pieces[-1])
+            piece = replies[position : position + PIECE]
+            if not USED or (joined := native.join(piece, self.version)) is None:
+                if any(isinstance(each, _SIZED) and len(each) > LONG for each in piece):
+                    piece = piece[:1]
+                joined = join(piece, self.version)
+            pieces.append(joined)
+            size, position = size + len(joined), position + len(piece)
             if size > WRITE and self._transport is not None:
                 self._transport.write(b"".join(pieces))  # may set `_choked`
                 pieces, size = [], 0
+                if position < len(replies):
+                    self.defer()
         if self._transport is not None and pieces:
             self._transport.write(b"".join(pieces))
 
