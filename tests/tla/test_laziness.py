@@ -99,3 +99,14 @@ Inv == x = y /\\ z \\in Some"""
 
 def test_a_set_that_is_only_described_is_written_out_for_its_text(value):
     assert value('ToString({n \\in 1..99 : n < 3}) \\o ToString("a")') == '{1, 2}"a"'
+
+
+def test_a_recursive_action_gives_variables_their_values(spec):
+    body = """VARIABLES x, y
+RECURSIVE Down(_)
+Down(n) == n > 0 /\\ (x' = n \\/ Down(n - 1))
+Init == x = 0 /\\ y = 0
+Next == x = 0 /\\ Down(3) /\\ y' = 2 * x'
+Inv == y = 2 * x /\\ ENABLED Down(1) /\\ ~ENABLED (Down(1) /\\ x' = 2)"""
+    report = spec(body, "INVARIANT Inv CHECK_DEADLOCK FALSE").check()
+    assert (report.outcome, report.states, report.generated) == ("holds", 4, 4)

@@ -145,3 +145,8 @@ def test_the_variables_of_an_instance_are_unknowns_only_in_its_own_ENABLED(write
     write("VARIABLES a, b\nPart == a' = 0 /\\ b' = 1\nCan == ENABLED Part", name="Pair")
     body = COUNTER + "I == INSTANCE Pair WITH a <- x, b <- x\nInv == I!Can /\\ ~ENABLED I!Part"
     assert spec(body, "INVARIANT Inv").check().outcome == "holds"
+
+
+def test_constants_that_stand_for_each_other_are_refused(spec):
+    with pytest.raises(SpecError, match="in a circle"):
+        spec(COUNTER + "CONSTANTS A, B\nInv == A", "CONSTANTS A <- B B <- A INVARIANT Inv")

@@ -21,6 +21,7 @@ from comitia.tla.coverage import Coverage
 from comitia.tla.errors import SpecError
 from comitia.tla.expressions import (
     ACTION,
+    FIRST,
     LOCAL,
     NOW,
     RANDOM,
@@ -151,6 +152,7 @@ class Actions:
             "ways_of_all": ways_of_all,
             "ways_of_each": ways_of_each,
         }
+        self._recursions: dict[tuple[Operator, Search], str] = {}
         self.coverage = Coverage()
         self.composes, self.passed = False, 0
         """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
@@ -435,7 +437,7 @@ class Actions:
                     return self.may_branch(found.node, found.scope, primes)
                 called = self.compiler.resolved(found)
                 if called is None or self.compiler.is_recursive(called):
-                    return False
+                    return bool(self.compiler.traits_of(called) & ACTION)
                 body, inner = self.compiler.inlined(
                     called, node.arguments, Around(scope, NOW, None)
                 )
@@ -554,6 +556,8 @@ class Actions:
             if isinstance(meaning, ByName) and not node.arguments:
                 return self.branch(meaning.node, here.within(meaning.scope))
             meaning = compiler.resolved(meaning) or meaning
+            if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
+                return self._recursion(meaning, node.arguments, here)
             if (
                 isinstance(meaning, Operator)
                 and meaning.definition.function is None
@@ -566,6 +570,50 @@ class Actions:
             ):
                 return self._inlined(meaning, node.arguments, here)
         return self._test(node, here)
+
+    def _recursion_assigns(self, meaning: Operator, here: Here) -> bool:
+        """Is this a recursive action that speaks of a variable which may have no value yet?"""
+        traits = self.compiler.traits_of(meaning)
+        if traits & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
+            return False
+        used = (slot for at, slot in enumerate(here.values) if traits >> FIRST + at & 1)
+        return self.compiler.is_recursive(meaning) and any(u.known is not Known.YES for u in used)
+
+    def _recursion(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
+        """A recursive action is a function, which gets the code that follows as another one."""
+        compiler, definition, now = self.compiler, meaning.definition, self._around(here)
+        key = meaning, replace(here.search, covers=False)
+        if key not in self._recursions:
+            assert isinstance(definition.body, s.Node)
+            self._recursions[key], go_on = compiler.fresh("R"), compiler.fresh("C")
+            names = {
+                p.name: Local(compiler.fresh(), p.arity, not p.arity) for p in definition.parameters
+            }
+            slots = tuple(Slot(Known.MAYBE, compiler.fresh("p")) for _ in self.variables)
+
+            def then(values: Values) -> list[ast.stmt]:
+                return here.returns(call(go_on, *(name(slot.python) for slot in values)))
+
+            inner = Here(Around(meaning.scope.within(names), NOW, None), key[1], slots, then)
+            parameters = ["s", go_on, *(each.python for each in names.values())]
+            parameters += [slot.python for slot in slots]
+            code = compiler.code(parameters, [*self.branch(definition.body, inner), *here.ends()])
+            compiler.globals[self._recursions[key]] = compiler.globals[code]
+        after = compiler.fresh("C")
+        reached = tuple(
+            Slot(Known.YES if slot.known is Known.YES else Known.MAYBE, compiler.fresh("p"))
+            for slot in here.values
+        )
+        rest = [*here.then(reached), *here.ends()]
+        given_ = [
+            compiler.expression(argument, now) if parameter.arity else compiler.lazy(argument, now)
+            for parameter, argument in zip(definition.parameters, arguments, strict=True)
+        ]
+        given_ += [name(slot.python) for slot in here.values]
+        return [
+            ast.FunctionDef(after, signature([slot.python for slot in reached]), rest, []),
+            *here.returns(call(self._recursions[key], now.now.whole, name(after), *given_)),
+        ]
 
     def _composed(self, node: s.Apply, here: Here) -> list[ast.stmt]:
         """`A \\cdot B`: the steps of B from each state to which A leads."""

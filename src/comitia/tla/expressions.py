@@ -829,9 +829,10 @@ class Compiler:
                 "define it outside of LET and without primes, and give it primed arguments",
                 node.place,
             )
-        by_name = traits & LOCAL or primes or self._reads_barred(around, traits)
-        if by_name or self._hands_over_lazy(meaning, arguments, around.scope):
+        if traits & LOCAL or primes or self._reads_barred(around, traits):
             return self.expression(*self.inlined(meaning, arguments, around))
+        if self._hands_over_lazy(meaning, arguments, around.scope):
+            return self._with_operators_by_name(meaning, arguments, around)
         states = []
         if traits & STATE:
             states.append(around.now.whole)
@@ -859,8 +860,20 @@ class Compiler:
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
             handed = self.resolved(ByName(argument, scope)) if parameter.arity else None
             if handed is not None and not all(self._strictness.of(handed)):
-                return not self.is_recursive(meaning)
+                return not self.is_recursive(meaning) and not self.traits(argument, scope) & ACTION
         return False
+
+    def _with_operators_by_name(
+        self, meaning: Operator, arguments: list[s.Node], around: Around
+    ) -> ast.expr:
+        """Return the body of an operator, whose other arguments are computed at most once."""
+        body, inner = self.inlined(meaning, arguments, around)
+        given = {}
+        for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+            if not parameter.arity:
+                local = inner.scope.names[parameter.name] = Local(self.fresh(), lazy=True)
+                given[local.python] = self.lazy(argument, around)
+        return call(function([*given], self.expression(body, inner)), *given.values())
 
     def _parameter(self, parameter: s.Parameter, passing: Passing) -> Local:
         local = Local(self.fresh(), parameter.arity, lazy=passing is Passing.LAZY)

@@ -156,13 +156,13 @@ class Library:
         return self.known[name]
 
     def _found(self, name: str, place: Place | None) -> s.Module | None:
-        if name in self._appended:
-            return read_module(*self._appended[name])
         path = next((p for f in self.folders if (p := f / f"{name}.tla").exists()), None)
         if name in MODULES and (path is None or name in ("Naturals", "Integers", "Sequences")):
             return None
         if path is not None:
             return read(path)
+        if name in self._appended:
+            return read_module(*self._appended[name])
         if (path := INCLUDED / f"{name}.tla").exists():
             return read(path)
         if name in EMPTY:

@@ -78,6 +78,8 @@ def _part(whole: Any, other: Any, inside: bool) -> Any:
     """Return the elements of `whole` that are in `other`, or those that are not."""
 
     def written() -> frozenset[Any]:
+        if v.is_infinite(whole):
+            v.beyond(f"{v.show(whole)} is infinite and cannot be enumerated")
         return frozenset([item for item in v.elements(whole) if member(item, other) == inside])
 
     if is_large(whole):

@@ -82,10 +82,7 @@ class Spec:
         if module.algorithm is not None:
             config.properties += sorted({*module.algorithm.properties} - {*config.properties})
         library.add_appended(module)
-        try:
-            self._semantics = Semantics(module, library)
-        except RecursionError:
-            raise SpecError("an expression is nested too deeply", module.place) from None
+        self._semantics = Semantics(module, library)
         constants = {name: Value(value) for name, value in config.values.items()}
         assembly = Assembly(module, library, constants | config.replaced, config.overrides)
         self.variables, self.scope = assembly.variables, assembly.scope
@@ -490,6 +487,9 @@ def load(
     module = read(path)
     try:
         return Spec(module, config, Library([path.parent]))
+    except RecursionError:
+        text = "an expression is nested too deeply, or the configuration replaces names in a circle"
+        raise BeyondLimit(text, module.place) from None
     except SpecError as error:  # a stale translation may hold what is missing
         if module.algorithm is None or not module.algorithm.notes:
             raise

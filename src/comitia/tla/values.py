@@ -392,6 +392,8 @@ class Union(Described):
         return True
 
     def each(self) -> Iterable[Any]:
+        if self.infinite:
+            return super().each()
         return frozenset[Any]().union(*map(elements, self.parts))
 
     def most(self) -> float:
