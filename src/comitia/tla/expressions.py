@@ -301,11 +301,19 @@ class Compiler:
         is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
         return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
 
+    def _written(self, found: ast.expr) -> ast.expr:
+        """Return the quickest code for a value that is written out at once."""
+        match found:
+            case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
+                if self._is_plain(over):
+                    return made
+        return found
+
     def elements(self, over: ast.expr, pattern: s.Pattern) -> ast.expr:
         """Return what a loop runs through; Python would also run through a function."""
         if not isinstance(pattern, str):
             return call("tuples", over, const(len(pattern)))
-        known, over = self.known(over), _written(over)
+        known, over = self.known(over), self._written(over)
         is_small = v.is_set(known) and not sets.is_large(known)
         return over if is_small or _callee(over) == "frozenset" else call("elements", over)
 
@@ -643,7 +651,7 @@ class Compiler:
 
     def plain(self, node: s.Node, around: Around) -> ast.expr:
         """As `expression`, for a part of a value: a set that is only described is written out."""
-        found = _written(self.expression(node, around))
+        found = self._written(self.expression(node, around))
         if self.is_truth(found):
             if isinstance(found, ast.Constant):
                 return name("TRUE" if found.value else "FALSE")
@@ -1037,7 +1045,9 @@ class Compiler:
 
     def image(self, node: s.Image, around: Around) -> ast.expr:
         loops, inner = self.loops(node.bounds, around, node.place)
-        return call("frozenset", ast.ListComp(self.plain(node.item, inner), loops))
+        return call(
+            "frozenset", ast.ListComp(_by_value(self.plain(node.item, inner), loops), loops)
+        )
 
     def function_like(self, node: s.FunctionOf, around: Around) -> ast.expr:
         over, rule = self.rule(node.bounds, node.body, around, around)
@@ -1047,9 +1057,10 @@ class Compiler:
             # The domain is known: no need to look at it each time.
             items, parameter = v.ordered(keys), rule.args.args[0].arg
             loop = ast.comprehension(target(parameter), self.constant(tuple(items)), [], 0)
+            value = _by_value(rule.body, [loop])
             if items == list(range(1, len(items) + 1)):
-                return call("tuple", ast.ListComp(rule.body, [loop]))
-            return call("Function", ast.DictComp(name(parameter), rule.body, [loop]))
+                return call("tuple", ast.ListComp(value, [loop]))
+            return call("Function", ast.DictComp(name(parameter), value, [loop]))
         return call("mapping", over, rule)
 
     def function_set(self, node: s.FunctionSet, around: Around) -> ast.expr:
@@ -1210,7 +1221,8 @@ class Compiler:
                 return call("union_of", tuple_([self.expression(item, around) for item in items]))
             case s.Image() as image:
                 loops, inner = self.loops(image.bounds, around, image.place)
-                return call("union_of", ast.ListComp(self.expression(image.item, inner), loops))
+                each = _by_value(self.held(image.item, inner)[0], loops)
+                return call("union_of", ast.ListComp(each, loops))
         return call("big_union", self.expression(node.arguments[0], around))
 
     def negated(self, node: s.Apply, around: Around) -> ast.expr:
@@ -1250,12 +1262,14 @@ def _callee(found: ast.expr) -> str:
     return found.func.id if isinstance(found, ast.Call) and isinstance(found.func, ast.Name) else ""
 
 
-def _written(found: ast.expr) -> ast.expr:
-    """Return the quickest code for a value that is written out at once."""
-    match found:
-        case ast.Call(func=ast.Name(id="Filtered"), args=[_, _, ast.Lambda(body=made)]):
-            return made
-    return found
+def _by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
+    """Return the item of a comprehension with its own copies of the variables, if it makes
+    functions: a set that is only described may call one when the loops have gone on."""
+    if not any(isinstance(part, ast.Lambda) for part in ast.walk(item)):
+        return item
+    targets = [part for loop in loops for part in ast.walk(loop.target)]
+    names = [part.id for part in targets if isinstance(part, ast.Name)]
+    return call(function(names, item), *map(name, names))
 
 
 def _is_at_hand(found: ast.expr) -> bool:
