@@ -60,6 +60,8 @@ class Brake:
         monkeypatch.setattr(alone.door.budget.slices, "run", lambda steps: run(self._slow(steps)))
 
     def _slow(self, steps: Sliced[Any]) -> Sliced[Any]:
+        if steps.__name__ == "forget":  # the watches of an earlier test's client
+            return (yield from steps)
         next(steps)
         self.reached = True
         while not self.released:
