@@ -25,12 +25,11 @@ from comitia.machines.etcd.leases import Lease, Leases
 from comitia.machines.etcd.loading import NOT_EMPTY, Loading
 from comitia.machines.etcd.records import Record, listed
 from comitia.machines.etcd.retention import Retention
-from comitia.machines.etcd.slices import pages_of
 from comitia.machines.etcd.store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
 from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
-from comitia.machines.slices import finish
+from comitia.machines.slices import finish, sorted_in_runs
 from comitia.machines.varints import number, varint
 
 FORMAT = "etcd 1"
@@ -287,9 +286,7 @@ class Etcd:
         if request.ID not in self.leases.held:
             raise Refused(errors.LEASE_NOT_FOUND)
         self.leases.end(request.ID)
-        # In pages first: a member cannot ask its peers to wait during one long call into C.
-        runs = [sorted(page) for page in pages_of(self.store.attached.get(request.ID, ()))]
-        self.store.delete(sorted(chain.from_iterable(runs)))
+        self.store.delete(sorted_in_runs(self.store.attached.get(request.ID, ())))
         return b""
 
     def _expire(self, credentials: bytes, request: requests.Lease) -> bytes:

@@ -21,6 +21,7 @@ from comitia.machines.redis.sets import Set
 from comitia.machines.redis.sorted_sets import SortedSet
 from comitia.machines.redis.streams import UNKNOWN, Group, Stream
 from comitia.machines.redis.values import Value
+from comitia.machines.slices import sorted_in_runs
 
 _DOUBLE = struct.Struct("<d")
 _SEQUENCE = (1 << 64) - 1
@@ -58,7 +59,7 @@ def dumped(value: Value) -> bytes:
         case Hash():
             return b"\x04" + _strings(len(value), (each for pair in value.items() for each in pair))
         case SortedSet():
-            ranked = sorted((score, name) for name, score in value.items())
+            ranked = sorted_in_runs((score, name) for name, score in value.items())
             members = (string(name) + _DOUBLE.pack(score) for score, name in reversed(ranked))
             return b"\x05" + length(len(value)) + b"".join(members)
         case Stream():
@@ -155,7 +156,7 @@ def _sorted(words: Iterator[bytes]) -> SortedSet:
 def _sorted_set(members: list[tuple[bytes, float]]) -> SortedSet:
     if any(isnan(score) for _, score in members) or len(dict(members)) < len(members):
         raise ValueError("a score is no number, or a member is there twice")
-    return SortedSet.of(sorted((score, name) for name, score in members))
+    return SortedSet.of(sorted_in_runs((score, name) for name, score in members))
 
 
 def _scored(reader: Reader) -> SortedSet:

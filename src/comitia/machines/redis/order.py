@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from operator import itemgetter
 
 from comitia.machines.redis.graves import Parted
+from comitia.machines.slices import sorted_in_runs
 
 ROW = 512
 
@@ -31,7 +32,7 @@ class Order(Parted):
     @classmethod
     def of(cls, entries: Iterable[Entry]) -> Order:
         """Return an `Order` of these entries."""
-        made, every = cls(), sorted(entries)
+        made, every = cls(), sorted_in_runs(entries)
         made.count = len(every)
         made._rows = [every[start : start + ROW] for start in range(0, len(every), ROW)]
         made._lasts = [row[-1] for row in made._rows]

@@ -20,6 +20,7 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.sets import Set
 from comitia.machines.redis.sorted_sets import SortedSet
 from comitia.machines.reply import Failure, Pairs, Reply
+from comitia.machines.slices import sorted_in_runs
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -158,7 +159,7 @@ _PLAIN: frozenset[bytes] = frozenset()
 
 def _show(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -> Reply:
     request = Request(db, args[1:], known | _SHOWN, args[0])
-    entries = sorted((score, member) for member, score in combine(request).items())
+    entries = sorted_in_runs((score, member) for member, score in combine(request).items())
     if request.with_scores:
         return Pairs([(member, score) for score, member in entries])
     return [member for _, member in entries]

@@ -15,6 +15,7 @@ from comitia.machines.redis.lists import List
 from comitia.machines.redis.sets import Set
 from comitia.machines.redis.sorted_sets import SortedSet
 from comitia.machines.reply import Failure, Reply
+from comitia.machines.slices import sorted_in_runs
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -88,7 +89,7 @@ class Request:
         if self._by is None or b"*" in self._by:
             elements = self._sorted(db, elements)
         elif isinstance(value, Set) and self.target is not None:
-            elements.sort()  # so that the stored list has a defined order
+            elements = sorted_in_runs(elements)  # so that the stored list has a defined order
         elif self._descending and not isinstance(value, Set):
             elements.reverse()
         first = max(self._first, 0)
@@ -99,7 +100,7 @@ class Request:
 
     def _sorted(self, db: Keyspace, elements: list[bytes]) -> list[bytes]:
         if self._by is None and self._by_text:
-            return sorted(elements, reverse=self._descending)
+            return sorted_in_runs(elements, reverse=self._descending)
         weights = (
             elements if self._by is None else [_fetched(db, self._by, each) for each in elements]
         )
@@ -111,7 +112,7 @@ class Request:
             if any(map(isnan, numbers)):
                 raise Refusal(_NO_NUMBERS)
             keyed = [*zip(numbers, elements, strict=True)]
-        order = sorted(range(len(elements)), key=keyed.__getitem__, reverse=self._descending)
+        order = sorted_in_runs(range(len(elements)), keyed.__getitem__, self._descending)
         return [elements[index] for index in order]
 
 

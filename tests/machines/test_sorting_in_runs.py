@@ -1,0 +1,18 @@
+"""A sort in several calls gives the order of one call."""
+
+from operator import itemgetter
+from random import Random
+
+import pytest
+
+from comitia.machines import slices
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_equal_items_keep_their_order(reverse, monkeypatch):
+    monkeypatch.setattr(slices, "RUNS", (3, 9))
+    dice, first = Random(1), itemgetter(0)
+    for count in range(40):
+        items = [(dice.randrange(5), place) for place in range(count)]
+        expected = sorted(items, key=first, reverse=reverse)
+        assert slices.sorted_in_runs(items, first, reverse) == expected
