@@ -7,8 +7,8 @@ returns the reply that the machine gives to the same request.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, TypeVar
 
 from comitia.machines.etcd import errors, ranges, transactions
 from comitia.machines.etcd.errors import Refused
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 LONGEST_RESPONSE = (1 << 31) - 1
 """The most bytes of a message of gRPC."""
+
+T = TypeVar("T")
 
 
 def select(
@@ -81,10 +83,17 @@ def _listed(field: int, items: Iterable[bytes], room: int) -> Sliced[list[bytes]
             raise Refused(errors.RESPONSE_TOO_LARGE)
         yield
     pieces = []
-    for page in pages:
+    for page in _drained(pages):
         pieces.append(listed(field, page))
         yield
     return pieces
+
+
+def _drained(pages: list[T]) -> Iterator[T]:
+    """Yield `pages`, and let go of each: freeing a million references at once takes long, too."""
+    pages.reverse()
+    while pages:
+        yield pages.pop()
 
 
 def time_to_live(
@@ -96,12 +105,12 @@ def time_to_live(
     if lease is None:
         return revision, response + number(3, -1)
     name = machine.leases.name(request.ID)
-    keys = list(machine.store.attached.get(request.ID, ())) if request.keys else []
+    pages = list(pages_of(machine.store.attached.get(request.ID, ()))) if request.keys else []
     if rights is not None:
-        for page in pages_of(keys):
+        for page in pages:
             rights.require_each(READ, page)
             yield
-    pieces = yield from _listed(5, (yield from in_order(pages_of(keys))), LONGEST_RESPONSE)
+    pieces = yield from _listed(5, (yield from in_order(_drained(pages))), LONGEST_RESPONSE)
     return revision, b"".join([response, number(4, lease.ttl_s), *pieces]), name, lease.ttl_s
 
 
@@ -109,7 +118,7 @@ def leases(machine: Etcd, credentials: bytes) -> Sliced[tuple[int, bytes]]:
     """List all leases."""
     machine.rights(credentials)
     revision = machine.store.revision
-    ids = yield from in_order(pages_of(list(machine.leases.held)))
+    ids = yield from in_order(_drained(list(pages_of(machine.leases.held))))
     pieces = yield from _listed(2, (number(1, id) for id in ids), LONGEST_RESPONSE)
     return revision, b"".join(pieces)
 
