@@ -3,6 +3,7 @@
 import pytest
 
 from comitia.tla import SpecError, load
+from comitia.tla.occurring import Occurring
 
 COUNTER = """VARIABLE x
 Init == x = 0
@@ -86,7 +87,9 @@ def test_a_module_without_variables_is_checked_only_if_it_claims_something(spec)
         spec("Inv == 1 > 2").check()
     assert spec("Inv == 1 > 2", "INVARIANT Inv").check().property == "Inv"
     assert spec("Inv == 1 < 2", "INVARIANT Inv").check().outcome == "holds"
-    report = spec("VARIABLE x\nASSUME 1 < 2", name="Toolbox").check()
+    with pytest.raises(SpecError, match="nothing says how runs begin"):
+        spec("VARIABLE x\nASSUME 1 < 2", name="Forgotten")
+    report = spec("VARIABLE x\nASSUME PrintT(1 + 2)", name="Toolbox").check()
     assert "only the assumptions were checked" in report.cautions[0]
 
 
@@ -150,3 +153,10 @@ def test_the_variables_of_an_instance_are_unknowns_only_in_its_own_ENABLED(write
 def test_constants_that_stand_for_each_other_are_refused(spec):
     with pytest.raises(SpecError, match="in a circle"):
         spec(COUNTER + "CONSTANTS A, B\nInv == A", "CONSTANTS A <- B B <- A INVARIANT Inv")
+
+
+@pytest.mark.parametrize("endless", ["Ballot \\cup {0}", "Ballot \\ {0}"])
+def test_a_set_made_of_all_ballots_is_not_enumerated_as_those_that_occur(write, endless):
+    path = write(f"CONSTANT Ballot\nV == \\A b \\in {endless} : b < 2")
+    with pytest.raises(SpecError, match="is infinite"):
+        load(path, constants={"Ballot": Occurring(int)}).value("V")

@@ -410,7 +410,7 @@ class Actions:
         begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
         return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
 
-    def may_branch(self, node: s.Node, scope: Scope, primes: bool) -> bool:
+    def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
         """Can `node` be true in more than one way, or give a variable its value?"""
 
         def some(*parts: s.Node | None) -> bool:

@@ -66,7 +66,7 @@ class Claims:
 
     def formula(self, formula: ByName) -> t.Formula:
         """Return what `formula` says of a run.  Raises SpecError."""
-        formula = self.spec.opened(formula)
+        formula = self.spec.followed(formula)
         node, scope = formula.node, formula.scope
         if not self.depends(formula) & TEMPORAL:
             return self.atom(formula)

@@ -19,13 +19,14 @@ from comitia.tla import syntax as s
 from comitia.tla.actions import Actions
 from comitia.tla.config import Config, read_config
 from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.expressions import ACTION, NOW, STATE, TEMPORAL, THEN, Around, Compiler
+from comitia.tla.expressions import ACTION, IMPURE, NOW, STATE, TEMPORAL, THEN, Around, Compiler
 from comitia.tla.parser import parse
 from comitia.tla.scopes import (
     Assembly,
     ByName,
     Library,
     Operator,
+    Scope,
     Unknown,
     Value,
     Variable,
@@ -249,8 +250,9 @@ class Spec:
                     self.module.place, [s.Apply(self.module.place, v) for v in self.variables]
                 )
                 found.steps.append((self.named(config.next), ByName(everything, self.scope)))
-        # The Toolbox writes such a model to evaluate an expression.
-        evaluates = self.module.assumptions and not (
+        # The Toolbox writes a model that only prints an expression, in an assumption.
+        prints = any(self.compiler.traits(a, self.scope) & IMPURE for a in self.module.assumptions)
+        evaluates = prints and not (
             config.specification or config.next or config.invariants or config.properties
         )
         if self.variables and not found.initial and not evaluates:
@@ -262,7 +264,7 @@ class Spec:
 
     def take_apart(self, formula: ByName, into: Behaviour) -> None:
         """Sort the parts of a conjunction by what they speak of."""
-        formula = self.opened(formula)
+        formula = self.followed(formula)
         node, scope = formula.node, formula.scope
         traits = self.compiler.traits(node, scope)
         match node:
@@ -279,23 +281,29 @@ class Spec:
                 return
         (into.rest if traits & (TEMPORAL | ACTION) else into.initial).append(formula)
 
-    def opened(self, formula: ByName) -> ByName:
+    def followed(self, formula: ByName) -> ByName:
         """Follow the names and the LETs around a temporal formula to what they stand for."""
-        compiler, node, scope = self.compiler, formula.node, formula.scope
+        while (inner := self.opened(formula.node, formula.scope)) is not None:
+            formula = inner
+        return formula
+
+    def opened(self, node: s.Node, scope: Scope) -> ByName | None:
+        """Return the body of a definition or a LET that speaks of whole runs."""
+        compiler = self.compiler
         if not compiler.traits(node, scope) & TEMPORAL:
-            return formula
+            return None
         if isinstance(node, s.Let):
-            return self.opened(ByName(node.body, compiler.within(node, scope)))
+            return ByName(node.body, compiler.within(node, scope))
         if not isinstance(node, s.Apply) or node.name in s.OPERATORS:
-            return formula
+            return None
         meaning, _ = compiler.meaning(node, scope)
         if isinstance(meaning, ByName) and not node.arguments:
-            return self.opened(meaning)
+            return meaning
         called = compiler.resolved(meaning)
         if called is None or compiler.is_recursive(called):
-            return formula
+            return None
         body, inner = compiler.inlined(called, node.arguments, Around(scope, NOW, THEN))
-        return self.opened(ByName(body, inner.scope))
+        return ByName(body, inner.scope)
 
     def instances(self, formula: ByName) -> Iterator[ByName]:
         """Yield the body of a quantifier around a temporal formula for each choice of values."""
