@@ -2,8 +2,9 @@
 
 Each engine has its own way to ship code, and each way fails differently; a few kilobytes in the
 task work everywhere.  A bundle holds the named modules and the modules beside them that they
-import.  Installed packages, and others from elsewhere, are not shipped: the workers need their own.
-The bundle has their digests, so neither a worker nor a later run takes other code for the same.
+import; if one of them imports by a computed name, all modules beside it.  Installed packages,
+and others from elsewhere, are not shipped: the workers need their own.  The bundle has their
+digests, so neither a worker nor a later run takes other code for the same.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import ast
 import hashlib
 import io
+import re
 import socket
 import sys
 import sysconfig
@@ -21,6 +23,7 @@ from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
+from types import FunctionType, ModuleType
 from typing import Any
 
 from comitia.campaigns.errors import CampaignError
@@ -28,6 +31,13 @@ from comitia.campaigns.errors import CampaignError
 LARGEST = 8 << 20
 """The most bytes of a packed bundle."""
 _SPECIFICATIONS = (".tla", ".cfg")
+_LOADERS = frozenset(
+    {
+        *("import_module", "__import__", "resolve_name", "run_module"),
+        *("spec_from_file_location", "SourceFileLoader", "run_path", "exec"),
+    }
+)
+"""Functions that run code which no `import` statement names."""
 
 _unpacked: Path | None = None
 """The folder with the bundle, in a child that has received one."""
@@ -51,8 +61,9 @@ class Bundle:
         found: dict[str, dict[str, Path]] = {}
         own = [module for module in dict.fromkeys(modules) if _is_own(module)]
         for module in own:
+            root = _root(module)  # loads it, so that its globals are known
             _gather(module.partition(".")[0], found)
-            if (root := _root(module)) is not None:
+            if root is not None:
                 every = (file for source in found.values() for file in source.items())
                 files |= {name: path for name, path in every if path == root / name}
                 files |= {path.name: path for path in _specifications_in(root)}
@@ -77,6 +88,16 @@ class Bundle:
                     f"the worker on {socket.gethostname()} has other source files of {name} than "
                     "the driver had at its start: install the same on both, and do not edit them "
                     "while the campaign runs"
+                )
+
+    def must_cover(self, modules: Iterable[str]) -> None:
+        """Raise CampaignError if one of `modules`, which ran here, is the user's and unknown."""
+        known = dict(self.sources)
+        for name in sorted({module.partition(".")[0] for module in modules} - known.keys()):
+            if known and not all(map(_is_installed, _files(name).values())):
+                raise CampaignError(
+                    f"a task has loaded {name}, whose changes the campaign would not notice: "
+                    f"write `import {name}` in {self.modules[0] if self.modules else 'your module'}"
                 )
 
     def unpack(self, folder: Path) -> None:
@@ -133,7 +154,7 @@ def _files(name: str) -> dict[str, Path]:
     Python's own modules and Comitia have none, since `versions` stands for them.
     """
     try:
-        spec = None if name == "comitia" else find_spec(name)
+        spec = find_spec(name) if name not in ("comitia", "__main__") and "." not in name else None
     except (ImportError, ValueError):
         spec = None
     if spec is None:
@@ -154,9 +175,20 @@ def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
     """Add the files of `name` to `found`, and unless it is installed, those of its imports."""
     if name not in found:
         found[name] = _files(name)
-        for path in found[name].values():
-            for imported in () if _is_installed(path) else _imports(path):
-                _gather(imported, found)
+        for inside, path in found[name].items():
+            if path.suffix == ".py" and not _is_installed(path):
+                module = inside.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+                for imported in (*_imports(path, path.parents[inside.count("/")]), *_bound(module)):
+                    _gather(imported, found)
+
+
+def _bound(module: str) -> Iterator[str]:
+    """Yield the top-level names of the modules whose objects a loaded module has as its globals."""
+    for value in list(getattr(sys.modules.get(module), "__dict__", {}).values()):
+        if isinstance(value, ModuleType):
+            yield value.__name__.partition(".")[0]
+        elif isinstance(value, type | FunctionType):
+            yield str(value.__module__).partition(".")[0]
 
 
 def _digest(files: dict[str, Path]) -> str:
@@ -175,13 +207,26 @@ def _packed(files: dict[str, Path]) -> bytes:
     return archive.getvalue()
 
 
-def _imports(path: Path) -> Iterator[str]:
-    """Yield the top-level names that the file imports, also within functions."""
+def _imports(path: Path, root: Path) -> Iterator[str]:
+    """Yield the top-level names that the file may import, also within functions.
+
+    If it loads code in another way, these are the modules in its `root`, and the first word of each
+    of its strings.
+    """
     try:
         tree = ast.parse(path.read_bytes())
     except SyntaxError:  # Python cannot import this file either
         return
-    for node in ast.walk(tree):
+    nodes = list(ast.walk(tree))
+    if any(
+        getattr(node, field, None) in _LOADERS for node in nodes for field in ("id", "attr", "name")
+    ):
+        yield from (beside.stem for beside in root.glob("*.py"))
+        yield from (beside.parent.name for beside in root.glob("*/__init__.py"))
+        texts = (node.value for node in nodes if isinstance(node, ast.Constant))
+        words = (re.match(r"(\w+)([./]|$)", text) for text in texts if isinstance(text, str))
+        yield from (word[1] for word in words if word)
+    for node in nodes:
         if isinstance(node, ast.Import):
             yield from (alias.name.partition(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:

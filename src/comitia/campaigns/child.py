@@ -63,6 +63,8 @@ class Setup:
     bundle: Bundle
     path: tuple[str, ...] = ()
     """The driver's `sys.path`, for children on its own machine."""
+    kept: bool = False
+    """Whether a folder keeps the results: then no code may run that the bundle does not know."""
 
 
 @dataclass
@@ -205,9 +207,16 @@ def dismiss(campaign: str) -> None:
 
 _folders: list[str] = []
 """The temporary folders that the child removes at its end."""
+_setup: Setup | None = None
+"""The setup of this child."""
+_covered: set[str] = set()
+"""The modules that were loaded before the tasks, or that the bundle is known to cover."""
 
 
 def _prepare(setup: Setup) -> Iterator[None]:
+    global _setup
+    _setup = setup
+    _covered.update(sys.modules)
     if versions() != setup.versions:
         raise CampaignError(
             f"the worker on {socket.gethostname()} has {versions()}, and the driver has "
@@ -255,6 +264,8 @@ def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
         function, arguments = _loads(task)
         for item in function(*arguments):
             signal.setitimer(signal.ITIMER_REAL, patience_s + UNATTENDED_S)
+            if item is not None:
+                _check_modules()
             pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))
     except KeyboardInterrupt as error:
         return _LOST + culprit(error)[1].replace("raised KeyboardInterrupt", "still ran").encode()
@@ -264,8 +275,21 @@ def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
         if type(error).__module__.startswith("comitia."):
             return _RAISED + pickle.dumps(error)
         said = f"a task failed on {socket.gethostname()}: {culprit(error)[1]}"
+        missing = ModuleNotFoundError | FileNotFoundError
+        remote = _setup is not None and not _setup.path
+        if remote and (isinstance(error, missing) or isinstance(error.__cause__, missing)):
+            said += (
+                "; data files and modules from elsewhere do not travel: the worker needs its own"
+            )
         return _RAISED + pickle.dumps(CampaignError(said))
     return _DONE
+
+
+def _check_modules() -> None:
+    """Raise CampaignError if a result may come from code that the folder does not know."""
+    if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
+        _setup.bundle.must_cover(sys.modules.keys() - _covered)
+        _covered.update(sys.modules)
 
 
 def _leave() -> None:

@@ -38,7 +38,7 @@ LOOK_S = 1.0
 class Crew:
     """The workers of one campaign."""
 
-    def __init__(self, engine: Engine, bundle: Bundle) -> None:
+    def __init__(self, engine: Engine, bundle: Bundle, kept: bool = True) -> None:
         if not engine.local and len(bundle.archive) > LARGEST:
             raise CampaignError(
                 f"{', '.join(bundle.modules)} and the modules imported there take more than "
@@ -46,8 +46,12 @@ class Crew:
             )
         self._engine, self.local = engine, engine.local
         self.campaign = uuid.uuid4().hex[:12]
-        here = (Bundle(sources=bundle.sources), tuple(sys.path)) if engine.local else (bundle, ())
-        self._setup = Setup(self.campaign, versions(), hash_seed(), *here)
+        here = (
+            (Bundle(bundle.modules, sources=bundle.sources), tuple(sys.path))
+            if engine.local
+            else (bundle, ())
+        )
+        self._setup = Setup(self.campaign, versions(), hash_seed(), *here, kept)
         self._out: dict[Future[Answer], Any] = {}
         self._woken: list[Future[Answer]] = []
         self._slots, self._recount = 1, 0.0
@@ -215,10 +219,15 @@ class Crew:
 
 
 @contextmanager
-def hired(on: str | Executor, jobs: int | None, bundle: Bundle) -> Iterator[Crew]:
-    """Provide the workers of the engine `on`, which run the modules of `bundle`."""
+def hired(
+    on: str | Executor, jobs: int | None, bundle: Bundle, kept: bool = True
+) -> Iterator[Crew]:
+    """Provide the workers of the engine `on`, which run the modules of `bundle`.
+
+    `kept`: whether the results go to a folder.
+    """
     with connected(on, jobs) as engine:
-        crew = Crew(engine, bundle)
+        crew = Crew(engine, bundle, kept)
         try:
             if not engine.local:
                 crew.greet()

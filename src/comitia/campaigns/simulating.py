@@ -73,7 +73,7 @@ def seeds(
             on_progress(results, Line([]))
         lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
         if gaps := results.done.gaps(span) + lost:
-            crew = stack.enter_context(hired(on, jobs, bundle))
+            crew = stack.enter_context(hired(on, jobs, bundle, kept=out is not None))
             for line in _Dealer(crew, gaps).run(timeout_s, load, settings):
                 with _undisturbed():
                     results.add(line)

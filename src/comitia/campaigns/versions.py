@@ -10,27 +10,15 @@ from pathlib import Path
 
 import comitia
 
-_DECISIVE = (
-    "campaigns",
-    "check",
-    "history",
-    "kernel",
-    "machines",
-    "protocols",
-    "quorums",
-    "sim",
-    "tla",
-)
-"""The packages on which the results of a campaign depend."""
-
 
 @cache
 def versions() -> str:
     """Return the versions of Python and Comitia, with a digest that tells two checkouts apart."""
     root, digest = Path(comitia.__file__).parent, hashlib.sha256()
-    for path in sorted(path for name in _DECISIVE for path in (root / name).rglob("*")):
-        if path.suffix in (".py", ".tla", ".cfg"):
-            digest.update(path.read_bytes())
+    for folder, _, names in sorted(os.walk(root)):
+        for name in sorted(names):
+            if name.endswith((".py", ".tla", ".cfg")):
+                digest.update(Path(folder, name).read_bytes())
     python = ".".join(map(str, sys.version_info[:2]))
     return f"Comitia {comitia.__version__} ({digest.hexdigest()[:8]}) on Python {python}"
 
