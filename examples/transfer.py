@@ -75,7 +75,7 @@ async def main() -> None:
     """Take part in transfers until standard input ends."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n")[0])
     parser.add_argument("node", type=int)
-    parser.add_argument("--members", default="127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303")
+    parser.add_argument("--members", default="127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603")
     parser.add_argument("--data", type=Path, default=Path("transfer-data"))
     parser.add_argument("--two-phase", action="store_true")
     parser.add_argument("--approval", type=Path, help="vote only once this file exists")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -147,3 +148,45 @@ def test_a_party_that_cannot_be_made_or_started_leaves_neither_port_nor_lock(
         await party.close()
 
     asyncio.run(main())
+
+
+def test_each_caller_learns_the_name_that_the_owner_sees(tmp_path: Path) -> None:
+    async def story(party: Party, owner: Slow) -> None:
+        seen: dict[bytes, str] = {}
+
+        async def prepare(name: str, part: bytes) -> bool:
+            seen[part] = name
+            return True
+
+        owner.prepare = prepare  # type: ignore[method-assign]
+        names: dict[bytes, str] = {}
+        parts = (b"a", b"b", b"c")
+        calls = (party.commit({1: part}, partial(names.__setitem__, part)) for part in parts)
+        assert all(await asyncio.gather(party.commit({1: b"unnamed"}), *calls))
+        assert names == {part: seen[part] for part in parts}
+
+    alone(tmp_path, story)
+
+
+def test_a_number_is_a_patience_and_nothing_is_printed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def main() -> bool:
+        owner = Slow()
+        owner.let.set()
+        party = Party(1, {1: "127.0.0.1:0"}, tmp_path, owner, patience_ms=60_000)
+        await party.start()
+        try:
+            return await party.commit({1: b"part"})
+        finally:
+            await party.close()
+
+    assert asyncio.run(main())
+    assert capsys.readouterr().out == ""
+
+
+@pytest.mark.parametrize("wrong", [0, -1, 1.5, "5000", True, (2, 1), (1, 2, 3), None], ids=repr)
+def test_a_wrong_time_is_refused_before_anything_starts(tmp_path: Path, wrong: object) -> None:
+    with pytest.raises(ValueError, match="tidy_ms: want whole milliseconds"):
+        Party(1, {1: "127.0.0.1:0"}, tmp_path, Slow(), tidy_ms=wrong)
+    assert not any(tmp_path.iterdir())

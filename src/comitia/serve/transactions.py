@@ -7,7 +7,7 @@ or none does.
         async def commit(self, name): ...
         async def abort(self, name): ...
 
-    party = Party(1, {1: "127.0.0.1:7301", 2: "127.0.0.1:7302", 3: "127.0.0.1:7303"}, data, Shop())
+    party = Party(1, {1: "127.0.0.1:7601", 2: "127.0.0.1:7602", 3: "127.0.0.1:7603"}, data, Shop())
     await party.start()
     committed = await party.commit({1: b"one ticket", 2: b"30 euros"})
 
@@ -35,18 +35,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Protocol
-
-import structlog
 
 from comitia import kernel
 from comitia.errors import Error
 from comitia.kernel import Request
 from comitia.net.application import Application
 from comitia.net.assembly import assemble
+from comitia.net.journal import Journal
 from comitia.net.listening import listening
 from comitia.net.peers.book import Address, Place
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
@@ -56,6 +56,7 @@ from comitia.protocols.commit.messages import (
     COMMITTED,
     Attend,
     Finished,
+    Latest,
     Start,
     Task,
     Willing,
@@ -68,7 +69,7 @@ RECORD_BYTES = 256 << 10
 REPEAT_S = 0.5
 """The pause before `commit` or `abort` of an owner is tried again after an exception."""
 
-log = structlog.get_logger("comitia.transactions")
+log = logging.getLogger("comitia.transactions")
 
 
 class Owner(Protocol):
@@ -92,6 +93,19 @@ class NotBegun(NotCommitted):
     """Nothing was begun: the disk is full, or too many transactions begun here have not ended."""
 
 
+def _checked(name: str, value: Any) -> Any:
+    """Return an option as a node takes it: a time is a span, and the number n means n to 2n.
+
+    Raises ValueError.
+    """
+    if not name.endswith("_ms"):
+        return value
+    match (value, 2 * value) if type(value) is int else value:
+        case (int(least), int(most)) if 0 < least <= most:
+            return least, most
+    raise ValueError(f"{name}: want whole milliseconds above 0, or (least, most), not {value!r}")
+
+
 class Process(Application):
     """A process that runs one node of `protocol`, and awaits its answers."""
 
@@ -108,6 +122,8 @@ class Process(Application):
         if node not in members:
             raise ValueError(f"{node!r} is none of the members {sorted(members)}")
         addresses = {id: Address.parse(at) for id, at in members.items()}
+        options = {name: _checked(name, value) for name, value in options.items()}
+        Journal.to_logging = True
         made = protocol.make(node, tuple(sorted(addresses)), **options)
         places = [Place(id, at) for id, at in sorted(addresses.items())]
         with contextlib.ExitStack() as opened:
@@ -207,6 +223,7 @@ class Party(Process):
         """
         self._owner = owner
         self._at: dict[tuple[int, int], asyncio.Task[None]] = {}
+        self._on_begin: dict[int, Callable[[str], object]] = {}  # by the token of a `Start`
         self._put_off: list[Request] = []  # by a full disk
         super().__init__(TRANSACTIONS, node, members, directory, cluster, options)
 
@@ -220,9 +237,13 @@ class Party(Process):
             task.cancel()
         await asyncio.gather(*self._at.values(), return_exceptions=True)
 
-    async def commit(self, parts: Mapping[int, bytes]) -> bool:
+    async def commit(
+        self, parts: Mapping[int, bytes], on_begin: Callable[[str], object] | None = None
+    ) -> bool:
         """Commit `parts`, by process; return True if they are committed, and False if all are
-        aborted.
+        aborted.  The owners may learn the outcome later than the caller.
+
+        `on_begin` receives the name by which the owners know the transaction, once it is on disk.
 
         If the call is cancelled, the outcome is unknown here.  Raises NotBegun, NotCommitted,
         ValueError, and TypeError for a part that is not bytes.
@@ -235,7 +256,17 @@ class Party(Process):
         if max(map(len, parts.values())) > PART_BYTES:
             raise ValueError(f"a part of more than {PART_BYTES} bytes")
         start = Start(next(self._tokens), tuple((id, bytes(parts[id])) for id in sorted(parts)))
-        return bool(await self._answer_to(start) == COMMITTED)
+        if on_begin is not None:
+            self._on_begin[start.token] = on_begin
+        try:
+            return bool(await self._answer_to(start) == COMMITTED)
+        finally:
+            self._on_begin.pop(start.token, None)
+
+    def _ask(self, request: Request) -> None:
+        super()._ask(request)
+        if isinstance(request, Start) and request.token in self._on_begin:
+            super()._ask(Latest(request.token))  # in the same turn, before any other `Start`
 
     async def _do(self, task: Task, before: asyncio.Task[None] | None) -> None:
         if before is not None:  # an abort may overtake the question
@@ -246,7 +277,7 @@ class Party(Process):
             try:
                 willing = await self._owner.prepare(name, task.part)
             except Exception:
-                log.exception("a part cannot be prepared, so it aborts", transaction=name)
+                log.exception("the part of %s cannot be prepared, so it aborts", name)
             self._ask(Willing(task.coordinator, task.number, willing))
             return
         while True:
@@ -254,7 +285,7 @@ class Party(Process):
                 await (self._owner.commit if task.do == "commit" else self._owner.abort)(name)
                 break
             except Exception:
-                log.exception("to be tried again", transaction=name, step=task.do)
+                log.exception("%s of %s is to be tried again", task.do, name)
                 await asyncio.sleep(REPEAT_S)
         self._ask(Finished(task.coordinator, task.number))
 
@@ -264,6 +295,9 @@ class Party(Process):
         """A transaction has ended, or the owner has something to do."""
         if isinstance(request, Start):
             super().answered(request, result)
+        elif isinstance(request, Latest):
+            if (on_begin := self._on_begin.pop(request.token, None)) is not None:
+                asyncio.get_running_loop().call_soon(on_begin, f"{self.host.id}.{result}")
         elif isinstance(result, Task):
             key = result.transaction
             doing = asyncio.get_running_loop().create_task(self._do(result, self._at.get(key)))
@@ -280,8 +314,9 @@ class Party(Process):
     def refused(self, request: Request, reason: str) -> None:
         """Nothing was begun.  Only a full disk refuses an owner's answer: it is then repeated."""
         if isinstance(request, Start):
+            self._on_begin.pop(request.token, None)
             super().refused(request, reason)
-        else:
+        elif not isinstance(request, Latest):
             self._put_off.append(request)
 
     def write_refused(self, reason: str | None) -> None:

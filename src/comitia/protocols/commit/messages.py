@@ -173,6 +173,12 @@ class Start(Request):
     parts: tuple[tuple[NodeId, bytes], ...]
 
 
+class Latest(Request):
+    """The answer is the number of the latest transaction that was begun here."""
+
+    token: int
+
+
 class Task(Record):
     """A task for the owner of a part: to "prepare", "commit" or "abort"."""
 

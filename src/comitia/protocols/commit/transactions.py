@@ -27,6 +27,7 @@ from comitia.protocols.commit.messages import (
     Commit,
     Finished,
     Inquire,
+    Latest,
     Of,
     Over,
     Phase1a,
@@ -114,6 +115,8 @@ class Transactions(Ending):
                 out.refuse(request, self.owed())
             case Start(token, parts):
                 self.begin(token, parts, out)
+            case Latest():
+                out.answer(request, self.begun)
             case Attend():
                 self.attending = request
                 self.offer(out)
