@@ -14,6 +14,7 @@ from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Out,
 from comitia.protocols import load
 from comitia.sim.faults import ALL, parse_faults
 from comitia.sim.run import Settings, simulate
+from comitia.sim.story import story
 
 
 class Token(Message):
@@ -98,6 +99,7 @@ def test_faults_of_operators_do_not_reach_who_serves_nobody() -> None:
     ("arguments", "code", "said"),
     [
         (["RING", "--seeds", "3", "--faults", "delay"], 0, "3 of 3 seeds clean"),
+        (["RING", "--seeds", "1", "--faults", "delay"], 0, "no node delivered a value"),
         (["RING", "--seed", "1", "--faults", "delay", "--clients", "2"], 2, "ring serves nobody"),
         (["IDLE"], 2, "nodes of ring do nothing that a simulation could ask for"),
     ],
@@ -114,3 +116,24 @@ def test_generals_and_redlock_are_simulated_too() -> None:
     for name in ("byzantine", "redlock"):
         outcome = simulate(load(name), 0, Settings(faults=("delay",)))
         assert (outcome.failure, outcome.steps > 5) == (None, True)
+
+
+def test_a_story_leaves_out_only_declared_defaults() -> None:
+    class Proposal(Message):
+        value: int | None
+        sure: int = 1
+        late: bool = False
+
+    class Voter(Node):
+        def on_start(self, out: Out) -> None:
+            out.send(self.id, Proposal(0, sure=0) if self.id == 1 else Proposal(None))
+
+        def on_message(self, src: int, message: Any, out: Out) -> None:
+            out.deliver(1, str(message.value).encode())
+
+    bits = Protocol("bits", "a test", Codec("bits", 1, [Proposal]), lambda id, _: Voter(id))
+    settings = Settings(faults=(), nodes=2)
+    failure = simulate(bits, 0, settings).failure
+    assert failure is not None
+    told = str(story(bits, failure, settings))
+    assert "Proposal(value=0, sure=0)" in told and "Proposal(value=-)" in told

@@ -17,6 +17,7 @@ from comitia.check.script import Scripts
 from comitia.check.space import WrongModel
 from comitia.check.stale import Stale
 from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
+from comitia.kernel.model import anything
 
 CRASH, STOP = 1, 1 << 8
 """One crash and one stop, in the part of a state that counts how many are still allowed."""
@@ -100,6 +101,10 @@ class Cast:
         # Where any message may be late for ever, losing it adds nothing that an invariant could
         # notice.
         self._lossy = model.lossy and bool(model.network == Network.FIFO or asks_of_runs(model))
+        # An ignored message is gone.  Invariants cannot tell this from a message that is late, but
+        # a run that must end well can.
+        judges_ends = asks_of_runs(model) or model.ends not in (None, anything)
+        self._uses_up = self.inbox.ordered or (judges_ends and model.network != Network.DUPLICATING)
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
         self.places = [
             Place(id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec)
@@ -165,9 +170,11 @@ class Cast:
         if place.locals.values[local].face == DOWN:
             return False
         step = place.step(local, Event("deliver", envelope))
+        if step.choices:
+            return True
         if not step.within:
-            # For fairness, a step beyond the bound is still a step.
-            return asks_of_runs(self.model) and not self.model.final
+            # A step beyond the bound is still a step: fairness owes it, and the run has not ended.
+            return not self.model.final
         return step.local != local or bool(step.sent or step.ends or step.refused or step.error)
 
     def _put(self, bundle: int, seat: int) -> int:
@@ -215,12 +222,16 @@ class Cast:
         if place.locals.values[now.local].face == DOWN:
             return (), ()
         stop = self._move(index, seat, Event("stop"), (), 0)
-        crashes = [self._move(index, seat, Event("crash"), self._left(index, now.box), now.waiting)]
+        moments = [(Event("crash"), now.box, now.waiting)]
         for event, box, waiting in place.events(seat, self.inbox):
             early = place.step(now.local, event).early
             for written in [0] * bool(early) + place.halfway(now.local, event):
-                crash = Event("crash", event, written)
-                crashes.append(self._move(index, seat, crash, self._left(index, box), waiting))
+                moments.append((Event("crash", event, written), box, waiting))
+        crashes = [
+            self._move(index, seat, variant, self._left(index, box), waiting)
+            for crash, box, waiting in moments
+            for variant in place.variants(now.local, crash)
+        ]
         return tuple(move for move in crashes if move), (stop,) if stop else ()
 
     def _left(self, index: int, box: Box) -> Box:
@@ -254,7 +265,7 @@ class Cast:
         """Return None if `event` is no move in `local`."""
         place = self.places[index]
         step = place.step(local, event)
-        silent = step.local == local and not (step.sent or step.ends or step.error)
+        silent = step.local == local and not (step.sent or step.ends or step.error or step.choices)
         if not step.within or (silent and self._leaves_no_trace(event, step)):
             return None
         own = tuple(e for to, e in step.sent if to == place.id)
@@ -280,9 +291,9 @@ class Cast:
         return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
 
     @source
-    def _loud_at_start(self, index: int) -> int | None:
+    def _loud_at_start(self, index: int, chosen: tuple[int, ...]) -> int | None:
         place = self.places[index]
-        step = place.start()
+        step = place.start(chosen)
         node = place.nodes[place.locals.values[step.local].face]
         return self.observers.loud([*step.ends, *self._messages(place, None, step)], None, node)
 
@@ -300,7 +311,7 @@ class Cast:
         """Return whether a step without effect leaves no trace: its event may as well be late."""
         match event.kind:
             case "deliver":
-                return not self.inbox.ordered
+                return not self._uses_up
             case "request":
                 return bool(step.refused >> event.what & 1)
             case kind:

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from comitia.check.space import WrongModel
+from comitia.kernel.attributes import attributes_of
 
 if TYPE_CHECKING:
     from comitia.check.place import Event, Place, Step
@@ -69,6 +70,6 @@ class Twins:
 def _differences(place: Place, twin: int, others: dict[int, int]) -> set[str]:
     """Return the attributes in which a twin differs from the nodes that it represents."""
     faces = [place.locals.values[local].face for local in (twin, *others)]
-    first, *rest = (vars(place.nodes[face]) for face in faces)
-    names: set[str] = {k for other in rest for k in first if first[k] != other[k]}
+    first, *rest = (attributes_of(place.nodes[face]) for face in faces)
+    names: set[str] = {k for other in rest for k in first if first[k] != other.get(k)}
     return names

@@ -14,12 +14,13 @@ event.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 from comitia.check.dead import Twins
 from comitia.check.inbox import Box, Inbox
 from comitia.check.packing import Exact, Numbers, source
-from comitia.check.recorder import Envelope, Recorder
+from comitia.check.recorder import MOST_OUTCOMES, Choice, Envelope, Recorder, TooManyOutcomes
 from comitia.check.script import Scripts
 from comitia.check.space import WrongModel, ask
 from comitia.kernel import Codec, Compact, Node, NodeId, Request, Slot, Timer
@@ -60,6 +61,10 @@ class Event(NamedTuple):
     """
     written: int = 0
     """For a crash within a step: how many of the groups of `Node.apart` are on disk already."""
+    chosen: tuple[int, ...] = ()
+    """The options that the random choices of the step get, as in `Recorder.chosen`; for a crash,
+    those of the restart.
+    """
 
 
 class Step(NamedTuple):
@@ -72,6 +77,7 @@ class Step(NamedTuple):
     refused: int
     within: bool
     error: str
+    choices: tuple[Choice, ...] = ()
 
 
 class Place:
@@ -98,18 +104,20 @@ class Place:
         self.seats: Numbers[Seat] = Numbers()
         self.read_clock = False
         self._steps: dict[tuple[int, Event], Step] = {}
-        self._names: dict[type, tuple[str, ...]] = {}
+        self._names: dict[tuple[str, ...], tuple[str, list[str]]] = {}
         self._dead = dead
         self._twins = Twins(crashes)
 
     def face(self, node: Node) -> int:
         """Return the number of `node`, which must not take any step from then on."""
         attributes = vars(node)
-        names = self._names.get(type(node), ())
-        if len(names) != len(attributes):
-            names = self._names[type(node)] = tuple(sorted(attributes))
+        # Nodes of one class differ in their names as well: a default in the class is bound late.
+        bound = tuple(attributes)
+        if bound not in self._names:
+            self._names[bound] = " ".join(sorted(bound)), sorted(bound)
+        label, names = self._names[bound]
         try:
-            number = self.faces.number((type(node), *map(attributes.__getitem__, names)))
+            number = self.faces.number((type(node), label, *map(attributes.__getitem__, names)))
         except TypeError:
             ValuesLaw(node)  # the error names the attribute
             raise
@@ -118,14 +126,36 @@ class Place:
         return number
 
     @source
-    def start(self) -> Step:
+    def start(self, chosen: tuple[int, ...] = ()) -> Step:
         """Return the outcome of the first start."""
         node = self.make()
         try:
             admit(node)
-            return self._run(node, Recorder(self.id, frozenset(), 0, 0), Event("start"))
+            return self._run(
+                node, Recorder(self.id, frozenset(), 0, 0), Event("start", chosen=chosen)
+            )
         except LawBroken as error:
             raise WrongModel(str(error)) from error
+
+    def starts(self) -> list[Event]:
+        """Return the first start, once for each outcome of its random choices."""
+        return self._variants(Event("start"), lambda event: self.start(event.chosen))
+
+    def variants(self, local: int, event: Event) -> list[Event]:
+        """Return `event` once for each outcome of the random choices of its step."""
+        return self._variants(event, partial(self.step, local))
+
+    def _variants(self, first: Event, step: Callable[[Event], Step]) -> list[Event]:
+        events = [first]
+        for event in events:  # grows while it is read
+            choices = step(event).choices
+            for at in range(len(event.chosen), len(choices)):
+                before = [choice.taken for choice in choices[:at]]
+                others = range(1, len(choices[at].options))
+                events += [event._replace(chosen=(*before, other)) for other in others]
+                if len(events) > MOST_OUTCOMES:
+                    raise TooManyOutcomes(self.id)
+        return events
 
     def step(self, local: int, event: Event) -> Step:
         """Return the outcome of `event` in `local`."""
@@ -165,7 +195,7 @@ class Place:
             step = self._run(before.clone(), out, event)
             law.check()
         except LawBroken as error:
-            return Step(local, (), (), (), 0, True, str(error))
+            return Step(local, (), (), (), 0, True, str(error), tuple(out.choices))
         return step
 
     @source
@@ -200,7 +230,8 @@ class Place:
 
     def _crash(self, local: int, event: Event) -> Step:
         node, snapshot = self.restored(local, event).clone(), self.locals.values[local].snapshot
-        step = self._run(node, Recorder(self.id, frozenset(), snapshot, snapshot), Event("start"))
+        start = Event("start", chosen=event.chosen)
+        step = self._run(node, Recorder(self.id, frozenset(), snapshot, snapshot), start)
         if event.what is None:
             return step
         # The step was lost with its messages and answers, except those that did not wait for the
@@ -208,10 +239,12 @@ class Place:
         return step._replace(sent=self.outcome(local, event.what).early + step.sent)
 
     def _run(self, node: Node, out: Recorder, event: Event) -> Step:
-        error = ""
+        error, out.chosen = "", event.chosen
         try:
             self._tell(node, out, event)
             node.on_turn(out)
+        except TooManyOutcomes:
+            raise
         except RAISED as failure:
             _, error = culprit(failure)
         self._must_be_values(node, out)
@@ -228,6 +261,7 @@ class Place:
             refused,
             bool(error) or ask("within", self._within, node),
             error,
+            tuple(out.choices),
         )
 
     def _must_be_values(self, node: Node, out: Recorder) -> None:
@@ -292,4 +326,7 @@ class Place:
                 ):
                     continue
                 events.append((event, box, waiting & ~(1 << number)))
+        for event, rest, left in tuple(events):
+            if self.step(local_number, event).choices:
+                events += [(it, rest, left) for it in self.variants(local_number, event)[1:]]
         return events

@@ -2,15 +2,17 @@
 
 A mistake that takes four terms is out of reach of a search that has to find the first two as well.
 A model may give them, line by line (`Model.prologue`); every line is a step that its nodes can take
-at that point, so the search begins with a reachable state.
+at that point, so the search begins with a reachable state.  Where nodes make random choices, it
+begins with every outcome in which all lines are possible.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
 
 from comitia.check.cast import Move
+from comitia.check.place import Event
 from comitia.check.recorder import Envelope
 from comitia.check.space import State, WrongModel
 from comitia.check.story import show
@@ -24,28 +26,44 @@ Told = tuple[State, int, Move]
 """A state, the index of the node that takes a step in it, and the step."""
 
 
+class Opening(NamedTuple):
+    """One way to a state in which the search begins."""
+
+    starts: tuple[Event, ...]
+    """The first start of each node."""
+    steps: tuple[Told, ...]
+    state: State
+
+
 class NoSuchStep(WrongModel):
     """A line of a prologue matches no step, or more than one, at its place in the run."""
 
 
-def play(world: World, state: State, lines: Iterable[Line]) -> Iterator[tuple[Told, State]]:
-    """Yield each step that the lines describe, and the state it leads to."""
+def play(world: World, openings: list[Opening], lines: Iterable[Line]) -> list[Opening]:
+    """Return `openings` after the steps that the lines describe, one for each state."""
     for number, line in enumerate(lines, 1):
-        steps = world.steps(state)
-        fitting = [step for step in steps if _fits(world, step[0], step[1], line)]
-        if len(fitting) != 1:
-            node = line[0]
-            others = [_said(world, i, move) for i, move, _ in steps if world.ids[i] == node]
-            how = "several ways" if fitting else "no way"
-            raise NoSuchStep(
-                f"prologue, line {number}: {how} to tell n{node} {_words(line)}; "
-                f"it can receive {', '.join(others) or 'nothing'}"
-            )
-        ((index, move, after),) = fitting
-        if after is None:
-            raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks an invariant")
-        yield (state, index, move), after
-        state = after
+        after: dict[State, Opening] = {}
+        for starts, told, state in openings:
+            fitting = [step for step in world.steps(state) if _fits(world, *step[:2], line)]
+            if len({move.event._replace(chosen=()) for _, move, _ in fitting}) > 1:
+                raise _impossible(world, state, number, line, "several ways")
+            for index, move, to in fitting:
+                if to is None:
+                    raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks an invariant")
+                after.setdefault(to, Opening(starts, (*told, (state, index, move)), to))
+        if not after:
+            raise _impossible(world, openings[0].state, number, line, "no way")
+        openings = list(after.values())
+    return openings
+
+
+def _impossible(world: World, state: State, number: int, line: Line, how: str) -> NoSuchStep:
+    node = line[0]
+    others = [_said(world, i, move) for i, move, _ in world.steps(state) if world.ids[i] == node]
+    return NoSuchStep(
+        f"prologue, line {number}: {how} to tell n{node} {_words(line)}; "
+        f"it can receive {', '.join(dict.fromkeys(others)) or 'nothing'}"
+    )
 
 
 def _fits(world: World, index: int, move: Move, line: Line) -> bool:
@@ -78,7 +96,7 @@ def _words(line: Line) -> str:
 
 
 def _said(world: World, index: int, move: Move) -> str:
-    kind, what, _ = move.event
+    kind, what, *_ = move.event
     match kind:
         case "deliver":
             envelope: Envelope = world.envelopes.values[what]

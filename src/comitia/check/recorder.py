@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
+from comitia.check.space import WrongModel
 from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer
-from comitia.kernel.laws import must_be_a_span
+from comitia.kernel.laws import must_be_a_span, must_be_options
+from comitia.kernel.node import T
+
+MOST_OUTCOMES = 4_096
+"""The most combinations of random choices in one step."""
 
 
 class Envelope(NamedTuple):
@@ -14,6 +20,23 @@ class Envelope(NamedTuple):
     src: NodeId
     message: Message
     snapshot: Slot = 0
+
+
+class Choice(NamedTuple):
+    """One random choice of a step."""
+
+    options: tuple[Any, ...]
+    taken: int
+
+
+class TooManyOutcomes(WrongModel):
+    """The random choices of one step cannot all be explored."""
+
+    def __str__(self) -> str:
+        return (
+            f"the choices of n{self.args[0]} give one step more than {MOST_OUTCOMES:,} outcomes; "
+            "let it choose less often, or among fewer options"
+        )
 
 
 class HostBroken(AssertionError):
@@ -26,6 +49,8 @@ class Recorder(Out):
     __slots__ = (
         "applied",
         "arrived",
+        "choices",
+        "chosen",
         "delivered",
         "early",
         "ends",
@@ -47,6 +72,9 @@ class Recorder(Out):
         self.ends: list[tuple[object, ...]] = []
         """("deliver", node, slot, value) and ("answer", node, request, result), in their order."""
         self.refused: list[Request] = []
+        self.chosen: tuple[int, ...] = ()
+        """The options that the first choices get; later ones get their first option."""
+        self.choices: list[Choice] = []
         self.delivered = False
         self.read_clock = False
 
@@ -80,6 +108,15 @@ class Recorder(Out):
 
     def cancel_timer(self, timer: Timer) -> None:
         self.timers -= {timer}
+
+    def choose(self, options: Sequence[T]) -> T:
+        must_be_options(options)
+        made = len(self.choices)
+        if made >= MOST_OUTCOMES or len(options) > MOST_OUTCOMES:
+            raise TooManyOutcomes(self.me)
+        taken = self.chosen[made] if made < len(self.chosen) else 0
+        self.choices.append(Choice(tuple(options), taken))
+        return options[taken]
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         if slot != self.applied + 1:

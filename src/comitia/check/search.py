@@ -113,7 +113,7 @@ class Search(ABC):
             return report
         if (deadlock := self.deadlock(self.count() if self.cut else None)) is not None:
             return deadlock
-        if self.cut:
+        if self.cut or self.space.doubtful():  # a pass that must be repeated may lack states
             return report
         space = self.space
         asked = [(f"eventually {name}", None, must) for name, must in space.eventually.items()]

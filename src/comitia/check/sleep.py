@@ -8,8 +8,9 @@ still seen, at its depth; the search saves the steps between them.
 Two steps are independent when different nodes make them, at most one of them gives invariants any
 information (so attributes left out of `watch` must not matter to an invariant, which is its
 meaning), at most one spends a crash, and neither sends the very message that the other takes: a
-copy of a message still in flight merges with it.  Then each leaves the other possible, with the
-same outcome.
+copy of a message still in flight merges with it.  On a FIFO network, where a crash loses the
+messages on their way, neither sends to a node that the other crashes.  Then each leaves the other
+possible, with the same outcome.
 
 When the search meets a state again, fewer actions may sleep there than before; it then tries those
 that are awake.
@@ -89,13 +90,13 @@ class SleepSets(BreadthFirst):
         return self.verdict()
 
     def _try(self, state: State, awake: Asleep | None) -> None:
-        asleep = self._asleep[state]
+        asleep = skipped = self._asleep[state]  # one action may have several steps: a lost copy
         steps = self.space.steps(state)
         if all(move.event.kind in ("crash", "stop") for _, move, _ in steps):
             self.space.expand(state)  # notes that a run may end here
         for number, (index, move, after) in enumerate(steps):
             action = self._action(index, move)
-            if action in asleep or (awake is not None and action not in awake):
+            if action in skipped or (awake is not None and action not in awake):
                 continue
             if after is None:
                 self.space.expand(state)  # raises a violation
@@ -118,7 +119,7 @@ class SleepSets(BreadthFirst):
             self._next[state] = None if before is None else before | woken
 
     def _action(self, index: int, move: Move) -> int:
-        kind, what, _ = move.event
+        kind, what, *_ = move.event
         inner = what if kind == "crash" and what is not None else move.event
         takes = inner.what if inner.kind in ("deliver", "lose") else -1
         sends = frozenset(
@@ -140,8 +141,14 @@ class SleepSets(BreadthFirst):
                 or (a.dear and b.dear)
                 or (b.node, b.takes) in a.sends
                 or (a.node, a.takes) in b.sends
+                or (self.space.inbox.ordered and (_loses(a, b) or _loses(b, a)))
             )
         return found
+
+
+def _loses(crash: Action, other: Action) -> bool:
+    """Return whether `crash` ends a node to which `other` sends."""
+    return crash.dear and any(to == crash.node for to, _ in other.sends)
 
 
 def with_sleep_sets(

@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from msgspec import UNSET
 
+from comitia.check.packing import alike
 from comitia.check.place import DOWN, Event, Step
-from comitia.check.recorder import Envelope
+from comitia.check.recorder import Choice, Envelope
 from comitia.check.space import State, Violation
 from comitia.check.symmetry import NotSymmetric
 from comitia.kernel import Log, Node, NodeId
@@ -36,16 +38,21 @@ class Beat:
     before: Node | None
     after: Node | None
     error: str = ""
+    choices: tuple[Choice, ...] = ()
 
     def changes(self) -> list[tuple[str, Any, Any]]:
-        """Return (attribute, before, after) for all attributes that the step changed."""
+        """Return (attribute, before, after) for all attributes that the step changed; UNSET
+        stands for an attribute that does not exist.
+        """
         if self.before is None or self.after is None:
             return []
-        old, new = vars(self.before), vars(self.after)
-        return [(k, old.get(k), new[k]) for k in new if old.get(k) != new[k]]
+        old, new = self.before, self.after  # `getattr` finds the defaults of the class too
+        both = [(k, getattr(old, k, UNSET), getattr(new, k, UNSET)) for k in vars(new) | vars(old)]
+        return [(k, a, b) for k, a, b in both if a != b or not alike(a, b)]
 
     def __str__(self) -> str:
         parts = [f"n{self.node} {self._happening()}"]
+        parts += [f"chooses {_short(options[taken])}" for options, taken in self.choices]
         parts += [f"{k}: {_short(a)} -> {_short(b)}" for k, a, b in self.changes()]
         receivers: dict[Envelope, list[str]] = {}
         for to, envelope in self.sent:
@@ -135,13 +142,14 @@ def tell(
 
     `again`: the run repeats for ever, from the step that leads to path[again].
     """
-    beats = [_start(world, index) for index in range(len(world.ids))]
     broken = f"{violation.property}: {violation.reason}"
     if not path:
-        return Story(tuple(beats), broken)
-    for (before, index, move), _ in world.opening():
-        beats.append(_beat(world, before, index, move))
-    told, state = len(beats), world.start()
+        return Story(tuple(_starts(world, world.tried)), broken)
+    starts, steps, state = next(
+        it for it in world.openings() if world.representative(it.state) == path[0]
+    )
+    beats = _starts(world, starts) + [_beat(world, *step) for step in steps]
+    told = len(beats)
     for target in path[1:]:
         # With symmetry the path holds representatives: follow a real run alongside.
         for index, move, after in world.steps(state):
@@ -170,11 +178,13 @@ def _guilty(world: World, last: State, state: State, violation: Violation) -> Be
     raise NotSymmetric("its invariants tell apart the nodes of its `symmetry`")
 
 
-def _start(world: World, index: int) -> Beat:
-    place = world.places[index]
-    step = place.start()
-    node = place.nodes[place.locals.values[step.local].face]
-    return _told(world, index, Event("start"), step, None, node)
+def _starts(world: World, events: Sequence[Event]) -> list[Beat]:
+    beats = []
+    for index, (place, event) in enumerate(zip(world.places, events, strict=True)):
+        step = place.start(event.chosen)
+        node = place.nodes[place.locals.values[step.local].face]
+        beats.append(_told(world, index, event, step, None, node))
+    return beats
 
 
 def _beat(world: World, state: State, index: int, move: Move) -> Beat:
@@ -187,6 +197,8 @@ def _beat(world: World, state: State, index: int, move: Move) -> Beat:
     step = place.step(local, move.event)
     face = place.locals.values[step.local].face
     after = None if face == DOWN else place.nodes[face]
+    if move.event.kind == "crash" and move.event.what is not None:  # the lost step chose first
+        step = step._replace(choices=place.step(local, move.event.what).choices + step.choices)
     return _told(world, index, move.event, step, before, after)
 
 
@@ -196,7 +208,9 @@ def _told(
     envelopes = world.envelopes.values
     sent = tuple((to, envelopes[number]) for to, number in step.sent)
     what = _what(world, index, event)
-    return Beat(world.ids[index], event.kind, what, sent, step.ends, before, after, step.error)
+    return Beat(
+        world.ids[index], event.kind, what, sent, step.ends, before, after, step.error, step.choices
+    )
 
 
 def _what(world: World, index: int, event: Event) -> Any:

@@ -47,6 +47,7 @@ class Places:
             for change in range(len(self.changes))
         ]
         self._envelopes = [Memo(partial(self._envelope, new)) for new in self.changes]
+        self._twins: dict[int, tuple[Node, list[Node]]] = {}
         self._record_shift = BITS * len(index)
         self._rest_shift = self._record_shift + BITS
         self.forget_seats()
@@ -92,6 +93,14 @@ class Places:
                 image |= seats[state >> old & MASK] << new
             found.append(image)
         return found
+
+    def exchanged(self, nodes: Mapping[NodeId, Node]) -> list[dict[NodeId, Node]]:
+        """Return `nodes`, those of a state, after each exchange."""
+        for node in nodes.values():
+            if id(node) not in self._twins:  # the entry keeps the node, so no other gets its id
+                self._twins[id(node)] = node, [self._node(new, node) for new in self.changes]
+        images = zip(*(self._twins[id(node)][1] for node in nodes.values()), strict=True)
+        return [{twin.id: twin for twin in twins} for twins in images]
 
     def _changed(self, new: Mapping[NodeId, NodeId], value: Any) -> Mapping[str, Any]:
         for kind in type(value).__mro__:

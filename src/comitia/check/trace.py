@@ -9,6 +9,7 @@ from comitia.check.recorder import Envelope
 from comitia.check.story import Beat, Story
 from comitia.history.trace import Header, TraceEvent, patch, plain
 from comitia.kernel import NodeId, View
+from comitia.kernel.attributes import attributes_of
 
 SHOWN = ("role", "epoch", "leader", "last", "committed", "voters", "learners")
 
@@ -38,8 +39,12 @@ class _Telling:
             self._happening(Beat(me, kind, what, (), (), None, None))
         event = self._happening(beat)
         if beat.after is not None:
-            event.patch = patch(vars(beat.before) if beat.before else {}, vars(beat.after)) or None
+            before = attributes_of(beat.before) if beat.before else {}
+            event.patch = patch(before, attributes_of(beat.after)) or None
             self._look(event, beat)
+        for options, taken in beat.choices:
+            text = f"of {len(options)} options"
+            self.tell("choose", me, event.i, what=plain(options[taken]), text=text)
         for to, envelope in beat.sent:
             sent = self.tell("send", me, event.i, peer=to, what=plain(envelope.message))
             self._sent[me, to, envelope] = sent.i

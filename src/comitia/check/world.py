@@ -9,6 +9,7 @@ then a few additions.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from itertools import product
 from typing import Any
 
 from comitia.check.cast import CRASH, STOP, Cast, Move
@@ -16,10 +17,10 @@ from comitia.check.ends import asks_of_runs, is_expected
 from comitia.check.observers import FORGET
 from comitia.check.packing import MASK, Learning, Numbers, Unlearnt
 from comitia.check.place import Event, Seat, Step
-from comitia.check.prologue import NoSuchStep, Told, play
+from comitia.check.prologue import NoSuchStep, Opening, Told, play
 from comitia.check.space import State, Violation, WrongModel, ask
 from comitia.check.story import Story, tell
-from comitia.check.symmetry import Places, refute
+from comitia.check.symmetry import NotSymmetric, Places, refute
 from comitia.kernel import Codec, Fate, Invariant, Model, Node, NodeId
 
 
@@ -27,6 +28,9 @@ class World(Cast):
     """The space of a `Model`."""
 
     _places: Places | None = None
+    _start_alike = True
+    tried: tuple[Event, ...] = ()
+    """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
 
     def __init__(
         self,
@@ -57,7 +61,9 @@ class World(Cast):
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
         if symmetric and model.symmetry is not None and not runs:
             plain = World(model, promises, drop_stale=False, symmetric=False, codec=codec)
-            refute(plain, Places(plain, model.symmetry))
+            refute(plain, places := Places(plain, model.symmetry))
+            first = set(plain.initial())
+            self._start_alike = all(first.issuperset(places.images(state)) for state in first)
             self._places = Places(self, model.symmetry)
             if self.stale is not None:
                 self.stale.mirror = self._places.mirror
@@ -112,37 +118,48 @@ class World(Cast):
         )
 
     def initial(self) -> list[State]:
-        return [self.representative(self.start())]
+        return list(dict.fromkeys(self.representative(it.state) for it in self.openings()))
 
     def start(self) -> State:
-        """Return the state in which the search begins, not its representative."""
-        played = self.opening()
-        return played[-1][1] if played else self._first()
+        """Return the first state in which the search begins, not its representative."""
+        return self.openings()[0].state
 
     def opening(self) -> list[tuple[Told, State]]:
-        """Return the steps of the model's prologue, each with the state that it leads to.
+        """Return the steps of the prologue towards `start`, each with the state after it."""
+        _, steps, last = self.openings()[0]
+        states = [*(state for state, _, _ in steps), last]
+        return list(zip(steps, states[1:], strict=True))
+
+    def openings(self) -> list[Opening]:
+        """Return the ways to the states in which the search begins: the starts of the nodes and the
+        model's prologue, with each outcome of their random choices.
 
         Raises NoSuchStep when a line does not match a step.
         """
         lines = self.model.prologue
-        if not lines:
-            return []
         fates = [line[1] for line in lines]
         spent = fates.count(Fate.CRASH) * CRASH + fates.count(Fate.STOP) * STOP
+        begun = [
+            Opening(starts, (), self._first(starts) + (spent << self._budget_shift))
+            for starts in product(*(place.starts() for place in self.places))
+        ]
         try:
-            return list(play(self, self._first() + (spent << self._budget_shift), lines))
+            return play(self, begun, lines)
         except NoSuchStep:
             # The line may be about a message that was taken for stale: from here on its use is
             # known.
             if self.stale is None or not self.stale.next_pass():
                 raise
         self.forget_seats()
-        return self.opening()
+        return self.openings()
 
-    def _first(self) -> State:
+    def _first(self, events: tuple[Event, ...]) -> State:
+        self.tried = events
         state = self.observers.first << self._record_shift
         state |= (self.model.crashes * CRASH + self.model.stops * STOP) << self._budget_shift
-        starts = [(place, place.start()) for place in self.places]
+        starts = [
+            (it, it.start(event.chosen)) for it, event in zip(self.places, events, strict=True)
+        ]
         for index, (place, step) in enumerate(starts):
             self._must_be_sound(step, place.id)
             waiting = self.scripts.first(place.id)
@@ -152,8 +169,8 @@ class World(Cast):
             for other, bundle in self._sends(index, step, True):
                 state += self.puts[bundle][state >> self._shifts[other] & MASK]
         faces = tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
-        for index in range(len(starts)):
-            if (loud := self._loud_at_start(index)) is not None:
+        for index, event in enumerate(events):
+            if (loud := self._loud_at_start(index, event.chosen)) is not None:
                 state = self._observe(state, index, loud, faces)
         return state
 
@@ -205,10 +222,17 @@ class World(Cast):
         whole = state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
         if cut or not (whole or self.model.ends):
             return
-        if not is_expected(self.model, self.nodes(state)) and self.dead_end is None:
+        images = self._images(self.nodes(state))
+        if self.model.ends and len({ask("ends", self.model.ends, it) for it in images}) > 1:
+            raise NotSymmetric("`ends` tells apart the nodes of its `symmetry`")
+        if not all(is_expected(self.model, it) for it in images) and self.dead_end is None:
             if not Learning.allowed:
                 raise Unlearnt
             self.dead_end = state
+
+    def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
+        """Return the nodes of a state, and of the others that it represents by symmetry."""
+        return [nodes] if self._places is None else [nodes, *self._places.exchanged(nodes)]
 
     def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
         """Return (index of the node, move, successor) in the order of `expand`, whose slower but
@@ -290,8 +314,13 @@ class World(Cast):
         if known is None:
             if len(self._answers) >= FORGET:
                 self._answers.clear()
-            answer = ask("sometimes, eventually or leads_to", property, self._up(asked[1:]))
-            known = self._answers[asked] = answer, property  # so that no other gets its id
+            images = self._images(self._up(asked[1:]))
+            answers = {ask("sometimes, eventually or leads_to", property, it) for it in images}
+            if len(answers) > 1 and not self._start_alike:  # an image may be unreachable
+                raise NotSymmetric(
+                    "`sometimes` tells apart the nodes of its `symmetry`, which start differently"
+                )
+            known = self._answers[asked] = any(answers), property  # so that no other gets its id
         return known[0]
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
@@ -319,5 +348,8 @@ def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
 
 
 def _owed(node: NodeId, event: Event) -> object:
-    """Return the action for the purpose of fairness: None for crashes, stops and losses."""
-    return None if event.kind in ("crash", "stop", "lose") else (node, event)
+    """Return the action for the purpose of fairness: None for crashes, stops and losses.
+
+    Fairness owes the event, and no particular outcome of its random choices.
+    """
+    return None if event.kind in ("crash", "stop", "lose") else (node, event[:2])

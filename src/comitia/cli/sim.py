@@ -37,6 +37,7 @@ REPORT_S = 60
 """Without a progress bar, a line is printed this often."""
 SHOWN = 20
 """The most failures that are printed while a campaign runs."""
+NO_PROGRESS = "  note: no node delivered a value or answered a client, so only safety was checked"
 
 
 def _option(text: str) -> tuple[str, Any]:
@@ -343,6 +344,8 @@ class _Campaign:
             f"{rest}: {tally.events:,} events, {tally.served:,} operations served, "
             f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
         )
+        if tally.seeds and not (tally.failed or tally.served or tally.decided):
+            say(NO_PROGRESS)
         for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
             say(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
         if lost:

@@ -20,7 +20,9 @@ from comitia.history.trace import Header, TraceEvent, plain
 from comitia.kernel import Node, Protocol
 
 FOLDER = Path(__file__).parent / "web"
-BROUGHT_ABOUT = frozenset({"send", "deliver", "answer", "refuse", "install", "ok", "violation"})
+BROUGHT_ABOUT = frozenset(
+    {"send", "choose", "deliver", "answer", "refuse", "install", "ok", "violation"}
+)
 """Events that are consequences of another event in the same moment."""
 
 DOCS = "docs/{}.md"
@@ -112,5 +114,6 @@ def of_trace(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
 
 def moments(events: Sequence[TraceEvent]) -> list[int]:
     """Return the events that began a moment; moment 0 is the start of all nodes."""
-    first = next((event.i for event in events if event.kind not in ("start", "send")), len(events))
+    starting = ("start", "choose", "send")
+    first = next((event.i for event in events if event.kind not in starting), len(events))
     return [0, *(e.i for e in events if e.i >= first and e.kind not in BROUGHT_ABOUT)]

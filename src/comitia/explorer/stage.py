@@ -81,6 +81,7 @@ class Stage(Telling, Simulation):
         super().__init__(*arguments, view=view)
         self.dice = CopiedDice(self.seed, "network")
         self.client_dice = CopiedDice(self.seed, "clients")
+        self.node_dice = CopiedDice(self.seed, "nodes")
         self.chaos.dice = CopiedDice(self.seed, "chaos")
         self.laws = False
         self.starts = [0]

@@ -23,7 +23,7 @@ VERSION: Final = 1
 KINDS: Final = frozenset(
     {
         *("start", "crash", "timer", "send", "recv", "drop", "dup", "turn", "sync", "restart"),
-        *("request", "answer", "refuse", "deliver", "snapshot", "install"),
+        *("request", "answer", "refuse", "deliver", "choose", "snapshot", "install"),
         *("invoke", "ok", "fail", "info"),
         *("partition", "heal", "pause", "clock", "violation", "note"),
     }

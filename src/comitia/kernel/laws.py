@@ -9,7 +9,7 @@ releases a message before the state behind it is durable.
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from copy import copy, deepcopy
 from functools import cache, lru_cache
 from typing import Any
@@ -36,6 +36,9 @@ INSTEAD: Mapping[type, str] = {
     bytearray: "bytes",
 }
 """For each mutable type that people reach for first, the immutable value that replaces it."""
+
+MOST_OPTIONS = (1 << 32) - 1
+"""The simulator draws 32 bits for a choice."""
 
 
 def changeable(value: Any) -> str:
@@ -116,6 +119,15 @@ def must_be_a_span(after: Any) -> None:
         case (int(low), int(high)) if 0 <= low <= high:
             return
     raise LawBroken(f"set_timer takes after=(low, high), whole ms, and not {after!r}", "Timers")
+
+
+def must_be_options(options: Any) -> None:
+    """Raise LawBroken when a node cannot choose among `options` alike in every runtime."""
+    if not isinstance(options, Sequence):  # a set has another order in each process
+        kind = type(options).__name__
+        raise LawBroken(f"choose takes a tuple, a list or a range, and no {kind}", "Determinism")
+    if not options or (isinstance(options, range) and options[MOST_OPTIONS:]):
+        raise LawBroken(f"choose takes 1 to {MOST_OPTIONS:,} options: {options!r}", "Determinism")
 
 
 def seal(value: Any) -> Any:

@@ -1,8 +1,8 @@
 """The contract: one deterministic process, and the whole vocabulary it may use.
 
 A node owns no clock, no socket, no disk and no source of randomness.  It receives events and
-answers through `Out` with effects: messages, timers, decisions.  Two laws let one class run in the
-simulator, in the model checker, on the network and on a web page:
+answers through `Out` with effects: messages, timers, random choices, decisions.  Two laws let one
+class run in the simulator, in the model checker, on the network and on a web page:
 
 1. **Values.**  Every attribute of a node holds an immutable, hashable value; a step only rebinds
    attributes.  So cloning a node is copying its attributes, and its state can be compared, hashed,
@@ -17,11 +17,13 @@ simulator, in the model checker, on the network and on a web page:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import ClassVar, Self
+from collections.abc import Iterable, Sequence
+from typing import ClassVar, Self, TypeVar
 
 from comitia.kernel.message import Message
 from comitia.kernel.request import Request
+
+T = TypeVar("T")
 
 NodeId = int
 """Members of a cluster are numbered from 1; people read them as n1, n2, n3."""
@@ -104,6 +106,14 @@ class Out:
 
     def cancel_timer(self, timer: Timer) -> None:
         """Disarm `timer`, if it is armed."""
+        raise NotImplementedError
+
+    def choose(self, options: Sequence[T]) -> T:
+        """Return one of `options`, each with the same chance: `out.choose((0, 1))` tosses a coin.
+
+        The simulator draws from its seed, and the model checker explores every option.  A node that
+        must stand by its choice after a crash keeps it in a stable attribute.
+        """
         raise NotImplementedError
 
     def deliver(self, slot: Slot, value: bytes) -> None:

@@ -19,7 +19,10 @@ DICE = re.compile(r"random\.(?!Random$)|secrets\.|uuid\.uuid[14]$|(posix|nt)\.(u
 CLOCKS = re.compile(
     r"time\.(time|monotonic|perf_counter|process_time|clock_gettime|sleep)|datetime\.(now|utcnow|today)$"
 )
-CHANCE = "what is left to chance is when a timer fires: set_timer(name, after=(low, high))"
+CHANCE = (
+    "what is left to chance is when a timer fires: set_timer(name, after=(low, high)), "
+    "and out.choose(options)"
+)
 LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
 

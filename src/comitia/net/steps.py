@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from comitia.errors import Error
 from comitia.kernel import Log, Node, NodeId, Protocol, Record, Table
+from comitia.kernel.attributes import attributes_of
 
 Attributes = dict[str, Any]
 
@@ -102,7 +103,7 @@ class Recorder:
         self._write(Released(time.time_ns()))
 
     def _changes(self, node: Node) -> Attributes:
-        last, now = self._last, vars(node)
+        last, now = self._last, attributes_of(node)
         self._last = {name: now[name] for name in self._names or now}
         return {
             name: _change(last.get(name), value)

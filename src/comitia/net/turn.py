@@ -5,11 +5,14 @@ Messages leave first: the peers' work begins while this node still applies the d
 
 from __future__ import annotations
 
+import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot
+from comitia.kernel.laws import must_be_options
+from comitia.kernel.node import T
 from comitia.net.backlog import Effect
 from comitia.net.clocks import ELAPSED
 
@@ -63,6 +66,10 @@ class Turn(Out):
 
     def cancel_timer(self, timer: str) -> None:
         self._host.timers.cancel(timer)
+
+    def choose(self, options: Sequence[T]) -> T:
+        must_be_options(options)
+        return secrets.choice(options)  # other nodes must not foresee it
 
     def keep(self, slot: Slot) -> None:
         self._held.append((self._host.compaction.keep, (slot,)))

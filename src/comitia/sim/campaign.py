@@ -22,10 +22,12 @@ class Tally:
     """How many seeds broke each invariant."""
     first: dict[str, Failure] = field(default_factory=dict)
     """By invariant: the failure with the smallest seed."""
+    decided: int = 0
 
     def add(self, outcome: Outcome) -> None:
         """Count one seed."""
         one = Tally(1, outcome.steps, outcome.events, outcome.served, outcome.virtual_ms)
+        one.decided = outcome.decided
         if (failure := outcome.failure) is not None:
             one.failed, one.broken[failure.promise], one.first[failure.promise] = 1, 1, failure
         self.merge(one)
@@ -36,6 +38,7 @@ class Tally:
         self.steps += other.steps
         self.events += other.events
         self.served += other.served
+        self.decided += other.decided
         self.virtual_ms += other.virtual_ms
         self.failed += other.failed
         for promise, failure in other.first.items():

@@ -120,6 +120,10 @@ class Cluster:
         """Cancel a timer of a node."""
         host.timers.pop(timer, None)
 
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        """Return the index of the option that a node gets."""
+        raise NotImplementedError
+
     def wrote(self, host: Host) -> None:
         """`host.pending` has grown."""
         raise NotImplementedError

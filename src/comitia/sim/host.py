@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, Node, NodeId, Out, Replica, Request, Slot, Timer
-from comitia.kernel.laws import ValuesLaw, admit, must_be_a_span
+from comitia.kernel.laws import ValuesLaw, admit, must_be_a_span, must_be_options
+from comitia.kernel.node import T
 from comitia.kernel.stable import StableCodec, Values
 from comitia.sim.watch import tuple_of
 from comitia.sim.workload import Machine, Op
@@ -181,6 +182,10 @@ class Host(Out):
 
     def cancel_timer(self, timer: Timer) -> None:
         self.world.disarm(self, timer)
+
+    def choose(self, options: Sequence[T]) -> T:
+        must_be_options(options)
+        return options[self.world.draw(self, options)]
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         self.said.append((DELIVER, slot, value))

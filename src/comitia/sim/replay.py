@@ -39,6 +39,8 @@ class Replay(Cluster):
         self.in_flight: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.arrived: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.input = Input("note", 0, ("note", ""), 0, 0)
+        self.drawn = 0
+        """The number of random choices that the step of `input` has made."""
         self.shown: dict[NodeId, Micros] = {}
         """How far the clock of each host was ahead of true time at its latest event."""
         self.applied: list[Input] = []
@@ -49,7 +51,7 @@ class Replay(Cluster):
     def play(self, tape: Sequence[Input]) -> Violation | None:
         """Replay `tape`; return the first violation."""
         for self.input in tape:
-            self.time = self.input.time
+            self.time, self.drawn = self.input.time, 0
             self.shown[self.input.host] = self.input.clock - self.time
             try:
                 sensible = self._apply(self.input)
@@ -166,6 +168,12 @@ class Replay(Cluster):
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         host.timers[timer] = after
+
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        """Repeat the choice on the tape; a step that has changed may get the first option."""
+        chosen = self.input.chosen[self.drawn :]
+        self.drawn += 1
+        return chosen[0] if chosen and chosen[0] < len(options) else 0
 
     def wrote(self, host: Host) -> None:
         if self.input.instant:

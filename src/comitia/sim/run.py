@@ -113,6 +113,8 @@ class Outcome:
     """Operations of clients that were answered."""
     virtual_ms: int
     failure: Failure | None
+    decided: int = 0
+    """Slots at which a node delivered a value."""
 
 
 def build(
@@ -204,7 +206,8 @@ def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) ->
     sim = build(protocol, seed, settings)
     violation = conduct(protocol, sim, settings)
     failure = Failure(seed, violation.promise, violation.text, sim.steps) if violation else None
-    return Outcome(seed, sim.steps, sim.events, sim.ledger.done, sim.time // 1000, failure)
+    served, decided = sim.ledger.done, len(sim.ledger.values)
+    return Outcome(seed, sim.steps, sim.events, served, sim.time // 1000, failure, decided)
 
 
 def conduct(protocol: Protocol, sim: Simulation, settings: Settings) -> Violation | None:

@@ -72,6 +72,7 @@ class Simulation(Cluster):
         self.number = self.events = 0
         self.dice = Dice(seed, "network")
         self.client_dice = Dice(seed, "clients")
+        self.node_dice = Dice(seed, "nodes")
         self.unit = 0
         self.patience_ms = 0
         self.chaos = Chaos(self, rolling or {})
@@ -273,6 +274,9 @@ class Simulation(Cluster):
     # Timers.  Setting one again usually only moves it back, so the event stays in the heap and
     # checks, when it is handled, whether its time has come: `host.timers` holds [due, time of the
     # event].
+
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        return self.node_dice.below(len(options))
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         low, high = after

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from comitia.history.trace import Header, TraceEvent, short
+import msgspec
+
+from comitia.history.trace import Header, TraceEvent, plain, short
 from comitia.kernel import Protocol
+from comitia.kernel.protocol import plain_view
 from comitia.sim.aftermath import Aftermath
 from comitia.sim.chaos import THE_END
 from comitia.sim.cluster import Cluster
@@ -32,6 +35,9 @@ AFTERMATHS = tuple(
 recover within the whole bound also fail within a tenth of it, which is ten times faster to run.
 """
 
+Defaults = Mapping[str, Mapping[str, Any]]
+"""By the name of a record's class: the declared defaults of its fields, as a trace holds them."""
+
 
 @dataclass(frozen=True)
 class Finding:
@@ -46,6 +52,9 @@ class Finding:
     events: list[TraceEvent]
     healed: int | None = None
     """From this event on everything was healed, and yet the cluster did not recover."""
+    defaults: Defaults = field(default_factory=dict)
+    has_view: bool = True
+    """If the protocol declares no view, the story shows the attributes that each step changes."""
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
@@ -62,19 +71,26 @@ class Finding:
         if self.healed is not None or self.header.promise not in WHOLE_RUNS:
             yield f"shrunk to {self.steps} steps:"
         yield f"  started: {' '.join(sorted(f'n{event.node}' for event in given))}"
-        told = list(_told(self.events[: self.healed]))
+        told = list(self._told(self.events[: self.healed]))
         hidden = max(0, len(told) - TAIL) if self.steps > TAIL else 0
         if hidden:
             yield f"  ... {hidden} earlier steps are in the trace"
         yield from told[hidden:]
         if self.healed is not None:
-            after = list(_told(self.events[self.healed : -1]))
+            after = list(self._told(self.events[self.healed : -1]))
             yield "  then everything heals, and the cluster should recover:"
             yield from after[: max(0, TAIL - len(told))]
             yield f"  ... {len(after)} steps from there are in the trace"
         if self.header.promise in WHOLE_RUNS:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
+
+    def _told(self, events: list[TraceEvent]) -> Iterator[str]:
+        """Return the events that a person is shown: first starts are taken for granted."""
+        for event in events:
+            if event.kind not in HIDDEN and (event.kind != "start" or event.text):
+                changes = event.view if self.has_view else event.patch
+                yield _line(event, changes or {}, self.defaults)
 
 
 def story(protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0) -> Finding:
@@ -136,7 +152,9 @@ def _story(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
         telling.tell("violation", text=f"{failure.promise}: {failure.text}")
     steps = sum(not is_given(input, index, tape) for index, input in enumerate(tape))
     header = _header(protocol, failure, settings, telling)
-    return Finding(failure, settings, steps, header, telling.told, healed)
+    defaults = _defaults(input.arguments for input in (*tape, *after))
+    has_view = protocol.view is not plain_view
+    return Finding(failure, settings, steps, header, telling.told, healed, defaults, has_view)
 
 
 def _untold(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
@@ -243,31 +261,50 @@ def _header(protocol: Protocol, failure: Failure, settings: Settings, world: Rep
 
 HIDDEN = frozenset({"send", "sync", "note", "heal", "partition"})
 """Events that a short story leaves out: a send is visible where the message arrives."""
+OPERATIONS = frozenset({"invoke", "ok", "fail", "info"})
+"""Events of clients, whose operations may lack a key, a value or a result."""
 
 
-def _told(events: list[TraceEvent]) -> Iterator[str]:
-    """Return the events that a person is shown: first starts are taken for granted."""
-    for event in events:
-        if (event.kind != "start" or event.text) and (line := _line(event)):
-            yield line
-
-
-def _line(event: TraceEvent) -> str:
-    if event.kind in HIDDEN:
-        return ""
+def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:
     where = f"n{event.node}" if event.node else ""
     who = f" from n{event.peer}" if event.peer else ""
-    what = "" if event.what is None else " " + short(_brief(event.what))
+    told = event.what
+    if event.kind in OPERATIONS:
+        told = {name: value for name, value in told.items() if value not in (None, "")}
+    what = "" if told is None else " " + short(_brief(told, defaults))
     text = f"{event.t / 1000:10.1f} ms  {where:3} {event.kind}{who}{what} {event.text}".rstrip()
-    changes = " ".join(f"{name}={short(value)}" for name, value in (event.view or {}).items())
-    return text + (f"  => {changes}" if changes else "")
+    changed = " ".join(f"{name}={short(value)}" for name, value in changes.items())
+    return text + (f"  => {changed}" if changed else "")
 
 
-def _brief(value: Any) -> Any:
-    """Leave out fields that say nothing: those that are false, empty or missing."""
+def _brief(value: Any, defaults: Defaults) -> Any:
+    """Leave out the fields that have their declared default."""
     match value:
         case dict():
-            return {k: _brief(v) for k, v in value.items() if v not in (None, False, "", [])}
+            usual = defaults.get(str(value.get("type")), {})
+            return {
+                name: _brief(item, defaults)
+                for name, item in value.items()
+                if name not in usual or repr(item) != repr(usual[name])  # 0 is not False
+            }
         case list():
-            return [_brief(item) for item in value]
+            return [_brief(item, defaults) for item in value]
     return value
+
+
+def _defaults(values: Iterable[Any]) -> Defaults:
+    """Return the defaults of the records in `values`, at any depth."""
+    found: dict[str, dict[str, Any]] = {}
+    waiting = list(values)
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, tuple | frozenset):
+            waiting += value
+        elif isinstance(value, msgspec.Struct):
+            waiting += msgspec.structs.astuple(value)
+            # The defaults belong to the last fields.
+            declared = zip(
+                value.__struct_fields__[::-1], value.__struct_defaults__[::-1], strict=False
+            )
+            found[type(value).__name__] = {name: plain(default) for name, default in declared}
+    return found

@@ -6,7 +6,7 @@ world needs to repeat it, so a part of the list is itself a run: shrinking relie
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from comitia.kernel import Message, NodeId, Request, Slot, Timer
@@ -34,6 +34,8 @@ class Input(NamedTuple):
     """The turn stayed open: more input was awaited."""
     instant: bool = False
     """The writes of the step were on disk at once."""
+    chosen: tuple[int, ...] = ()
+    """The random choices of the step, each as the index of its option."""
 
 
 class Recording(Simulation):
@@ -42,11 +44,13 @@ class Recording(Simulation):
     def __init__(self, *arguments: Any) -> None:
         self.tape: list[Input] = []
         self.depth = 0
+        self._handled = 0  # the place on the tape of the input that is being handled
         super().__init__(*arguments)
 
     def _note(self, name: str, host: Host, *arguments: Any) -> None:
         """Record an event of `host`, unless it follows from the event being handled."""
         if self.depth == 0:
+            self._handled = len(self.tape)
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))
         self.depth += 1
 
@@ -135,6 +139,11 @@ class Recording(Simulation):
     def hold_turn(self, host: Host) -> None:
         self.tape[-1] = self.tape[-1]._replace(held=True)
         super().hold_turn(host)
+
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        index, input = super().draw(host, options), self.tape[self._handled]
+        self.tape[self._handled] = input._replace(chosen=(*input.chosen, index))
+        return index
 
     def invoke(self, op: Op) -> None:
         self.tape.append(Input("invoke", 0, (op,), self.time, 0))

@@ -8,6 +8,7 @@ from typing import Any
 
 from comitia.history.trace import TraceEvent, patch, plain
 from comitia.kernel import Message, NodeId, Request, Slot, Timer, View
+from comitia.kernel.attributes import attributes_of
 from comitia.kernel.stable import Values
 from comitia.sim.cluster import Cluster
 from comitia.sim.host import Host, Received
@@ -43,13 +44,13 @@ class Telling(Cluster):
     def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
         event = self.tell(kind, host.id, **fields)
         self.step = event.i
-        return dict(vars(host.node)) if host.node is not None else {}
+        return attributes_of(host.node) if host.node is not None else {}
 
     def _end(self, host: Host, before: dict[str, Any]) -> None:
         assert self.step is not None
         if host.node is not None:
             event = self.told[self.step]
-            event.patch = patch(before, vars(host.node)) or None
+            event.patch = patch(before, attributes_of(host.node)) or None
             was, now = self.views.get(host.id, UNSAID), plain(self.view(host.node))
             shown = {name: now[name] for name in SHOWN if now[name] != was.get(name)}
             event.view = shown or None
@@ -151,6 +152,11 @@ class Telling(Cluster):
         event = self.tell("send", src, peer=to, what=_kind(message))
         self.sent[src, to].append((message, event.i))
         super().post(src, to, message)
+
+    def draw(self, host: Host, options: Sequence[Any]) -> int:
+        index = super().draw(host, options)
+        self.tell("choose", host.id, what=plain(options[index]), text=f"of {len(options)} options")
+        return index
 
     def deliver(self, host: Host, slot: Slot, value: bytes) -> None:
         self.tell("deliver", host.id, what={"slot": slot, "value": plain(value)})

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from comitia.history.trace import plain, short
 from comitia.kernel import Node, Protocol
+from comitia.kernel.attributes import attributes_of
 from comitia.kernel.laws import seal
 from comitia.sim.host import STEP, Host
 from comitia.sim.run import Failure, Outcome, Settings, build, conduct, simulate
@@ -47,7 +48,7 @@ class Noting(Recording):
         super().__init__(*arguments)
 
     def look(self, host: Host, node: Node) -> None:
-        state, said = dict(vars(node)), tuple(w for w in host.said if w[0] != STEP)
+        state, said = attributes_of(node), tuple(w for w in host.said if w[0] != STEP)
         self.noted.append(Step(self.tape[-1], host.id, type(node).__name__, state, said))
         super().look(host, node)
 

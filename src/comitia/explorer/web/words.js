@@ -108,6 +108,7 @@ export function narrate(events, look) {
   const ends = events.filter(e => e.kind === 'ok')
   const full = text => text.replace(/[.。]?\s*$/, say('told.end'))
   const gap = say('told.gap')
+  for (const choice of events.filter(e => e.kind === 'choose')) text = `${full(text)}${gap}${say('told.choose', { who: `n${choice.node}`, what: short(choice.what) })}`
   for (const end of ends) text = `${full(text)}${gap}${say('told.ok', { who: client(end.text), what: say(end.what.f), result: end.what.result === undefined || end.what.result === null ? '' : `: ${end.what.result}` })}`
   const broken = events.find(e => e.kind === 'violation')
   return broken && event !== broken ? `${full(text)}${gap}${say('told.violation', { text: violated(broken.text) })}` : text

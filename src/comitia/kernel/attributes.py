@@ -1,0 +1,28 @@
+"""The attributes of a node as its own code reads them, for stories and traces."""
+
+from __future__ import annotations
+
+import inspect
+from functools import cache
+from typing import Any
+
+from comitia.kernel.node import Node
+
+
+def attributes_of(node: Node) -> dict[str, Any]:
+    """Return the attributes of `node`, also those that still have the default of their class."""
+    kind: type = type(node)
+    own = vars(node)
+    return own | {name: value for name, value in _defaults(kind).items() if name not in own}
+
+
+@cache
+def _defaults(kind: type) -> dict[str, Any]:
+    """Return the defaults that the class declares with a type, as in `voted_for: int = 0`."""
+    return {
+        name: getattr(kind, name)
+        for owner in reversed(kind.__mro__)
+        for name, hint in inspect.get_annotations(owner).items()
+        if name in vars(owner) and "ClassVar" not in str(hint) and "Final" not in str(hint)
+        if not hasattr(getattr(kind, name), "__get__")  # a subclass has made it a property
+    }
