@@ -412,7 +412,6 @@ class Keeper:
             if due_s <= now_s:
                 del self._due_s[id]
                 cluster.start(id)
-                click.echo(f"  n{id} is now process {cluster.processes[id].pid}")
         gateway = self._gateway
         if gateway is not None and gateway.process is not None and gateway.process.poll():
             click.echo(f"  the gateway ended, see {gateway.log}; started again")
