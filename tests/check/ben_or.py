@@ -80,4 +80,5 @@ def rounds(*inputs: int | None, kind: type[BenOr] = BenOr, most: int = 2) -> Mod
     return Model(
         {id: partial(kind, id, voters, input) for id, input in zip(voters, inputs, strict=True)},
         within=lambda node: node.round <= most,
+        ends=lambda up: all(node.decided for node in up.values()),
     )

@@ -143,14 +143,14 @@ def test_ben_or_agrees_without_a_deadlock_and_its_coins_can_decide_either_value(
 
     goals = {f"round 2 has {value}": partial(decides, value) for value in (0, 1)}
     goals["round 2 decides"] = lambda up: up[1].decided and up[1].round == 2
-    model = replace(rounds(0, 1), sometimes=goals, ends=lambda up: up[1].decided and up[2].decided)
+    model = replace(rounds(0, 1), sometimes=goals)
     assert breadth_first(World(model)).outcome == "holds"
 
 
 @pytest.mark.slow
 def test_ben_or_agrees_among_three_and_a_hasty_one_does_not() -> None:
     assert breadth_first(World(rounds(0, 1, 1, most=1))).outcome == "holds"
-    assert breadth_first(World(rounds(0, 1, 1, kind=Hasty))).property == "Agreement"
+    assert breadth_first(World(rounds(0, 1, kind=Hasty))).property == "Agreement"
 
 
 @pytest.mark.slow

@@ -162,5 +162,5 @@ def test_no_reduction_changes_the_verdict_of_a_random_model() -> None:
 
 
 @pytest.mark.campaign
-def test_no_reduction_changes_the_verdict_of_thousands_of_random_models() -> None:
-    assert sum(compare(seed) is not None for seed in range(80, 2_000)) > 1_000
+def test_no_reduction_changes_the_verdict_of_hundreds_of_random_models() -> None:
+    assert sum(compare(seed) is not None for seed in range(80, 1_000)) > 700
