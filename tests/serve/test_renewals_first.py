@@ -68,6 +68,18 @@ def test_on_a_full_disk_renewals_go_on_and_other_writes_are_refused():
 
 
 @in_a_loop
+def test_renewals_on_a_full_disk_leave_no_bytes_in_flight_that_would_stall_all_clients():
+    cluster = with_session()
+    service, replies = cluster.hosts[1].service, []
+    service.write_refused("No space left on device")
+    for _ in range(3):  # a front door counts the bytes on the wire, not only those of the words
+        service.write([RENEW.encode().split()], 100, replies.extend)
+    cluster.run()
+    assert replies == [2, 3, 4]
+    assert (service.intake.commands, service.intake.size) == (0, 0)
+
+
+@in_a_loop
 def test_the_last_room_of_a_full_disk_is_not_for_renewals():
     cluster = with_session()
     host = cluster.hosts[1]

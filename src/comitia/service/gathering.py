@@ -99,6 +99,8 @@ class Gathered:
                 kept += call
                 self._waiting.append((count, done))
         if len(kept) < len(commands):
+            if not self._waiting:  # `moved` is an estimate, but the intake gets back every byte
+                other.size, size = other.size + size, 0
             self.commands, self.size, self.awaited = kept, size, bool(self._waiting)
         self.sifted = len(self._waiting)
 
