@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import time
 
@@ -46,7 +47,7 @@ class Servers:
             self.refused += 1
             raise Refused("TRYAGAIN not executed: this member knows of no leader")
         if name.endswith("AWAIT"):
-            await lease.asyncio.sleep(0.01)
+            await asyncio.sleep(0.01)
             args = "CLAIMS", args[0]
         return self.execute(*args)
 
@@ -124,3 +125,18 @@ def test_a_program_that_was_only_cut_off_learns_that_the_cluster_has_ended_its_s
     until(lambda: "in doubt" not in repr(held))
     with pytest.raises(comitia.Lost, match="the cluster has ended this session"):
         held.release()
+
+
+@pytest.mark.parametrize("resumable", [True, False])
+def test_a_holder_is_told_at_the_deadline_and_not_after_the_pause_between_renewals(
+    monkeypatch, resumable
+):
+    monkeypatch.setattr(lease, "AGAIN_S", TTL_S)
+
+    async def scene():
+        kept, told = lease.Lease(0.05, lease.elapsed_s(), resumable), []
+        kept.on_end("holder", lambda: told.append(kept.why), urgent=resumable)
+        await asyncio.wait_for(kept.keep(lambda: asyncio.sleep(TTL_S)), LONG_S)
+        return told
+
+    assert asyncio.run(scene()) == ["it was not renewed for 0.05 s"]

@@ -118,6 +118,10 @@ class Lease:
         return not self.why and elapsed_s() >= self.deadline_s
 
     @property
+    def _ends_in_doubt(self) -> bool:
+        return bool(self._urgent) or not self._resumable
+
+    @property
     def over(self) -> bool:
         """Return whether the lease has ended; one in doubt ends with this question, for good."""
         if self.in_doubt:
@@ -172,11 +176,11 @@ class Lease:
         pause_s = self.ttl_s / 3
         while True:
             next_s, shown_s = elapsed_s() + pause_s, ahead_s()
-            if not self.in_doubt:
+            if self._ends_in_doubt or not self.in_doubt:
                 next_s = min(next_s, self.deadline_s)
             while (begin_s := elapsed_s()) < next_s and ahead_s() - shown_s < JUMP_S:
                 await asyncio.sleep(min(next_s - begin_s, LOOK_S))
-            if self.why or ((self._urgent or not self._resumable) and self.over):
+            if self.why or (self._ends_in_doubt and self.over):
                 break
             left_s = self.deadline_s - begin_s
             try:
