@@ -54,7 +54,7 @@ class Probe(NamedTuple):
     """A command, and the reply that an equal value gives."""
 
     aspect: str
-    """What differs if the reply does."""
+    """The property of the key that differs if the reply does."""
     command: Command
     expected: Any
     size: int = 0

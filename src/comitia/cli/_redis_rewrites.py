@@ -22,7 +22,7 @@ Rewrite = Callable[[Keyspace, Args], Sequence[Args]]
 
 _DEADLINES: Final = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 _POLICIES: Final = frozenset((b"KEEPREF", b"DELREF", b"ACKED"))
-"""What the removal of a stream's entry does about the groups that refer to it."""
+"""The ways in which the removal of a stream's entry treats the groups that refer to it."""
 
 
 def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:

@@ -29,7 +29,7 @@ class Application:
     """
 
     memory: Memory | None = None
-    """What peers are told about this node's memory."""
+    """The facts about its memory that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
 

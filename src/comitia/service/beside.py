@@ -25,7 +25,7 @@ OUTDATED = NotExecuted(
 
 
 class Right(IntEnum):
-    """What a user of the cluster may do at one service."""
+    """The rights of a user of the cluster at one service."""
 
     NONE = 0
     SERVICE = 1

@@ -11,7 +11,7 @@ from comitia.net.peers.book import Address
 
 
 class Memory(Record):
-    """What decides the quotas of a node's services: see `comitia.service.quota`."""
+    """The facts that decide the quotas of a node's services: see `comitia.service.quota`."""
 
     limit: int
     """The bytes that its process may use."""

@@ -1,4 +1,4 @@
-"""What the member that receives a request checks before the log: its size, and its response's."""
+"""The checks of a request before it reaches the log: its size, and that of its response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may use the requests of `comitia.machines.zookeeper.loading`, and those that only read."""
+"""The rights for the requests of `comitia.machines.zookeeper.loading`, and its reads."""
 
 from __future__ import annotations
 

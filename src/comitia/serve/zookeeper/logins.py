@@ -1,4 +1,4 @@
-"""Who a client is: its logins as a user of the cluster, and its identities for ACLs.
+"""A client's logins as a user of the cluster, and its identities for ACLs.
 
 A `digest` credential is a login if it has the name and password of a user that may use this
 service.  Any other is an identity of the program's own, as in ZooKeeper, which admits nobody.
