@@ -208,6 +208,7 @@ def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypa
 
 def test_a_client_that_does_not_read_is_cut_off_and_the_log_says_so(stage, client, monkeypatch):
     monkeypatch.setattr(budget, "STALLED_S", 0.0)
+    monkeypatch.setattr(budget.Journal, "to_logging", False)  # as it is in a process of a node
     client.put(b"large", 3 * VALUE)
     stage.door().budget.unread.limit = 200_000
     with capture_logs() as logs:

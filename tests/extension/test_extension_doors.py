@@ -222,6 +222,7 @@ class Connection:
         )
         door.host, door.budget, door.strangers = None, Budget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
+        door.budget.scheduler.write = lambda writer, at_once: writer()
         services = Services(door)
         services.who, services.touch = b"\x08\x01\x10\x02", lambda client: None
         self.client = Client(services)

@@ -64,6 +64,16 @@ def test_beyond_the_limit_the_client_that_stopped_reading_goes_and_a_larger_read
     assert (member.unread.size, member.unread.disconnected) == (reader.unread, 1)
 
 
+def test_a_single_reply_may_exceed_every_limit_while_its_client_reads(member):
+    reader, small = noted(member.unread, Client(1000 * MB), Client(MB))
+    for _ in range(10):
+        reader.unread, small.unread = reader.unread - 1, small.unread - 1
+        member.wait(STALLED_S / 2)
+    assert not (reader.aborted or small.aborted)
+    member.wait(2 * STALLED_S)
+    assert reader.aborted
+
+
 def test_a_reader_whose_buffer_is_always_refilled_counts_as_reading(member):
     (reader,) = noted(member.unread, Client(150 * MB))
     for _ in range(10):
@@ -84,7 +94,7 @@ def test_a_burst_never_holds_much_more_than_twice_the_limit(member):
     clients = [Client(4 * MB) for _ in range(1000)]
     for count, client in enumerate(clients, 1):
         member.unread.note(client)
-        assert sum(each.unread for each in clients[:count]) <= 200 * MB
+        assert sum(each.unread for each in clients[:count]) <= 204 * MB
     assert not clients[-1].aborted
 
 

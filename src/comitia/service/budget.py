@@ -3,7 +3,8 @@
 A limit per connection or per port does not bound a process, so all ports share these.  While a pool
 of memory has room, it disconnects nobody.  Beyond its limit it disconnects the clients that have
 not authenticated, and those that have stopped sending or reading.  Clients that make progress go
-only at twice the limit, when the alternative is that the member runs out of memory.
+only at twice the limit, when the alternative is that the member runs out of memory.  The largest
+of them does not count for that, and stays: a single reply may have any size.
 
 Ordinary requests cost nothing here: a connection tells a pool only when it begins to hold much, and
 the pool then measures it regularly until it holds nothing.
@@ -124,7 +125,12 @@ class Pool:
         # Well below twice the limit afterwards, so that the next request does not measure again.
         tolerated = self.limit * 3 // 2 if self.size > 2 * self.limit else 2 * self.limit
         order = sorted(self._held.items(), key=lambda e: (not e[1].stranger, e[1].progress_s))
+        active = [held for _, held in order if now_s - held.progress_s <= STALLED_S]
+        largest = max((h for h in active if not h.stranger), key=attrgetter("size"), default=None)
+        tolerated += 0 if largest is None else largest.size
         for holder, held in order:
+            if held is largest:
+                continue
             if held.stranger:
                 goes = self.size > self.limit or self._strange > STRANGERS
             else:
