@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 import pytest
 
@@ -53,7 +54,8 @@ def test_nodes_that_have_bound_different_defaults_are_different_states() -> None
     assert (report.outcome, report.states) == ("holds", 4)
 
 
-def test_a_message_beyond_the_bound_is_no_deadlock() -> None:
+@pytest.mark.parametrize("ends", [None, lambda up: False], ids=["default", "never"])
+def test_a_message_beyond_the_bound_is_no_end(ends: Any) -> None:
     class Player(Node):
         round = 0
 
@@ -64,8 +66,9 @@ def test_a_message_beyond_the_bound_is_no_deadlock() -> None:
             self.round += 1
             out.send(src, Ball(self.round + 1))
 
-    model = Model({1: partial(Player, 1)}, within=lambda it: it.round <= 2, ends=lambda up: False)
-    assert breadth_first(World(model)).outcome == "holds"
+    model = Model({1: partial(Player, 1)}, within=lambda it: it.round <= 2, ends=ends)
+    report = breadth_first(World(model))
+    assert (report.outcome, report.cautions) == ("holds", [])
 
 
 @pytest.mark.parametrize("drop_stale", [False, True])

@@ -104,6 +104,8 @@ class Cast:
         # An ignored message is gone.  Invariants cannot tell this from a message that is late, but
         # a run that must end well can.
         judges_ends = asks_of_runs(model) or model.ends not in (None, anything)
+        # Other models need messages that lead beyond the bound only once a run seems to end.
+        self._keeps_cuts, self._dropped_cut = judges_ends, False
         self._uses_up = self.inbox.ordered or (judges_ends and model.network != Network.DUPLICATING)
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
         self.places = [
@@ -174,7 +176,8 @@ class Cast:
             return True
         if not step.within:
             # A step beyond the bound is still a step: fairness owes it, and the run has not ended.
-            return not self.model.final
+            self._dropped_cut |= not (self._keeps_cuts or self.model.final)
+            return self._keeps_cuts and not self.model.final
         return step.local != local or bool(step.sent or step.ends or step.refused or step.error)
 
     def _put(self, bundle: int, seat: int) -> int:

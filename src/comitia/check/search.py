@@ -56,7 +56,7 @@ class Search(ABC):
                 self.generated = self.depth = 0
                 self.passes += 1
                 self.unseen = dict(self.space.sometimes)
-                self._all_end = False
+                self._all_end, self._way = False, None
         except KeyboardInterrupt:
             self.cut = "interrupted"
             return self.report(Outcome.CUT)

@@ -69,11 +69,17 @@ class World(Cast):
                 self.stale.mirror = self._places.mirror
 
     def doubtful(self) -> bool:
-        return self.stale is not None and self.stale.wrong > 0
+        return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
+
+    def _end_is_doubtful(self) -> bool:
+        """Return whether a dropped message might have led from the dead end beyond the bound."""
+        return self.dead_end is not None and self._dropped_cut
 
     def confirmed(self) -> bool:
-        self.dead_end = None
         wrong = self.stale is not None and self.stale.next_pass()
+        if self._end_is_doubtful():
+            wrong, self._keeps_cuts, self._dropped_cut = True, True, False
+        self.dead_end = None
         self.forget_seats()
         return not wrong
 
