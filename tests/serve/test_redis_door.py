@@ -351,6 +351,18 @@ def test_a_slow_reader_holds_neither_memory_nor_others(connect: Callable[[], Pee
         assert len(slow.reply()) == (1 << 20) + 12
 
 
+def test_a_client_may_send_a_long_pipeline_before_it_reads(connect: Callable[[], Peer]) -> None:
+    peer = connect()
+    for option in socket.SO_SNDBUF, socket.SO_RCVBUF:
+        peer.socket.setsockopt(socket.SOL_SOCKET, option, 64 << 10)
+    peer.call(bulk_command([b"SET", b"big", bytes(1 << 20)]))
+    words = [b"%05d" % n * 2000 for n in range(1400)]
+    echoes = b"".join(bulk_command([b"ECHO", word]) for word in words)
+    peer.socket.sendall(bulk_command([b"GET", b"big"]) * 20 + echoes)
+    assert [len(peer.reply()) for _ in range(20)] == [(1 << 20) + 12] * 20
+    assert all(peer.reply() == b"$10000\r\n%b\r\n" % word for word in words)
+
+
 def test_a_client_that_reads_large_replies_fast_lets_others_have_their_turn(stage) -> None:
     written: list[int] = []
 

@@ -166,6 +166,25 @@ def test_a_system_that_grants_fewer_files_than_it_reports_gets_a_smaller_request
     assert shared.limit == soft - files.RESERVED
 
 
+def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():
+    class Pipelining(Connection):
+        pipelines = True
+
+    async def scene():
+        port, transport = Port(Intake()), Mock(get_extra_info=lambda _: None)
+        transport.get_write_buffer_size.return_value = 0
+        port.budget.unfinished.limit = 8 * MB
+        (client := Pipelining(port)).connection_made(transport)
+        client.pause_writing()
+        for _ in range(4):
+            transport.pause_reading.assert_not_called()
+            client.data_received(bytes(MB))
+        transport.pause_reading.assert_called_once()
+        transport.abort.assert_not_called()
+
+    asyncio.run(scene())
+
+
 def test_a_connection_counts_while_its_client_does_not_read_and_no_longer_when_it_is_gone():
     async def scene():
         port = Port(Intake())

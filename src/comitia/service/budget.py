@@ -78,6 +78,11 @@ class Pool:
         self._held: dict[Holder, _Held] = {}
         self._timer: asyncio.TimerHandle | None = None
 
+    @property
+    def has_room(self) -> bool:
+        """Return whether connections may hold more than they must: at most half of the limit."""
+        return self.size < self.limit // 2
+
     def note(self, holder: Holder) -> None:
         """`holder` holds more than before; this call may abort it, or other connections."""
         self._update(holder, monotonic())

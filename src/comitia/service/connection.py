@@ -21,7 +21,9 @@ from comitia.service.budget import Budget
 from comitia.service.scheduler import BULK
 
 BACKLOG = 256 << 10
-"""The bytes that a client may send ahead of its replies before the port stops reading."""
+"""The bytes that a client may send ahead of its replies before the port stops reading; but see
+`Connection.pipelines`.
+"""
 UNREAD = 32 << 20
 """The bytes of unrequested messages that may wait for a client to read them."""
 NOTED = 16 << 10
@@ -118,6 +120,11 @@ class Connection(asyncio.Protocol):
         """Return whether the client has yet to authenticate."""
         return self.id in self.port.strangers
 
+    @property
+    def pipelines(self) -> bool:
+        """Return whether the client may send all its requests before it reads the first reply."""
+        return False
+
     def flush(self) -> None:
         """Write replies that have waited for the client to read."""
 
@@ -165,8 +172,14 @@ class Connection(asyncio.Protocol):
         """Input has to wait; if it exceeds `most` bytes, the port stops reading from the client."""
         if self._kept > NOTED:
             self.port.budget.unfinished.note(self)
-        if self._kept > most:
+        if self._kept > most and not self._reads_ahead:
             self._pause(True)
+
+    @property
+    def _reads_ahead(self) -> bool:
+        """Return whether the port reads on, since the client may read no reply until it has."""
+        pool = self.port.budget.unfinished
+        return self._choked and not self._deferred and self.pipelines and pool.has_room
 
     def eof_received(self) -> bool:
         """The client sends no more, as with `nc -N`: its commands are still executed and answered.
@@ -185,6 +198,8 @@ class Connection(asyncio.Protocol):
     def pause_writing(self) -> None:
         self._choked, self._deferred = True, False  # the transport will resume the writing
         self.port.budget.unread.note(self)  # at once: one batch may answer thousands of clients
+        if self._reads_ahead:
+            self._pause(False)
 
     def resume_writing(self) -> None:
         self.port.budget.unread.progressed(self)
@@ -248,19 +263,24 @@ class Connection(asyncio.Protocol):
         if not (most := scheduler.allowance(self, self._kept)):
             self.port.stalled(self)
             return False
-        data = self._backlog[0] if len(self._backlog) == 1 else b"".join(self._backlog)
-        self._backlog.clear()
-        self._kept = max(len(data) - most, 0)
-        if self._kept:
-            data, rest = data[:most], data[most:]
-            self._backlog.append(rest)
-        else:
+        data = self._unkeep(min(most, 2 * BACKLOG))
+        if not self._kept:
             self._pause(False)
         since_s, self._taking = time.perf_counter(), True
         self.take(data)
         self._taking = False
         scheduler.spent(since_s)
         return True
+
+    def _unkeep(self, most: int) -> bytes:
+        """Remove and return the first bytes of the stored input, without a copy of all others."""
+        count = size = 0
+        while size < most and count < len(self._backlog):
+            size, count = size + len(self._backlog[count]), count + 1
+        data = b"".join(self._backlog[:count])
+        self._backlog[:count] = [data[most:]] if size > most else []
+        self._kept -= min(size, most)
+        return data[:most]
 
     # -- the end --
 

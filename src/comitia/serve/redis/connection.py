@@ -147,6 +147,10 @@ class Connection(connection.Connection):
     def unread(self) -> int:
         return super().unread + self._held
 
+    @property
+    def pipelines(self) -> bool:
+        return self.user is not None
+
     def flush(self) -> None:
         if self._replies and not self._choked and self._refusing is None:
             replies, self._replies = list(self._replies), deque()
