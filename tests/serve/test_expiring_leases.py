@@ -15,7 +15,7 @@ from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.machine import Command
 from comitia.machines.redis import Redis
 from comitia.service.deadlines import GRACE_MS, Deadlines
-from comitia.service.leases import GAP_MS, Leases
+from comitia.service.leases import GAP_MS, MOST_ENDING, Leases
 from redis_peer import Peer
 
 
@@ -223,6 +223,21 @@ def test_a_leader_ends_no_lease_during_trouble_or_right_after_it(trouble: str, l
     assert ended == []
     loop.run(2000)
     assert ended == [[1]]
+
+
+def test_leases_that_expire_together_end_in_portions_and_none_is_left(loop: Loop) -> None:
+    machine, in_flight = Etcd(), []
+    member = service(write=lambda commands, _, done: in_flight.append((commands, done)))
+    ids = range(1, 3 * MOST_ENDING + 1)
+    machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 2})] for id in ids])
+    Leases(cast(Any, member), machine).start()
+    for _ in range(3):
+        loop.run(5000)  # a slow log gets no more ends, and none twice
+        assert len({commands[0][2] for commands, _ in in_flight}) == len(in_flight) == MOST_ENDING
+        while in_flight:
+            commands, done = in_flight.pop()
+            done(machine.apply(commands))
+    assert not machine.leases.held
 
 
 def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> None:

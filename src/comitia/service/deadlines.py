@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
+from math import inf
 
 SPARE, MOST_SPARE_MS = 8, 3000
 """See `spare_ms`."""
@@ -103,13 +104,13 @@ class Deadlines:
         whole_ms = self._resumed_ms + ttl_ms + self._spare_ms(ttl_ms)
         return max(end_ms, min(self._grace_ms, whole_ms, end_ms + ttl_ms))
 
-    def over(self) -> list[tuple[bytes, int]]:
-        """Return name and renewal of the expired leases.
+    def over(self, most: float = inf) -> list[tuple[bytes, int]]:
+        """Return name and renewal of the expired leases: at `most` so many, the earliest first.
 
         Each is returned again soon, in case its end is not decided, unless it is forgotten.
         """
-        found = []
-        while self._order and self._order[0][0] < self._running_ms:
+        found: list[tuple[bytes, int]] = []
+        while self._order and self._order[0][0] < self._running_ms and len(found) < most:
             _, name = heappop(self._order)
             if name not in self._leases:
                 continue

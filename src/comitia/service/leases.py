@@ -20,7 +20,6 @@ import math
 from comitia.machines.machine import Leasing
 from comitia.net.clocks import elapsed_ms
 from comitia.net.pauses import pause
-from comitia.service.backend import nobody
 from comitia.service.deadlines import Deadlines
 from comitia.service.replicated import Service
 
@@ -28,6 +27,8 @@ LOOK_S = 0.25
 """How often a member with leases notes whether it runs, and whether its clients are served."""
 GAP_MS = 25
 """The least time between two checks; a lease may begin and end this much late."""
+MOST_ENDING = 500
+"""The most ends in flight: when many leases expire together, clients' writes pass between them."""
 
 
 class Leases:
@@ -41,6 +42,7 @@ class Leases:
         self._heeds = False  # whether a change is a reason for a check: none is planned soon
         self._served = True  # at the last check
         self._disturbances = 0
+        self._ending = 0  # the ends in flight
         service.leases = self
 
     def start(self) -> None:
@@ -86,12 +88,16 @@ class Leases:
         for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
             if self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
-        for name, renewal in deadlines.over():
+        for name, renewal in deadlines.over(MOST_ENDING - self._ending):
             command = self._machine.expire(name, renewal)
             if command is None:
                 deadlines.forget(name)
             elif service.leads and self._served:
-                service.write([command], sum(map(len, command)), nobody)
+                self._ending += 1
+                service.write([command], sum(map(len, command)), self._ended)
         if deadlines:
             wait_ms = max(deadlines.rest_ms(math.ceil(1000 * pause(LOOK_S))), GAP_MS)
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
+
+    def _ended(self, outcome: object) -> None:
+        self._ending -= 1  # after a failure, `Deadlines.over` returns the lease again
