@@ -114,9 +114,11 @@ class Kubernetes(ExitStack):
             return 503, error
 
     def do(self, method: str, path: str, body: object = None) -> Any:
-        """Return the answer; repeat a request whose member has died, as controllers do."""
+        """Return the answer; repeat a request as controllers do, if its member has died or the
+        API server fills its cache again.
+        """
         repeated = False
-        while (told := self.call(method, path, body))[0] >= 500:
+        while (told := self.call(method, path, body))[0] >= 500 or told[0] == 429:
             repeated = True
             time.sleep(0.1)
         assert told[0] < 300 or (repeated and told[0] in (404, 409)), told
