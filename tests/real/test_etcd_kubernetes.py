@@ -358,8 +358,7 @@ def test_the_watch_cache_stays_in_step_through_a_bad_day(
         with suppress(urllib.error.HTTPError):  # the API server may have compacted already
             ask("kv/compaction", revision=deleted["header"]["revision"], physical=True)
         for endpoint in endpoints:
-            status_of = partial(etcd, endpoint, tmp_path / CLIENT, "maintenance/status")
-            until(lambda status_of=status_of: int(status_of()["dbSize"]) < 100 << 20, "free room")
+            etcd(endpoint, tmp_path / CLIENT, "maintenance/defragment")
         for alarm in ask("maintenance/alarm", action="GET")["alarms"]:
             ask("maintenance/alarm", action="DEACTIVATE", **alarm)
         write_and_find_in_the_cache()

@@ -434,7 +434,7 @@ def is_causal(log: Any, clock: Rule) -> bool:
 
 
 def causal_order(log: Any, clock: Rule, *_: Rule) -> Any:
-    """What happens later has a clock with a greater sum."""
+    """A later event has a clock with a greater sum."""
     return tuple(sorted(sequence(log), key=lambda entry: sum(as_dict(clock(entry)).values())))
 
 

@@ -233,7 +233,7 @@ class Assembly:
                     shared.names.setdefault(operator, built_in)  # a definition comes before it
 
         def define(name: str, meaning: Meaning, into: Scope) -> None:
-            """Of two imports that are alike the first stays.  An operator that is built in gives
+            """The first of two equal imports stays.  An operator that is built in gives
             way, except in the modules that use it already."""
             former = shared.names.get(name)
             if isinstance(former, Builtin) and not isinstance(meaning, Builtin):

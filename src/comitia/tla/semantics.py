@@ -23,7 +23,7 @@ from comitia.tla.standard import PRELUDE, Builtin
 
 
 class Level(IntEnum):
-    """What an expression speaks of."""
+    """The level of an expression (Specifying Systems, section 17.2)."""
 
     CONSTANT = 0
     STATE = 1
@@ -42,10 +42,10 @@ LOGICAL = ("~", "=>", "<=>", "/\\", "\\/")
 
 @dataclass(frozen=True)
 class Symbol:
-    """What the pass knows of a name."""
+    """The facts that the pass has about a name."""
 
     origin: Any
-    """What introduces it; one that is imported twice has the same origin both times."""
+    """Its declaration or definition, which is the same if a name is imported twice."""
     place: Place | None
     """None for what is built in."""
     level: Callable[[Levels], Level]
@@ -63,7 +63,7 @@ class Symbol:
 
 @dataclass
 class Interface:
-    """What a module gives to those that extend or instantiate it."""
+    """The names that a module gives to those that extend or instantiate it."""
 
     symbols: dict[str, Symbol] = field(default_factory=dict)
     partial: bool = False

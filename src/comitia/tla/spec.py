@@ -60,7 +60,7 @@ HINTS = {
     ("PROPERTY", Level.ACTION): OF_STEPS,
     ("CONSTRAINT", Level.ACTION): "name it in ACTION_CONSTRAINT",
 }
-"""What people mostly mean when they name a formula in the wrong statement."""
+"""The statement that people mostly mean when they name a formula in the wrong statement."""
 
 
 @dataclass

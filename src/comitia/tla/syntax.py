@@ -256,13 +256,13 @@ class Instance:
 
 
 class Algorithm(NamedTuple):
-    """What the checker must know of a module's algorithm in PlusCal."""
+    """The facts that the checker needs about a module's algorithm in PlusCal."""
 
     actions: dict[str, Place]
     """The label at which each action begins."""
     notes: list[str]
     properties: list[str]
-    """What its options ask to be checked."""
+    """The properties that its options ask to be checked."""
     current: bool
     """Does the file hold the translation, so that other tools would check the same?"""
 
@@ -296,7 +296,7 @@ class Module:
 
 
 Unit: TypeAlias = Declaration | Definition | Module | Node
-"""What a module is made of; an expression is an assumption."""
+"""The parts of a module; an expression is an assumption."""
 
 
 def parameter_names(definition: Definition) -> list[str]:

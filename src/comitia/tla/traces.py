@@ -36,7 +36,7 @@ class Line:
     arguments: Mapping[str, Any]
     state: Mapping[str, Any]
     unit: str = "line"
-    """What `number` counts: lines, or the elements of an array."""
+    """The unit that `number` counts: lines, or the elements of an array."""
 
     @property
     def place(self) -> str:
@@ -163,7 +163,7 @@ def follow(spec: Spec, lines: Iterable[Line]) -> Followed:
 
 
 class Reading(NamedTuple):
-    """What a line says, in the terms of the specification."""
+    """The content of a line, in the terms of the specification."""
 
     line: Line
     routes: list[Route]

@@ -33,7 +33,7 @@ class LimitError(EvalError):
 
 
 MISUSE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
-"""What the operators raise when they get values that they cannot take."""
+"""The exceptions that the operators raise when they get values that they cannot take."""
 LIMITS = (LimitError, RecursionError, MemoryError, OverflowError)
 FAILS = (*MISUSE, *LIMITS)
 

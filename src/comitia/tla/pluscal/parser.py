@@ -22,7 +22,7 @@ RESERVED = frozenset([
     "variable", "variables", "when", "while", "with", ":=", "||",
 ])  # fmt: skip
 ENDS = ("end", "else", "elsif", "or", "}")
-"""What may follow the last statement of a body."""
+"""The tokens that may follow the last statement of a body."""
 
 
 def parse(text: str, begin: int, end: int, file: str) -> p.Algorithm:

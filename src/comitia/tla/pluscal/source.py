@@ -1,4 +1,4 @@
-"""What a file holds of PlusCal: the algorithm, its options, and the place of its translation."""
+"""The PlusCal in a file: the algorithm, its options, and the place of its translation."""
 
 from __future__ import annotations
 
