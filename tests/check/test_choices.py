@@ -127,7 +127,9 @@ def test_too_many_outcomes_are_a_limit_and_no_broken_property(play: Callable[[Ou
         breadth_first(World(game(play)))
 
 
-@pytest.mark.parametrize("options", [frozenset("ab"), (), range(1 << 64)], ids=str)
+@pytest.mark.parametrize(
+    "options", [frozenset("ab"), (), range(1 << 64)], ids=["set", "empty", "huge"]
+)
 def test_checker_and_simulator_refuse_the_same_options(options: Any) -> None:
     def play(out: Out) -> None:
         out.choose(options)
