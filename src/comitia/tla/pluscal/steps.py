@@ -258,7 +258,10 @@ class Steps:
         elif callee is not self.routine:  # the frame of the callee replaces that of the caller
             assert self.routine is not None
             found.append(self._push(callee, self._saved(PC), beside("Tail(", stack, ")"), changed))
-            found += self._restore(self.routine.variables, changed)
+            # TLC's translator never restores the parameters, even if an earlier call needs them.
+            needed = self.algorithm.is_reentered(self.routine)
+            own = self.routine.declared if needed else self.routine.variables
+            found += self._restore(own, changed)
         within = Steps(self.algorithm, callee, self.variables)
         within.identity = self.identity
         for variable in callee.variables:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import zip_longest
 
 from comitia.tla.errors import Place
 from comitia.tla.pluscal.layout import Block
@@ -186,6 +187,22 @@ class Algorithm(Named):
 
     def procedure(self, name: str) -> Procedure:
         return next(each for each in self.procedures if each.name == name)
+
+    def entered(self, statements: Iterable[Statement]) -> list[Procedure]:
+        """Return the procedures into which the calls among `statements` may lead."""
+        found: list[Procedure] = []
+        pending = list(statements)
+        for each in pending:  # grows while it is read
+            if isinstance(each, Call) and (callee := self.procedure(each.procedure)) not in found:
+                found.append(callee)
+                pending += within(callee.body)
+        return found
+
+    def is_reentered(self, routine: Routine) -> bool:
+        """May it be called again while it waits for a call, after which it has more to do?"""
+        bodies = [routine.body, *(body for each in within(routine.body) for body in each.bodies)]
+        pairs = (pair for body in bodies for pair in zip_longest(body, body[1:]))
+        return routine in self.entered(each for each, then in pairs if not isinstance(then, Return))
 
     def variable(self, name: str, routine: Routine | None) -> Variable | None:
         """Return the variable that `name` means in `routine`.

@@ -230,16 +230,9 @@ class Translation:
             if label.fairness == "+" and kind == "WF":
                 yield beside("SF_vars(", self._applied(label, routine, who), ")")
 
-    def _called(self, process: p.Process) -> list[p.Routine]:
+    def _called(self, process: p.Process) -> list[p.Procedure]:
         """Return the procedures that a process may get into."""
-        found: list[p.Routine] = [process]
-        for routine in found:
-            for statement in p.within(routine.body):
-                if isinstance(statement, p.Call):
-                    callee = self.algorithm.procedure(statement.procedure)
-                    if callee not in found:
-                        found.append(callee)
-        return found[1:]
+        return self.algorithm.entered(p.within(process.body))
 
     def idle_marks(self) -> list[p.Label]:
         """Return the labels whose + or - has no effect, because no fair process gets there."""
