@@ -28,6 +28,9 @@ from comitia.tla.values import TRUE, EvalError
         '{1} \\cap {"1"} = {}',
         '{1} \\ {"1"} = {1}',
         '1..2 \\ {"1"} = {1}',
+        '{1, "a"}',
+        '{{1}, {"a"}}',
+        'Cardinality({1} \\cup {"a"})',
     ],
 )
 def test_values_of_different_kinds_cannot_be_compared(value, question):
@@ -69,7 +72,8 @@ def test_a_pattern_takes_only_tuples_of_its_length(value):
         '<<1>> # <<"a", "b">>',
         '"none" \\in Nat \\cup {"none"}',
         '{} # {"a"} /\\ 1 \\notin {}',
-        '{1, "none"} \\ {"none"} = {1}',
+        '({1} \\cup {"none"}) \\ {"none"} = {1}',
+        'Cardinality({<<1, 2>>, <<2, "a">>, <<>>, [a |-> 1]}) = 4',
     ],
 )
 def test_a_difference_in_one_part_is_enough(value, question):

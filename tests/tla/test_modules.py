@@ -183,3 +183,24 @@ def test_a_configuration_gives_an_infix_operator_its_meaning(spec):
     body = "CONSTANT _ \\prec _\nLess(a, b) == a < b\nOf(F(_)) == F({{1}})\n"
     body += "V == <<1 \\prec 2, Of(UNION)>>"
     assert spec(body, "CONSTANT \\prec <- Less").value("V") == (True, {1})
+
+
+def test_an_instance_does_not_tell_apart_the_variables_of_an_action_that_it_is_given(spec, write):
+    pair = """VARIABLES a, b
+Part == a' = 0 /\\ b' = 1
+Can(A) == ENABLED A
+CanPart == Can(Part)"""
+    write(pair, name="Pair")
+    body = """VARIABLE z
+I == INSTANCE Pair WITH a <- z, b <- z
+Outside == I!Part
+Init == z = 0
+Next == z' = z
+Inv == I!CanPart /\\ I!Can(Next) /\\ ~I!Can(I!Part) /\\ ~I!Can(Outside)"""
+    assert spec(body, "INIT Init NEXT Next INVARIANT Inv").check().outcome == "holds"
+
+
+@pytest.mark.parametrize("text", ["<<1, 2>>", "[a |-> 1]", "1..3", "(a :> 1)"])
+def test_a_configuration_with_an_expression_is_told_where_to_define_it(spec, text):
+    with pytest.raises(SpecError, match="write CONSTANT Name <- Definition"):
+        spec("CONSTANT C", f"CONSTANT C = {text}")

@@ -362,3 +362,22 @@ def test_the_command_leaves_a_file_with_a_mistake_as_it_is(write: Write) -> None
         path = write(body)
         before, result = path.read_bytes(), run("translate", path)
         assert result.exit_code == 2 and message in result.output and path.read_bytes() == before
+
+
+def test_a_call_before_a_return_leaves_an_earlier_call_its_parameters(spec):
+    text = """variable sum = 0;
+procedure Leaf() { l: return }
+procedure Down(n) {
+  a: if (n = 0) { call Leaf(); return };
+  b: call Down(n - 1);
+  c: sum := sum + n; return
+}
+{ m: call Down(3); e: assert sum = 6 }"""
+    assert spec(braces(text)).check().outcome == "holds"
+
+
+@pytest.mark.parametrize("head", ["", "process (P \\in 0..1)", "process (P = 1)"])
+def test_a_deadlock_at_the_end_of_a_procedure_names_the_missing_return(spec, head):
+    report = spec(braces(f"procedure F() {{ f: skip }} {head} {{ m: call F() }}")).check()
+    assert report.outcome == "broken"
+    assert "without a return" in report.reason

@@ -54,9 +54,9 @@ Next == x' = KIND[1]
         "(0 :> (1 :> 2 @@ 5 :> 2) @@ 1 :> (TRUE :> 2 @@ 5 :> 2))",
     ):
         assert spec(body.replace("KIND", kind)).check().states == 2, kind
-    assert value("Cardinality({0, 1, TRUE, FALSE} \\ {1})") == 3
+    assert value("TRUE \\in ({0, 1} \\cup BOOLEAN) /\\ 1 \\in (BOOLEAN \\cup {0, 1})") is True
     assert value("CopiesIn(TRUE, SetToBag({1, 2}))") == 0
-    for question in ("TRUE = 1", "{TRUE} = {1}", "1 \\in {TRUE}", "<<0>> = <<FALSE>>"):
+    for question in ("TRUE = 1", "{TRUE, 1}", "{TRUE} = {1}", "1 \\in {TRUE}", "<<0>> = <<FALSE>>"):
         with pytest.raises(SpecError, match="cannot be compared"):
             value(question)
 
@@ -442,3 +442,61 @@ Spec == x = 0 /\\ [][Up \\cdot Up]_x
 Twice == [][Up \\cdot Up]_x"""
     report = spec(body, "SPECIFICATION Spec PROPERTY Twice").check()
     assert (report.outcome, report.states, report.generated) == ("holds", 2, 5)
+
+
+def test_a_composed_step_leaves_other_variables_to_the_conjuncts_beside_it(spec):
+    body = """VARIABLES x, y
+Up == x' = (x + 1) % 4
+Next == (Up \\cdot Up) /\\ y' = 1 - y
+Spec == x = 0 /\\ y = 0 /\\ [][Next]_<<x, y>>
+Same == [][Next]_<<x, y>>
+Inv == ENABLED Next /\\ x = 2 * y"""
+    report = spec(body, "SPECIFICATION Spec PROPERTY Same INVARIANT Inv").check()
+    assert (report.outcome, report.states) == ("holds", 2)
+
+
+def test_a_composed_step_whose_middle_could_be_anything_breaks_no_property(spec):
+    report = spec("""VARIABLES x, y
+Init == x = 0 /\\ y = 0
+Next == (x' = 1) \\cdot (x' = y /\\ y' = x)""").check()
+    assert report.outcome == "cut"
+    assert "line 5" in report.reason
+    assert "must say what becomes of y" in report.reason
+
+
+def test_the_level_belongs_to_the_state_of_which_a_formula_speaks(spec):
+    body = """VARIABLE x
+Level == TLCGet("level")
+Init == x = 1
+Next == x < 4 /\\ x' = Level'
+Inv == x = Level
+Step == Level = x /\\ Level' = x'
+Steps == [][Step]_x"""
+    config = "INIT Init NEXT Next INVARIANT Inv ACTION_CONSTRAINT Step PROPERTY Steps"
+    report = spec(body, f"{config} CHECK_DEADLOCK FALSE").check()
+    assert (report.outcome, report.states) == ("holds", 4)
+
+
+def test_a_postcondition_beyond_the_checker_neither_fails_nor_hides_a_violation(spec):
+    body = """VARIABLE x
+Init == x = 0
+Next == x' = 1
+Zero == x = 0
+Post == TLCGet("spec").inits # {}"""
+    config = "INIT Init NEXT Next POSTCONDITION Post"
+    with pytest.raises(SpecError, match="Comitia cannot evaluate TLCGet"):
+        spec(body, config).check()
+    assert spec(body, f"{config} INVARIANT Zero").check().property == "Zero"
+
+
+def test_a_specification_that_assumes_an_invariant_is_not_blamed_for_runs_without_it(spec):
+    body = "VARIABLE x\nSpec == x = 0 /\\ [][x' = x + 1]_x /\\ [](x < 2)\nInv == x < 3"
+    with pytest.raises(SpecError, match=r"line 4.*cannot use \[\]P"):
+        spec(body, "SPECIFICATION Spec INVARIANT Inv").check()
+
+
+def test_a_limit_within_a_temporal_property_cuts_the_search(spec):
+    body = "VARIABLE x\nInit == x = 0\nNext == x' = 1\nP == <>(\\E n \\in Nat : n = x)"
+    report = spec(body, "INIT Init NEXT Next PROPERTY P").check()
+    assert (report.outcome, report.states) == ("cut", 2)
+    assert "Nat is infinite" in report.reason

@@ -39,7 +39,7 @@ from comitia.tla.expressions import (
     tuple_,
 )
 from comitia.tla.scopes import Barred, ByName, Local, Operator, Scope, Value, Variable
-from comitia.tla.values import EvalError, ordered
+from comitia.tla.values import EvalError, beyond, ordered
 
 
 class Known(Enum):
@@ -90,7 +90,7 @@ class Found:
         state = _whole(values)
         if any(slot.known is not Known.YES for slot in values):
             state = call("complete", state, name("VARIABLES"))
-        found = ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))
+        found = _appended(state)
         return [found, _report(name("UNTAKEN"), self.actions)] if self.actions else [found]
 
 
@@ -158,7 +158,7 @@ class Actions:
         """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
         compiler.globals |= {"VARIABLES": variables, "passing": self._passing}
         compiler.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
-        compiler.enabled, compiler.successors = self.enabled, self.successors
+        compiler.enabled, compiler.between = self.enabled, self.between
 
     def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
         """Return code that adds the successors of `s` under the action `node` to the list `out`.
@@ -213,9 +213,25 @@ class Actions:
         steps = self.branch(node, Here(inner, search, nothing, found))
         return self._called([*steps, ast.Return(const(False))], around)
 
-    def successors(self, node: s.Node, around: Around) -> ast.expr:
-        """Return code that lists the states to which an action leads."""
-        return self._called(self.searched(node, around.scope), around)
+    def between(self, node: s.Apply, around: Around) -> ast.expr:
+        """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
+        open of which B does not speak: any value will do, so it keeps the one that it has."""
+        first, second = node.arguments
+        used = self.compiler.traits(second, around.scope) >> FIRST
+        needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
+
+        def filled(state: tuple[Any, ...], before: tuple[Any, ...]) -> tuple[Any, ...]:
+            for value, variable in zip(state, self.variables, strict=True):
+                if value is UNBOUND and variable in needed:
+                    beyond(f"the action before \\cdot must say what becomes of {variable}")
+            return tuple([b if a is UNBOUND else a for a, b in zip(state, before, strict=True)])
+
+        def found(values: Values) -> list[ast.stmt]:
+            state = call(self.compiler.constant(filled), _whole(values), NOW.whole)
+            return [_appended(self.compiler.mark(state, node.place))]
+
+        here = replace(self._begin(around.scope, Search(primes=True)), then=found)
+        return self._called(_listed(self.branch(first, here)), around)
 
     def _called(self, body: list[ast.stmt], around: Around) -> ast.expr:
         free = sorted(_free(body))
@@ -617,9 +633,9 @@ class Actions:
 
     def _composed(self, node: s.Apply, here: Here) -> list[ast.stmt]:
         """`A \\cdot B`: the steps of B from each state to which A leads."""
-        middle, (first, second) = self.compiler.fresh(), node.arguments
+        middle, second = self.compiler.fresh(), node.arguments[1]
         rest = replace(here, around=Around(here.around.scope, Reader(name(middle)), None))
-        over = self.successors(first, here.around)
+        over = self.between(node, here.around)
         if here.search.covers:
             self.composes, over = True, call("passing", over)
         return self._loop(target(middle), over, self.branch(second, rest), here)
@@ -798,6 +814,10 @@ def _is_value_of(node: s.Node, definition: s.Definition) -> bool:
 
 def _report(test: ast.expr, actions: tuple[str, ...]) -> ast.stmt:
     return ast.If(test, [ast.Expr(call("took", const(actions)))], [])
+
+
+def _appended(state: ast.expr) -> ast.stmt:
+    return ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))
 
 
 def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:

@@ -26,9 +26,11 @@ from comitia.tla.errors import BeyondLimit, SpecError
 from comitia.tla.expressions import FIRST
 from comitia.tla.lassos import Graph, lasso, stuttering
 from comitia.tla.packed import Packed, Questions
+from comitia.tla.pluscal.steps import PC
+from comitia.tla.pluscal.syntax import ERROR as NO_RETURN
 from comitia.tla.runs import Claims
 from comitia.tla.spec import Spec, State
-from comitia.tla.standard import Running, as_json
+from comitia.tla.standard import Running, as_json, values_of
 from comitia.tla.steps import Named
 from comitia.tla.symmetry import representative
 from comitia.tla.tableau import TRUE, Test
@@ -209,8 +211,7 @@ class SpecSpace(SystemSpace):
             step = action.failing(self.unpack(state)) or "a step"
             raise Violation(name, f"{why}, in {step} from the last state") from error
         if not found and not self._ends:
-            reason = "no step is possible; if a run may end so, configure CHECK_DEADLOCK FALSE"
-            raise Violation(DEADLOCK, reason)
+            raise Violation(DEADLOCK, f"no step is possible; {self._advice(state)}")
         for test in self._also:
             found = [after for after in found if test(state, after)]
         for name, test in self._judged:
@@ -221,6 +222,13 @@ class SpecSpace(SystemSpace):
             self.excluded = 0
             found = [after for after in found if self._counts(after, state)]
         return self._standing_for(found) if self._least or self._tag else found
+
+    def _advice(self, stuck: Packed) -> str:
+        """Return what the author can do about a deadlock."""
+        at = self.spec.shown(self.unpack(stuck)).get(PC) if self.spec.algorithms else None
+        if NO_RETURN in (values_of(at) if isinstance(at, tuple | Function) else [at]):
+            return f'{PC} is "{NO_RETURN}" after a procedure has reached its end without a return'
+        return "if a run may end so, configure CHECK_DEADLOCK FALSE"
 
     def _allowed(self, name: str, test: Test, state: Packed, after: Packed) -> bool:
         try:
@@ -334,6 +342,8 @@ class Judging(Search):
             report: Report = spec.run(self.run)
         except Stopped:
             report = self.report(Outcome.CUT)
+        except BeyondLimit as error:
+            report = self.report(Outcome.CUT, Violation(LIMIT, str(error)))
         if spec.config.postcondition:
             self.judge_end(report)
         return report
@@ -376,9 +386,9 @@ class Judging(Search):
         )
         try:
             holds, why = true(spec.run(spec.predicate(name), ())), "it is false after the search"
-        except BeyondLimit:
-            raise
         except (SpecError, EvalError) as error:
+            if isinstance(error, BeyondLimit) and report.outcome == Outcome.HOLDS:
+                raise
             holds, why = False, str(error)
         if not holds and report.outcome == Outcome.HOLDS:
             report.outcome, report.property, report.reason = Outcome.BROKEN, name, why

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import count
+from itertools import combinations, count
 from typing import Any, NoReturn
 
 from comitia.tla import values as v
@@ -70,6 +70,17 @@ def must_be_comparable(items: frozenset[Any], whole: frozenset[Any]) -> None:
     if items and whole and _clash(_shapes[items], _shapes[whole]):
         for item in v.ordered(items):
             member(item, whole)
+
+
+def distinct(items: frozenset[Any]) -> frozenset[Any]:
+    """Return `items`.  Raises EvalError unless TLA+ says that no two of them are equal."""
+    if len(items) < 2:
+        return items
+    kinds = {*map(type, items)}
+    if (len(kinds) > 1 or not kinds <= SCALARS) and _clash(_shapes[items], _shapes[items]):
+        for one, other in combinations(v.ordered(items), 2):
+            same(one, other)
+    return items
 
 
 def differ(one: Any, other: Any) -> bool:

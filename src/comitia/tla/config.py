@@ -96,6 +96,12 @@ class _Reader:
             found = WORD.match(text, at)
             line = text.count("\n", 0, at) + 1
             place = Place(file_, line, at - text.rfind("\n", 0, at))
+            if found is None and text.startswith(("<<", "|->", "(", ":>", ".."), at):
+                raise SpecError(
+                    "a configuration holds only numbers, strings, model values and sets of them: "
+                    "define this value in the module, and write CONSTANT Name <- Definition",
+                    place,
+                )
             if found is None:
                 raise SpecError(f"{text[at]!r} has no meaning in a configuration", place)
             at = found.end()

@@ -30,7 +30,7 @@ from comitia.tla.scopes import (
     Value,
     Variable,
 )
-from comitia.tla.standard import PRELUDE, Builtin, Effect
+from comitia.tla.standard import PRELUDE, Builtin, Effect, at_level
 from comitia.tla.strictness import Strictness
 
 FILE = "<TLA+>"
@@ -139,6 +139,7 @@ RUNTIME = {
     "held": sets.held,
     "same": comparison.same,
     "becomes": comparison.becomes,
+    "distinct": comparison.distinct,
     "member": comparison.member,
     "subset": comparison.subset,
     "at": v.apply,
@@ -170,6 +171,7 @@ RUNTIME = {
     "TRUE": v.TRUE,
     "FALSE": v.FALSE,
     "Lazy": Lazy,
+    "at_level": at_level,
     "UNBOUND": UNBOUND,
 }
 
@@ -269,7 +271,7 @@ class Compiler:
         self.inner: Callable[[s.Definition, Scope], dict[str, Meaning]] = lambda *_: {}
         """Makes the meanings of a definition within a LET, which may be an INSTANCE."""
         self.enabled: Callable[[s.Node, Around], ast.expr] = _no_enabled
-        self.successors: Callable[[s.Node, Around], ast.expr] = _no_enabled
+        self.between: Callable[[s.Apply, Around], ast.expr] = _no_enabled
 
     # Names and places.
 
@@ -315,7 +317,7 @@ class Compiler:
             return call("tuples", over, const(len(pattern)))
         known, over = self.known(over), self._written(over)
         is_small = v.is_set(known) and not sets.is_large(known)
-        return over if is_small or _callee(over) == "frozenset" else call("elements", over)
+        return over if is_small or _callee(over) in WRITTEN else call("elements", over)
 
     def mark(self, node: ast.expr, place: Place) -> ast.expr:
         """Give `node` the line number that stands for `place`."""
@@ -591,6 +593,9 @@ class Compiler:
             if not isinstance(space, Namespace):
                 raise SpecError(f"{step} is no instance of a module", node.place)
             names = space.names(arguments, scope)
+            if names.barred and any(self.traits(each, scope) & ACTION for each in node.arguments):
+                # In I!B(I!A), an ENABLED within B does not bind the variables of the argument.
+                names = space.names(arguments, scope, node)
         found = names.get(node.name) or PRELUDE.get(node.name)
         if self.replaced and found is not None:
             key: Any = found.definition if isinstance(found, Operator) else found
@@ -672,7 +677,7 @@ class Compiler:
                 return python not in self._held
             case ast.Constant() | ast.Subscript() | ast.BinOp() | ast.Call(func=ast.Name(id="at")):
                 return True
-        if self.is_number(found) or _callee(found) in ("frozenset", "tuple", "Function"):
+        if self.is_number(found) or _callee(found) in (*WRITTEN, "tuple", "Function"):
             return True
         return isinstance(found, ast.Tuple) or type(self.known(found)) in v.PLAIN
 
@@ -1023,7 +1028,8 @@ class Compiler:
         return call("choose", over, rule)
 
     def set_of(self, node: s.SetOf, around: Around) -> ast.expr:
-        return call("frozenset", tuple_([self.plain(item, around) for item in node.items]))
+        found = call("frozenset", tuple_([self.plain(item, around) for item in node.items]))
+        return call("distinct", found) if node.items[1:] else found
 
     def filter(self, node: s.Filter, around: Around) -> ast.expr:
         (loop,), inner = self.loops([s.Bound([node.pattern], node.over)], around, node.place)
@@ -1187,7 +1193,10 @@ class Compiler:
 
     def primed(self, node: s.Apply, around: Around) -> ast.expr:
         after = self._next(around, node)
-        return self.expression(node.arguments[0], Around(around.scope, after, None))
+        found = self.expression(node.arguments[0], Around(around.scope, after, None))
+        if self.traits(node.arguments[0], around.scope) & REGISTERS:
+            return call("at_level", const(1), function([], found))
+        return found
 
     def equal(self, node: s.Apply, around: Around) -> ast.expr:
         one, other = (self.expression(argument, around) for argument in node.arguments)
@@ -1209,8 +1218,8 @@ class Compiler:
 
     def composed(self, node: s.Apply, around: Around) -> ast.expr:
         """`A \\cdot B`: B leads to the next state from some state to which A leads."""
-        middle, (first, second) = self.fresh(), node.arguments
-        loop = ast.comprehension(target(middle), self.successors(first, around), [], 0)
+        middle, second = self.fresh(), node.arguments[1]
+        loop = ast.comprehension(target(middle), self.between(node, around), [], 0)
         rest = Around(around.scope, Reader(name(middle)), self._next(around, node))
         return call("any", ast.GeneratorExp(self.truth(second, rest), [loop]))
 
@@ -1358,6 +1367,8 @@ CORE_FUNCTIONS = {
     "\\cup": "union", "\\cap": "intersection", "\\": "difference", "SUBSET": "Subsets",
     "DOMAIN": "domain", "\\subseteq": "subset",
 }  # fmt: skip
+WRITTEN = ("frozenset", "distinct")
+"""Functions of the generated code that return a set that is written out."""
 TRUTHS = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
 """Functions of the generated code that say TRUE or FALSE."""
 CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {

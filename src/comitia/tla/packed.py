@@ -8,6 +8,7 @@ looked up by the fields on which it depends, and computed only the first time.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from comitia.check.packing import BITS, MASK
@@ -17,7 +18,7 @@ from comitia.tla.errors import SpecError
 from comitia.tla.expressions import FIRST, IMPURE
 from comitia.tla.scopes import ByName, Operator
 from comitia.tla.spec import Spec
-from comitia.tla.standard import Running
+from comitia.tla.standard import Running, at_level
 from comitia.tla.values import plain, true
 
 Packed = int
@@ -104,6 +105,8 @@ class Questions:
         """Return the question whether `formula` is true of a step.  It raises EvalError."""
         memory = self._memory(self.compiler.traits(formula.node, formula.scope))
         test, unpack = self.spec.relation(formula), self.space.unpack
+        if self.is_impure(formula):  # the search is at the level of the successor
+            test = partial(at_level, -1, test)
         mask, known = memory.mask, memory.known
 
         def ask(state: Packed, after: Packed) -> bool:
@@ -162,14 +165,10 @@ class Questions:
 
         def search(state: Any) -> list[Any]:
             now = Running.now
-            now.level -= 1
             now.dice.seed(self.space.pack(state) ^ now.seed * now.level)
-            try:
-                return code(state)
-            finally:
-                now.level += 1
+            return code(state)
 
-        return search
+        return partial(at_level, -1, search)
 
     def view(self, formula: ByName) -> Callable[[Packed], Any]:
         """Return what tells the states apart that differ in the value of `formula`."""

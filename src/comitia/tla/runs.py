@@ -35,6 +35,12 @@ class Claims:
 
     def __init__(self, questions: Questions) -> None:
         self.asks, self.spec = questions, questions.spec
+        for formula in filter(self.invariant, self.spec.behaviour.rest):
+            raise SpecError(  # the search would report runs that the specification excludes
+                "a checker cannot use []P as a part of the specification: to check P, name it in "
+                "INVARIANT; to assume it, add P to Init and P' to Next",
+                formula.node.place,
+            )
         self.claims = [self.claim(name) for name in self.spec.config.properties]
         self.of_runs = any(claim.runs for claim in self.claims)
         self.fairness = t.both(map(self.formula, self.spec.behaviour.rest if self.of_runs else ()))
@@ -46,14 +52,19 @@ class Claims:
         claim.initial = [self.asks.holds(formula) for formula in parts.initial]
         claim.steps = [self.asks.allows(spec.stuttering(*step)) for step in parts.steps]
         for formula in parts.rest:
-            always = formula.node
-            if isinstance(always, s.Apply) and always.name == "[]":
-                inside = ByName(always.arguments[0], formula.scope)
-                if not self.depends(inside) & (TEMPORAL | ACTION):
-                    claim.always.append(inside)
-                    continue
-            claim.runs.append(self.formula(formula))
+            if (inside := self.invariant(formula)) is not None:
+                claim.always.append(inside)
+            else:
+                claim.runs.append(self.formula(formula))
         return claim
+
+    def invariant(self, formula: ByName) -> ByName | None:
+        """Return P if `formula` is `[]P` for a formula about one state."""
+        always = formula.node
+        if not isinstance(always, s.Apply) or always.name != "[]":
+            return None
+        inside = ByName(always.arguments[0], formula.scope)
+        return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
     def refutations(self) -> Iterator[tuple[str, t.Formula]]:
         """Yield formulas of which each describes fair runs that break the property beside it."""

@@ -94,15 +94,15 @@ class Namespace:
     definition: s.Definition
     scope: Scope
     make: Callable[[s.Instance, Scope], Scope]
-    made: Scope | None = None
+    made: dict[s.Node | None, Scope] = field(default_factory=dict)
 
-    def names(self, arguments: list[s.Node], scope: Scope) -> Scope:
-        """Return what is defined in it, for these arguments."""
+    def names(self, arguments: list[s.Node], scope: Scope, use: s.Node | None = None) -> Scope:
+        """Return what is defined in it, for these arguments.  Each `use` has its own variables."""
         assert isinstance(self.definition.body, s.Instance)
         if not self.definition.parameters:
-            if self.made is None:
-                self.made = self.make(self.definition.body, self.scope)
-            return self.made
+            if use not in self.made:
+                self.made[use] = self.make(self.definition.body, self.scope)
+            return self.made[use]
         given = {
             parameter.name: ByName(node, scope)
             for parameter, node in zip(self.definition.parameters, arguments, strict=True)

@@ -12,7 +12,7 @@ from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
-from comitia.tla.comparison import same, subset
+from comitia.tla.comparison import distinct, same, subset
 from comitia.tla.sets import is_large
 from comitia.tla.values import (
     INT,
@@ -79,6 +79,10 @@ def is_finite(values: Any) -> bool:
         beyond(f"Comitia cannot tell whether {show(values)} is finite")
     as_set(values)
     return True
+
+
+def cardinality(values: Any) -> int:
+    return len(distinct(values)) if type(values) is frozenset else size(values)
 
 
 def number(value: Any) -> int:
@@ -230,6 +234,16 @@ class Running:
 Running.now = Running()
 
 
+def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
+    """Call `compute` while `TLCGet("level")` speaks of a state so many steps ahead."""
+    now = Running.now
+    now.level += ahead
+    try:
+        return compute(*arguments)
+    finally:
+        now.level -= ahead
+
+
 def some(values: Any) -> Any:
     """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
     dice = Running.now.dice
@@ -284,6 +298,8 @@ def got(name: Any) -> Any:
         return Function(now.statistics(), traces=0, behavior=Function(id=0))
     if type(name) is str and name in (known := now.statistics()):
         return known[name]
+    if name in ("spec", "action", "revision", "all"):
+        return beyond(f"Comitia cannot evaluate TLCGet({show(name)})")
     return no_value(f"TLCGet({show(name)}): nothing was set")
 
 
@@ -417,7 +433,7 @@ SEQUENCES = table(
 )
 FINITE_SETS = table(
     ("IsFiniteSet", is_finite, 1),
-    ("Cardinality", size, 1, "len"),
+    ("Cardinality", cardinality, 1, "len"),
 )
 TLC = table(
     ("Print", printed, 2, "", IMPURE),
