@@ -30,7 +30,7 @@ MISTAKES = {
     "sessions-end-early": (Deadlines, "_end", lambda self, ttl_ms: self._running_ms + ttl_ms // 50),
     "writes-count-twice": (Tree, "create", create_twice),
     "watches-are-silent": (Client, "notify", lambda *_: None),
-    "guards-always-hold": (transactions, "_holds", lambda *_: True),
+    "guards-always-hold": (transactions, "_compares", lambda *_: True),
     "watches-miss-a-key": (
         Index,
         "find",
@@ -39,5 +39,7 @@ MISTAKES = {
 }
 
 if __name__ == "__main__":
-    setattr(*MISTAKES[sys.argv.pop(1)])
+    owner, name, mistake = MISTAKES[sys.argv.pop(1)]
+    assert hasattr(owner, name), f"{owner} has no {name} any more"
+    setattr(owner, name, mistake)
     main(sys.argv[1:])

@@ -86,7 +86,7 @@ def test_an_impossible_run_is_refused(words: str, said: str) -> None:
         ("zookeeper", "watches-are-silent", "the watch on it has not fired"),
         ("etcd", "sessions-end-early", "before the time of"),
         ("etcd", "guards-always-hold", "although its guard was false"),
-        ("etcd", "watches-miss-a-key", "watches disagree"),
+        ("etcd", "watches-miss-a-key", "} instead of {"),
     ],
 )
 def test_the_judges_find_a_mistake(
