@@ -172,6 +172,20 @@ def test_a_peer_that_reads_for_long_is_not_dialled_anew(
     on_slow_lines(tmp_path, scene)
 
 
+def test_a_node_that_was_held_up_itself_gives_up_no_link_for_that() -> None:
+    async def main() -> None:
+        clock, aborted = SimpleNamespace(now_s=0.0), []
+        outbound = Outbound(cast(Any, None), 2)
+        outbound._loop = cast(Any, SimpleNamespace(time=lambda: clock.now_s))
+        outbound.transport = cast(Any, SimpleNamespace(abort=lambda: aborted.append(clock.now_s)))
+        outbound.heard_s = outbound._pinged_s = 0.0
+        for clock.now_s in (1, *range(20, 27)):
+            outbound.ping(b"")
+        assert aborted == [26]
+
+    asyncio.run(main())
+
+
 def test_a_ping_that_waited_behind_something_large_does_not_tell_how_far_a_peer_is() -> None:
     told: list[float] = []
 

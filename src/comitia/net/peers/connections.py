@@ -228,7 +228,7 @@ class Outbound(Sending):
         self.reports = False
         """Whether the peer understands reports."""
         self.lost: asyncio.Future[None] = self._loop.create_future()
-        self.heard_s = self._loop.time()
+        self.heard_s = self._pinged_s = self._loop.time()
         self.taking_s = 0.0
         """When the peer last said that a large message was still arriving."""
         self._pong = b""
@@ -299,6 +299,9 @@ class Outbound(Sending):
         """Ask for a sign of life, with `report`; give up on a peer that has given none for long."""
         assert self.transport is not None
         now_s = self._loop.time()
+        if now_s - self._pinged_s > SILENCE_S / 2:  # this node was held up, and has not asked
+            self.heard_s = now_s
+        self._pinged_s = now_s
         if now_s - self.heard_s > SILENCE_S:
             self.transport.abort()
         elif self.ready:

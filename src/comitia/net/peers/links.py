@@ -390,6 +390,8 @@ class Links:
             self.reports[src] = report
             if report.writes:
                 self._writing_s[src] = asyncio.get_running_loop().time()
+            if report.held_up and src in self._outbound:  # it lives, but reads no pings
+                self._outbound[src].heard_s = asyncio.get_running_loop().time()
             self.on_report(src, report)
         return reason
 
