@@ -18,6 +18,9 @@ def client(stage):
 
 @pytest.fixture
 def short_slices(monkeypatch):
-    """Watches do one page of work in a turn, however fast the machine is."""
+    """Watches do one page of work in a turn, however fast the machine is.
+
+    Name it before `client`: the watches read these values when the first client connects.
+    """
     for name in ("SLICE_S", "EVENT_S"):
         monkeypatch.setattr(f"comitia.serve.etcd.watches.{name}", 0.0)

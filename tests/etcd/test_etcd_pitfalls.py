@@ -122,7 +122,7 @@ def test_a_quiet_watch_is_told_the_revision_regularly(client, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_long_way_behind_leaves_other_clients_their_turns(stage, client, short_slices):
+def test_a_long_way_behind_leaves_other_clients_their_turns(short_slices, stage, client):
     """#13156: the watch reads the history in pages, so the keepalive is answered between them."""
     last = fill(stage, 20_000, keys=10)
     lease = client.call("LeaseGrant", TTL=600)["ID"]
@@ -211,7 +211,7 @@ def test_watches_go_on_when_the_member_installs_a_snapshot(stage, client):
 
 
 def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
-    stage, client, monkeypatch, short_slices
+    short_slices, stage, client, monkeypatch
 ):
     monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
     last = fill(stage, 100)
@@ -238,7 +238,7 @@ def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
 
 
 def test_a_large_revision_takes_turns_for_its_pages_and_not_for_each_watch(
-    stage, client, monkeypatch, short_slices
+    short_slices, stage, client, monkeypatch
 ):
     monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
     last, stream = fill(stage, 50), client.open("Watch")

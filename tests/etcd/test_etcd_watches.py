@@ -83,7 +83,7 @@ def test_watches_that_resume_share_one_pass_over_the_history(stage, client, monk
 
 @pytest.mark.parametrize("seed", [0, *[pytest.param(n, marks=pytest.mark.slow) for n in (1, 2, 3)]])
 def test_each_watch_gets_its_events_once_and_each_revision_whole(
-    stage, client, monkeypatch, short_slices, seed
+    short_slices, stage, client, monkeypatch, seed
 ):
     """Pages and buffers are tiny, so watches keep falling behind and catching up."""
     for module in (events, watches):
@@ -195,7 +195,7 @@ def test_a_revision_that_no_client_could_take_ends_the_watch_as_compacted(
 
 
 def test_a_compaction_in_the_middle_of_a_pass_ends_the_watch_without_a_part_of_a_revision(
-    stage, client, monkeypatch, short_slices
+    short_slices, stage, client, monkeypatch
 ):
     monkeypatch.setattr(watches, "PAGE", 10)
     fill(stage, 100)
