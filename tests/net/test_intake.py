@@ -14,6 +14,7 @@ from comitia.net.intake import MAX_UNDER_WAY, PASSES, SILENCE, Intake
 @pytest.fixture
 def clients(monkeypatch: pytest.MonkeyPatch) -> Intake:
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    monkeypatch.setattr(intake, "GATHER_S", 3600)
     return Intake()
 
 
@@ -29,6 +30,18 @@ def test_turns_end_although_clients_are_awaited_that(clients: Intake, more: int)
         reads += 1
         clients.came(more, 0)
     assert reads == (PASSES if more else SILENCE)
+
+
+def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
+    clients: Intake, monkeypatch
+) -> None:
+    clients.came(1000, 0)
+    clients.waiting = 0
+    clients.answered(1000, 0)
+    assert clients.gathers(True)
+    monkeypatch.setattr(intake, "time", SimpleNamespace(monotonic=lambda: float("inf")))
+    clients.came(1, 0)
+    assert not clients.gathers(False)
 
 
 def test_a_turn_goes_on_once_all_who_were_answered_have_asked_again(clients: Intake) -> None:
@@ -83,7 +96,7 @@ def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
     clients: Intake, monkeypatch: pytest.MonkeyPatch, answered, back, wrote, naps
 ) -> None:
     slept = []
-    monkeypatch.setattr(intake, "time", SimpleNamespace(sleep=slept.append))
+    monkeypatch.setattr(intake, "time", SimpleNamespace(sleep=slept.append, monotonic=float))
     for coming in (back, 0, 0):
         clients.waiting = clients.awaited = 0
         clients.answered(answered, 0)

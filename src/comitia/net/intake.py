@@ -24,6 +24,8 @@ FIRST_UNDER_WAY = 128 << 10
 """The limit of a member that measures its work, until it has done some."""
 PASSES, SILENCE = 64, 8
 """How often clients are read again, in all and in vain, before commands are handed in."""
+GATHER_S = 0.03
+"""The longest time for that: under a flood each pass is slow, and heartbeats wait meanwhile."""
 MANY = 4
 """This many commands make a batch that is worth a short wait."""
 NAPS, NAP_S = 8, 0.0001
@@ -64,6 +66,7 @@ class Intake:
         self.for_others = False
         """Whether other members wait for decisions, which then must not wait for clients."""
         self._passes = self._silent = self._waited = self._naps = 0
+        self._until_s = 0.0  # the end of the present passes
 
     def came(self, commands: int, size: int) -> None:
         """Clients have sent this many commands."""
@@ -123,7 +126,10 @@ class Intake:
         silent = 0 if heard else self._silent
         self._silent = 0 if self.waiting > self._waited else silent + 1
         self._waited = self.waiting
-        if self.waiting >= self.awaited or self._silent > SILENCE or self._passes == PASSES:
+        if not self._passes:
+            self._until_s = time.monotonic() + GATHER_S
+        enough = self._silent > SILENCE or self._passes == PASSES
+        if self.waiting >= self.awaited or enough or time.monotonic() > self._until_s:
             if self.wrote:
                 self._naps = NAPS if 2 * self.waiting >= self.awaited >= MANY else 0
             self._passes, self.wrote = 0, False
