@@ -7,14 +7,11 @@ from pathlib import Path
 import pytest
 from processes import Cluster, serving
 
-from slowness import steady_variables
-
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("steady")]
 
 
 def test_the_leader_stays_in_office_while_it_sorts(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 3)
-    cluster._local.settings |= {"options": steady_variables()["COMITIA_OPTIONS"]}
     with serving(cluster):
         leader = cluster.leader()
         client, before = cluster.client(leader), cluster.status(leader)
@@ -23,6 +20,6 @@ def test_the_leader_stays_in_office_while_it_sorts(tmp_path: Path) -> None:
         for _ in range(20):
             transaction.sort_ro("list", start=0, num=1)
         assert transaction.execute() == [[b"0"]] * 20
-        client.set("afterwards", 1)
+        client.set("afterwards", 1)  # waits for a follower, which sorts now
         after = cluster.status(cluster.leader())
         assert before and after and after.epoch == before.epoch
