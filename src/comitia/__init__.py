@@ -9,7 +9,11 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from comitia._deprecated import finder
+
 __version__ = "0.3.0.dev0"
+
+finder.install()
 
 if TYPE_CHECKING:
     from comitia.coordination.connecting import connect

@@ -1,0 +1,1 @@
+"""Keeps the names of released versions working: `aliases` lists them, `finder` resolves them."""

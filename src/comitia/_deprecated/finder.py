@@ -1,0 +1,148 @@
+"""An import hook that resolves the names in `aliases`, and warns the programs that use them."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Sequence
+from functools import partial
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
+
+from comitia._deprecated.aliases import MODULES, NAMES
+
+if TYPE_CHECKING:
+    from importlib.abc import Loader
+else:
+    Loader = object  # Python needs only the methods, and `importlib.abc` is slow to import
+
+_ROOT = "comitia."
+
+_NOW_PACKAGES = {old for old, new in MODULES.items() if new.startswith(f"{old}.")}
+"""Modules that have moved into a package of their old name."""
+
+_WITH_OLD_NAMES = {name.rpartition(".")[0] for name in NAMES} | _NOW_PACKAGES
+"""Existing modules that need a `__getattr__` for the old names of their members."""
+
+
+def install() -> None:
+    """Put the hook before Python's own finders."""
+    if not any(isinstance(each, AliasFinder) for each in sys.meta_path):
+        sys.meta_path.insert(0, AliasFinder())
+
+
+def warn(old: str, new: str) -> None:
+    """Issue a DeprecationWarning at the line of the program that has used the name `old`."""
+    level, frame = 1, sys._getframe()
+    while frame.f_back and (
+        (module := frame.f_globals.get("__name__", "")).startswith(("importlib", __package__))
+        or module in ("pkgutil", "_frozen_importlib")
+    ):
+        level += "importlib._bootstrap" not in frame.f_code.co_filename  # `warnings` skips those
+        frame = frame.f_back
+    warnings.warn(f"{_ROOT}{old} is deprecated: use {_ROOT}{new}", DeprecationWarning, level)
+
+
+class AliasFinder:
+    """Finds the modules that have moved, and those whose members were renamed."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """Return the spec of such a module; None leaves a module to the other finders."""
+        if not name.startswith(_ROOT):
+            return None
+        module = name.removeprefix(_ROOT)
+        if module in _WITH_OLD_NAMES:
+            for finder in sys.meta_path:
+                if finder is not self and (spec := finder.find_spec(name, path, target)):
+                    spec.loader = _GetattrLoader(spec.loader)
+                    return spec
+        if module in MODULES:
+            return ModuleSpec(name, _ProxyLoader(), is_package=True)
+        return None
+
+
+class _ProxyLoader(Loader):
+    """Loads a module under its old name."""
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        return _Proxy(spec.name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        old = module.__name__.removeprefix(_ROOT)
+        _current(module)
+        if not any(each.startswith(f"{old}.") for each in MODULES):  # one warning for each import
+            warn(old, MODULES[old])
+
+
+class _Proxy(ModuleType):
+    """A module under its old name: it reads and writes the attributes of the current module."""
+
+    def __getattr__(self, name: str) -> Any:
+        if f"{self.__name__}.{name}".removeprefix(_ROOT) in MODULES:
+            return import_module(f"{self.__name__}.{name}")
+        module = _current(self)
+        if name == "__all__" and not hasattr(module, name):
+            return [each for each in vars(module) if not each.startswith("_")]
+        return getattr(module, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name.startswith("__") or isinstance(value, _Proxy):  # set by the import system
+            super().__setattr__(name, value)
+        else:
+            setattr(_current(self), name, value)
+
+    def __delattr__(self, name: str) -> None:
+        delattr(_current(self), name)
+
+    def __dir__(self) -> list[str]:
+        return dir(_current(self))
+
+
+def _current(proxy: ModuleType) -> ModuleType:
+    return import_module(_ROOT + MODULES[proxy.__name__.removeprefix(_ROOT)])
+
+
+class _GetattrLoader(Loader):
+    """Gives a new module a `__getattr__` for old names, then leaves it to its ordinary loader.
+
+    In the module's source, a `__getattr__` would hide every misspelt import from mypy.
+    """
+
+    def __init__(self, loader: Loader | None) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        spec.loader = self._loader
+        module = ModuleType(spec.name)
+        vars(module)["__getattr__"] = partial(_resolve, spec.name.removeprefix(_ROOT))
+        return module
+
+
+def _resolve(module: str, name: str) -> Any:
+    """Return what `name` meant in `module` in a released version."""
+    old = f"{module}.{name}"
+    new = NAMES.get(old)
+    if new is None and module in _NOW_PACKAGES and not _is_submodule_or_special(module, name):
+        successor = MODULES[module]
+        new = NAMES.get(f"{successor}.{name}")
+        if new is None and name in vars(import_module(_ROOT + successor)):
+            new = f"{successor}.{name}"
+    if new is None:
+        raise AttributeError(f"module {_ROOT + module!r} has no attribute {name!r}")
+    warn(old, new)
+    home, _, member = new.rpartition(".")
+    return getattr(import_module(_ROOT + home), member)
+
+
+def _is_submodule_or_special(package: str, name: str) -> bool:
+    """Return whether Python itself asks for `name`, as it does before it imports a submodule."""
+    from importlib.util import find_spec
+
+    return name.startswith("__") or find_spec(f"{_ROOT}{package}.{name}") is not None
