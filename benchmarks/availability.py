@@ -36,12 +36,12 @@ from pathlib import Path
 import hiredis
 
 from comitia import protocols
-from comitia.net.operators.remote import status_of
-from comitia.net.operators.status import Status
-from comitia.net.peers.book import Address
-from comitia.net.ports import free_ports
-from comitia.serve.port_client import PortClient
-from comitia.torture.relay import Relay
+from comitia.clients.admin import status_of
+from comitia.clients.redis import PortClient
+from comitia.node.admin.status import Status
+from comitia.node.transport.address_book import Address
+from comitia.system.ports import free_ports
+from comitia.torture.partition_proxy import Relay
 
 ROOT = Path(__file__).parents[1]
 IDS = (1, 2, 3)

@@ -30,8 +30,8 @@ from etcd_load import (
     literal,
 )
 
+from comitia.clients import zookeeper as jute
 from comitia.machines.varints import delimited
-from comitia.torture.zookeeper import session as jute
 
 KEYS = 100
 """Each client goes round this many keys of its own."""

@@ -37,13 +37,13 @@ import door_load
 from cluster import CLIENTS, ENVIRONMENT
 from door_load import Measured
 
-from comitia.net.operators.remote import status_of
-from comitia.net.peers.book import Address
-from comitia.net.ports import free_ports
-from comitia.torture.asking import Refused, Unknown
-from comitia.torture.curtain import Curtain
-from comitia.torture.etcd.gateway import Gateway
-from comitia.torture.zookeeper.session import Session
+from comitia.clients.admin import status_of
+from comitia.clients.etcd import Gateway
+from comitia.clients.zookeeper import Session
+from comitia.node.transport.address_book import Address
+from comitia.system.ports import free_ports
+from comitia.torture.client_gate import Curtain
+from comitia.torture.redis_client import Refused, Unknown
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 MEMBERS = (0, 1, 2)

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 
-from comitia.net.local import Ports
+from comitia.ops.local_cluster import Ports
 
 SYSTEMS = ("comitia", "pysyncobj")
 

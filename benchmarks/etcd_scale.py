@@ -16,10 +16,10 @@ from door_load import VALUE, Etcd
 from etcd_load import DATA, END_HEADERS, END_STREAM, HEADERS, frame, literal
 from zookeeper_scale import show_memory
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
-from comitia.wire.etcd import METHODS
-from comitia.wire.protobuf import Values
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
+from comitia.wire.etcd.messages import METHODS
+from comitia.wire.etcd.protobuf import Values
 
 REST_S = 40
 """In this time, a member without clients makes a snapshot and drops its log."""

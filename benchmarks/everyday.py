@@ -21,7 +21,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from zookeeper_scale import processor_s
 
-from comitia.net.operators.remote import status_of
+from comitia.clients.admin import status_of
 
 COMITIA = [sys.executable, "-m", "comitia"]
 COMPILING = ENVIRONMENT | {"PYTHONDONTWRITEBYTECODE": ""}  # as in an installed package

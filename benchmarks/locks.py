@@ -25,7 +25,7 @@ from kazoo.client import KazooClient
 from lock_servers import ZooKeeper
 
 import comitia
-from comitia.net.local import LocalCluster, Ports
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 SECONDS = 3.0
 

@@ -20,9 +20,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
-from comitia.wire.resp import bulk_command
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
+from comitia.wire.redis.encoder import bulk_command
 
 STEP = 5000
 SETTINGS = {"timeout_ms": "120000", "etcd_max_txn_ops": str(STEP)}

@@ -20,16 +20,16 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from comitia.cli._load import Load, measure
+from comitia.bench.load import Load, measure
+from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
-from comitia.kernel.stable import StableCodec, Values
+from comitia.kernel.stable_state import StableCodec, Values
 from comitia.machines.sessions import Batch, encode_batch
+from comitia.ops.temporary_cluster import fresh
 from comitia.protocols.pbft import PROTOCOL, Ed25519, PbftReplica, make, public_key
 from comitia.protocols.pbft import keys as crypto
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
-from comitia.serve.local import fresh
-from comitia.serve.verified.words import timestamp
 
 AUTHENTICATORS = ("signatures", "macs")
 BATCHES = (1, 16, 128, 1024)

@@ -13,7 +13,7 @@ import sys
 import time
 
 from comitia.protocols.raft import PROTOCOL
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, simulate
 
 

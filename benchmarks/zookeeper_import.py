@@ -16,10 +16,10 @@ import time
 import zlib
 from pathlib import Path
 
-from comitia.machines.zookeeper import access
+from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.records import string
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 
 CHILDREN = 1000
 

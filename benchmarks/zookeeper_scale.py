@@ -17,15 +17,15 @@ import tempfile
 import time
 from pathlib import Path
 
-from comitia.machines.zookeeper import access, records
+from comitia.machines.zookeeper import acl, records
 from comitia.machines.zookeeper.records import INT, NO_MORE_STEPS, STEP, string
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 
 TIMEOUT_S = 30
 REST_S = 40
 """In this time, a member without clients makes a snapshot and drops its log."""
-OPEN = access.encoded([(access.ALL, *access.ANYONE)])
+OPEN = acl.encoded([(acl.ALL, *acl.ANYONE)])
 
 
 def request(operation: int, fields: bytes = b"") -> bytes:

@@ -23,7 +23,7 @@ from pathlib import Path
 import click
 
 from comitia.cli import TASKS, main
-from comitia.net import config as settings
+from comitia.node import config as settings
 
 DOCS = Path(__file__).parent
 ROOT = DOCS.parent
@@ -113,7 +113,7 @@ def fields() -> Iterator[str]:
 
 def metrics() -> Iterator[str]:
     """Ask a node that runs for its metrics, and what they mean."""
-    from comitia.net.local import LocalCluster, Ports
+    from comitia.ops.local_cluster import LocalCluster, Ports
 
     yield "`GET /metrics` at a node's HTTP port answers in Prometheus' text format.\n"
     yield "| metric | kind | meaning |\n|---|---|---|"

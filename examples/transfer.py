@@ -16,7 +16,7 @@ import os
 import sys
 from pathlib import Path
 
-from comitia.serve.transactions import Party
+from comitia.transactions import Party
 
 
 class Bank:

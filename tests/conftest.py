@@ -115,5 +115,5 @@ def steady(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.fixture
 def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Syncs of this process take no time: for hosts whose test cuts no power, but times them."""
-    for sync in ("os.fsync", "comitia.net.disk.wal._sync"):
+    for sync in ("os.fsync", "comitia.node.storage.wal._sync"):
         monkeypatch.setattr(sync, lambda fd: None)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from comitia.net.ports import free_ports
+from comitia.system.ports import free_ports
 from slowness import wait_for_port
 
 

@@ -16,13 +16,13 @@ __version__ = "0.3.0.dev0"
 finder.install()
 
 if TYPE_CHECKING:
-    from comitia.coordination.connecting import connect
     from comitia.coordination.errors import Lost, NotAcquired, Unreachable, Unsupported
+    from comitia.coordination.urls import connect
+    from comitia.embedded.decorators import command, query
+    from comitia.embedded.determinism import now, random
     from comitia.embedded.errors import NotExecuted, OutcomeUnknown
-    from comitia.embedded.inside import now, random
-    from comitia.embedded.marks import command, query
-    from comitia.embedded.opening import close, open, version_of
-    from comitia.embedded.waiting import within
+    from comitia.embedded.lifecycle import close, open, version_of
+    from comitia.embedded.timeouts import within
     from comitia.errors import Error
 
 _WHERE = {
@@ -33,15 +33,15 @@ _WHERE = {
     "OutcomeUnknown": "comitia.embedded.errors",
     "Unreachable": "comitia.coordination.errors",
     "Unsupported": "comitia.coordination.errors",
-    "close": "comitia.embedded.opening",
-    "command": "comitia.embedded.marks",
-    "connect": "comitia.coordination.connecting",
-    "now": "comitia.embedded.inside",
-    "open": "comitia.embedded.opening",
-    "query": "comitia.embedded.marks",
-    "random": "comitia.embedded.inside",
-    "version_of": "comitia.embedded.opening",
-    "within": "comitia.embedded.waiting",
+    "close": "comitia.embedded.lifecycle",
+    "command": "comitia.embedded.decorators",
+    "connect": "comitia.coordination.urls",
+    "now": "comitia.embedded.determinism",
+    "open": "comitia.embedded.lifecycle",
+    "query": "comitia.embedded.decorators",
+    "random": "comitia.embedded.determinism",
+    "version_of": "comitia.embedded.lifecycle",
+    "within": "comitia.embedded.timeouts",
 }
 
 __all__ = [

@@ -34,16 +34,16 @@ from comitia.history.model import Model
 from comitia.history.models import MODELS
 from comitia.history.operation import Event, Operation, operations
 from comitia.kernel import Protocol
-from comitia.sim.campaign import Tally
-from comitia.sim.faults import parse_faults
+from comitia.sim.determinism import certain
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
+from comitia.sim.replay.counterexample import story
 from comitia.sim.run import DEFAULT_STEPS, Failure, Settings
-from comitia.sim.story import story
-from comitia.sim.twice import certain
+from comitia.sim.seed_summary import Tally
 
 if TYPE_CHECKING:
-    from comitia.coordination.rehearsing import Replicas
-    from comitia.net.local import LocalCluster
+    from comitia.coordination.testing import Replicas
+    from comitia.ops.local_cluster import LocalCluster
 
 DEFAULT_SEEDS = 100
 JUDGING_S = 60.0
@@ -177,7 +177,7 @@ def replicas() -> Iterator[Replicas]:
     replica `one`, and `replicas.pause(one, 30)` pauses that program until others may hold its
     locks.
     """
-    from comitia.coordination.rehearsing import Replicas
+    from comitia.coordination.testing import Replicas
 
     made = Replicas()
     yield made
@@ -191,7 +191,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalClu
 
     If the test fails, its report includes the last lines of the nodes' logs.
     """
-    from comitia.net.local import LocalCluster, Ports
+    from comitia.ops.local_cluster import LocalCluster, Ports
 
     settings = _wanted(request, "cluster")
     ports = Ports.free(settings.pop("nodes", 3))
@@ -216,7 +216,7 @@ def pytest_runtest_makereport(
         report.outcome = "failed"
         report.longrepr = "nothing was simulated: call the fixture, as in sim(PROTOCOL)"
     if report.failed and running is not None:
-        from comitia.net.local import LocalCluster
+        from comitia.ops.local_cluster import LocalCluster
 
         if isinstance(running, LocalCluster):  # a project may use this name for its own fixture
             for id in running.ids:

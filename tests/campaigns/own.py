@@ -16,12 +16,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from comitia.campaigns.child import Answer, attend
-from comitia.cli.check import _space
+from comitia.campaigns.child_process import Answer, attend
+from comitia.cli.commands.test.check import _space
 from comitia.errors import Error
-from comitia.sim.campaign import Tally
+from comitia.sim.determinism import certain
 from comitia.sim.run import Settings
-from comitia.sim.twice import certain
+from comitia.sim.seed_summary import Tally
 
 CALM = Settings(faults=("delay",))
 

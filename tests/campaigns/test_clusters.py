@@ -17,9 +17,9 @@ import pytest
 from engines import local_dask
 
 from comitia import campaigns
-from comitia.campaigns import CampaignError, crew, engines, searching
+from comitia.campaigns import CampaignError, disk_search, engines, worker_pool
 from comitia.check import Limits, breadth_first
-from comitia.cli._judging import How, judge
+from comitia.cli.support.history_verification import How, judge
 from comitia.history import Register
 
 from .own import (
@@ -104,7 +104,7 @@ def test_a_stopped_driver_and_a_worker_killed_in_a_task_leave_no_gap(on, tokens,
 
 @pytest.mark.parametrize("line", ["commit two_phase", "paxos quorums_that_miss"])
 def test_a_resumed_search_has_the_report_of_one_process(on, line, tmp_path, monkeypatch):
-    monkeypatch.setattr(searching, "ALONE", 100)
+    monkeypatch.setattr(disk_search, "ALONE", 100)
     search = partial(campaigns.search, model(line), tmp_path, on=on, jobs=1)
     assert search(Limits(depth=7)).cut
     assert facts(search()) == facts(breadth_first(model(line)()))
@@ -118,7 +118,7 @@ def test_one_wrong_key_among_fifty_is_found(on, tmp_path):
 
 
 def test_workers_with_another_version_are_refused(on, tokens, monkeypatch):
-    monkeypatch.setattr(crew, "versions", lambda: "Comitia 9 on Python 4")
+    monkeypatch.setattr(worker_pool, "versions", lambda: "Comitia 9 on Python 4")
     with pytest.raises(CampaignError, match="install the same on both"):
         campaigns.seeds(tokens("PASSES"), range(4), CALM, on=on, jobs=2)
 

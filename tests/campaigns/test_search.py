@@ -12,12 +12,13 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns, protocols
-from comitia.campaigns import CampaignError, levels, searching, steps
-from comitia.campaigns.crew import Crew
+from comitia.campaigns import CampaignError, disk_search, level_files
+from comitia.campaigns import search_tasks as steps
 from comitia.campaigns.engines import Engine
-from comitia.campaigns.lessons import Pupil, Teacher, not_learning
+from comitia.campaigns.shared_numbering import Pupil, Teacher, not_learning
+from comitia.campaigns.worker_pool import Crew
 from comitia.check import Limits, System, World, breadth_first, space_of
-from comitia.cli.check import command
+from comitia.cli.commands.test.check import command
 from comitia.kernel import Message, Model, Node
 
 from .own import Inline, facts, model, run, start, until
@@ -28,9 +29,9 @@ slow = pytest.mark.slow
 @pytest.fixture
 def divided(monkeypatch):
     """Let workers handle all but the smallest levels, in many pieces and parts."""
-    monkeypatch.setattr(searching, "ALONE", 5)
-    monkeypatch.setattr(searching, "SMALLEST", 4)
-    monkeypatch.setattr(levels, "BLOCK", 20)
+    monkeypatch.setattr(disk_search, "ALONE", 5)
+    monkeypatch.setattr(disk_search, "SMALLEST", 4)
+    monkeypatch.setattr(level_files, "BLOCK", 20)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     yield
     steps._pupils.clear()
@@ -111,7 +112,7 @@ def test_a_search_that_is_interrupted_again_and_again_ends_with_the_same_counts(
 CUBE = """
 import os, time
 from comitia.check import System
-from comitia.campaigns import searching
+from comitia.campaigns import disk_search as searching
 
 searching.ALONE = 60
 
@@ -161,10 +162,10 @@ def cube(size):
 @slow
 def test_memory_does_not_grow_with_the_number_of_states(divided, tmp_path, monkeypatch):
     """In memory, the second search takes a hundred bytes more for each further state."""
-    monkeypatch.setattr(levels, "BLOCK", 256)
-    monkeypatch.setattr(searching, "SMALLEST", 256)
-    monkeypatch.setattr(searching, "PIECE", 256)
-    monkeypatch.setattr(searching, "ARRIVED", 1024)
+    monkeypatch.setattr(level_files, "BLOCK", 256)
+    monkeypatch.setattr(disk_search, "SMALLEST", 256)
+    monkeypatch.setattr(disk_search, "PIECE", 256)
+    monkeypatch.setattr(disk_search, "ARRIVED", 1024)
     campaigns.search(partial(cube, 3), tmp_path / "imports", on=Inline(), jobs=1)
 
     def peak(size: int, folder: str) -> int:
@@ -262,7 +263,7 @@ def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
 
 
 def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):
-    monkeypatch.setattr(searching, "ENDS", 10)
+    monkeypatch.setattr(disk_search, "ENDS", 10)
     report = campaigns.search(partial(grid, 3), tmp_path)
     assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
 

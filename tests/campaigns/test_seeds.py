@@ -21,13 +21,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia import campaigns
-from comitia.campaigns import Bundle, CampaignError, child, crew, simulating
+from comitia.campaigns import Bundle, CampaignError, child_process, seed_campaign, worker_pool
+from comitia.campaigns.directory import claimed
 from comitia.campaigns.engines import Engine
-from comitia.campaigns.folder import claimed
-from comitia.campaigns.ranges import Ranges
-from comitia.cli.sim import command
-from comitia.sim.campaign import Tally
-from comitia.sim.twice import certain
+from comitia.campaigns.seed_ranges import Ranges
+from comitia.cli.commands.test.sim import command
+from comitia.sim.determinism import certain
+from comitia.sim.seed_summary import Tally
 
 from .own import CALM, Inline, alone, at_the_gate, run, seeds_in, start, until
 
@@ -175,7 +175,7 @@ def test_lost_seeds_are_tried_again_and_counted_once(tokens, tmp_path):
 
 @slow
 def test_a_campaign_whose_seeds_all_die_gives_up(tokens, monkeypatch):
-    monkeypatch.setattr(simulating, "HOPELESS", 2)
+    monkeypatch.setattr(seed_campaign, "HOPELESS", 2)
     with pytest.raises(CampaignError, match="2 seeds are lost"):
         campaigns.seeds(tokens("ALL_DIE"), range(10**9), CALM, jobs=1)
 
@@ -231,8 +231,8 @@ def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
         def submit(self, function, /, *arguments):
             return Future()
 
-    monkeypatch.setattr(crew, "LOOK_S", 0)
-    workers = crew.Crew(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
+    monkeypatch.setattr(worker_pool, "LOOK_S", 0)
+    workers = worker_pool.Crew(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
     workers.give(None, 300, hash_of_a_word)
     for waits in (workers.take, workers.greet):
         with pytest.raises(CampaignError, match="connection to the cluster is lost"):
@@ -240,7 +240,7 @@ def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
 
 
 def test_a_worker_with_another_version_is_refused(tokens, monkeypatch):
-    monkeypatch.setattr(crew, "versions", lambda: "Comitia 9 on Python 4")
+    monkeypatch.setattr(worker_pool, "versions", lambda: "Comitia 9 on Python 4")
     with (
         ThreadPoolExecutor(1) as engine,
         pytest.raises(CampaignError, match=r"has Comitia 0\..* driver has Comitia 9 on Python 4"),
@@ -256,7 +256,7 @@ def hash_of_a_word():
 def test_children_have_the_hash_seed_of_the_driver_and_not_that_of_their_worker(monkeypatch):
     monkeypatch.setenv("PYTHONHASHSEED", "77")
     expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('word'))"]))
-    with crew.hired("processes", 1, Bundle()) as workers:
+    with worker_pool.hired("processes", 1, Bundle()) as workers:
         monkeypatch.setenv("PYTHONHASHSEED", "0")  # as Spark does
         workers.give(None, 300, hash_of_a_word)
         assert workers.take()[1].items() == [expected]
@@ -286,14 +286,16 @@ def test_a_child_that_cannot_listen_is_killed_or_ends_by_an_alarm(tmp_path, monk
     deaf, mark = import_module("deaf"), tmp_path / "hangs"
     del sys.modules["deaf"]
     monkeypatch.setitem(sys.modules, "deaf", deaf)
-    with crew.hired("processes", 1, Bundle()) as workers:
+    with worker_pool.hired("processes", 1, Bundle()) as workers:
         workers.give(None, math.inf, deaf.alarm)
         [(handler, seconds)] = workers.take()[1].items()
-        assert (handler, seconds > child.STARTING_S) == (signal.SIG_DFL, True)
+        assert (handler, seconds > child_process.STARTING_S) == (signal.SIG_DFL, True)
         workers.give(None, math.inf, deaf.hangs, mark)
         while not mark.exists():
             time.sleep(0.02)
-        [process] = [it.process for it in child._children if it.campaign == workers.campaign]
+        [process] = [
+            it.process for it in child_process._children if it.campaign == workers.campaign
+        ]
     assert process.returncode == -signal.SIGKILL
 
 
@@ -358,7 +360,7 @@ def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
 
 
 def test_progress_estimates_the_remaining_time_and_a_failure_is_shrunk(tokens, monkeypatch):
-    monkeypatch.setattr("comitia.cli.sim.REPORT_S", 0)
+    monkeypatch.setattr("comitia.cli.commands.test.sim.REPORT_S", 0)
     line = "tokens:FAILS --seeds 20 --faults delay --jobs 1 --trace traces"
     result = CliRunner().invoke(command, line.split())
     assert result.exit_code == 1

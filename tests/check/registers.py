@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, ClassVar
 
-from comitia.check.linearizable import Linearizable
+from comitia.check.nodes.linearizability import Linearizable
 from comitia.history import Register
 from comitia.kernel import Message, Model, Network, Node, NodeId, Out, Record
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from comitia.check.system import System
+from comitia.check.transition_system import System
 
 
 class TwoPhase(NamedTuple):

@@ -13,19 +13,19 @@ import pytest
 
 from comitia import campaigns
 from comitia.check import World, WrongModel, breadth_first, on_all_cores
-from comitia.check.trace import trace_of
+from comitia.check.trace_export import trace_of
+from comitia.explorer.manual_simulation import Stage
 from comitia.explorer.page import moments
-from comitia.explorer.stage import Stage
 from comitia.history.trace import read_trace, write_trace
 from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
-from comitia.net.application import Application
-from comitia.net.assembly import assemble
-from comitia.net.listening import listening
-from comitia.net.peers.book import Address, Place
-from comitia.net.ports import free_ports
+from comitia.node.application import Application
+from comitia.node.assembly import assemble
+from comitia.node.listen_addresses import listening
+from comitia.node.transport.address_book import Address, Place
+from comitia.sim.determinism import certain
+from comitia.sim.replay.counterexample import record, story
 from comitia.sim.run import Settings, build, simulate
-from comitia.sim.story import record, story
-from comitia.sim.twice import certain
+from comitia.system.ports import free_ports
 
 from .ben_or import BenOr, Hasty, Vote, protocol, rounds
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from comitia.check import World, breadth_first
-from comitia.check.trace import trace_of
+from comitia.check.trace_export import trace_of
 from comitia.kernel import Message, Model, Node, NodeId, Out
 
 

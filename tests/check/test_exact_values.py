@@ -9,7 +9,7 @@ import pytest
 from immutables import Map
 
 from comitia.check import World, breadth_first
-from comitia.check.packing import Exact, alike
+from comitia.check.state_encoding import Exact, alike
 from comitia.kernel import Log, Model, Node, Out, Record, Table
 
 

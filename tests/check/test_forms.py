@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.check import System, SystemSpace, World, WrongModel
-from comitia.check.forms import FORMS, check_forms
-from comitia.cli.check import command
+from comitia.check.model_validation import FORMS, check_forms
+from comitia.cli.commands.test.check import command
 from comitia.kernel import Model, Node, Out, Propose, Read, Request
 
 

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from comitia.check import Outcome, World, breadth_first
-from comitia.check.linearizable import LinearizableLog
+from comitia.check.nodes.linearizability import LinearizableLog
 from comitia.kernel import Broken, Out, Propose, Read
 from comitia.protocols.raft import Raft
 from comitia.protocols.raft.models import OPTIONS, reads, replication

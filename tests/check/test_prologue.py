@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from comitia.check import World, breadth_first
-from comitia.check.prologue import NoSuchStep
+from comitia.check.nodes.run_prefix import NoSuchStep
 from comitia.kernel import Fate, Model
 from comitia.kernel.model import Line
 

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, NamedTuple
 import pytest
 
 from comitia.check import Limits, Report, World, breadth_first, depth_first, with_sleep_sets
-from comitia.check.symmetry import NotSymmetric
+from comitia.check.reductions.symmetry import NotSymmetric
 from comitia.kernel import Broken, Invariant, Message, Model, Network, Node, NodeId, Out, Symmetry
 
 LIMITS = Limits(states=1_500)

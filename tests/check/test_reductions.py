@@ -8,8 +8,8 @@ from typing import Any, ClassVar
 import pytest
 
 from comitia.check import World, breadth_first, with_sleep_sets
-from comitia.check.dead import NotDead
-from comitia.check.symmetry import NotSymmetric
+from comitia.check.reductions.dead_values import NotDead
+from comitia.check.reductions.symmetry import NotSymmetric
 from comitia.kernel import Network, Out, Symmetry
 
 from .registers import one_copy, replicated

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from comitia.check import System, SystemSpace, World, WrongModel, breadth_first
-from comitia.check.symmetry import NotSymmetric
+from comitia.check.reductions.symmetry import NotSymmetric
 from comitia.kernel import Broken, Invariant, Model, Node, NodeId, Out, Symmetry
 from comitia.kernel.model import Rename
 

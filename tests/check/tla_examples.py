@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import chain, combinations, permutations, product
 from typing import Any, NamedTuple
 
-from comitia.check.system import System
+from comitia.check.transition_system import System
 
 Steps = Iterator[tuple[Any, Any]]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.cli._allowed import free_memory, processors
+from comitia.system.resource_limits import free_memory, processors
 
 MIB = 1 << 20
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli import leader
+from comitia.cli.commands.operate import leader
 
 
 @pytest.mark.parametrize(

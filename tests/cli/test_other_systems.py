@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from comitia.cli import torture
+from comitia.cli.commands.test import torture
 from comitia.torture import faults
 
 

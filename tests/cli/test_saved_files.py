@@ -13,10 +13,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.cli._traces import traces_folder
-from comitia.net.config import ConfigError, invisible_in, load, passwords_in
-from comitia.net.local import COMITIA
-from comitia.text import TextError, decode, encode_like, lines_in, text_in
+from comitia.cli.support.trace_directory import traces_folder
+from comitia.node.config import ConfigError, invisible_in, load, passwords_in
+from comitia.ops.local_cluster import COMITIA
+from comitia.text_files import TextError, decode, encode_like, lines_in, text_in
 from comitia.tla import SpecError
 from comitia.tla.spec import load as load_specification
 
@@ -186,7 +186,7 @@ def test_each_user_has_a_folder_for_traces_even_if_its_name_is_taken(
 def test_up_names_the_option_for_a_folder_that_cannot_hold_data(tmp_path: Path) -> None:
     from click import ClickException
 
-    from comitia.cli.up import check_writable
+    from comitia.cli.commands.run.up import check_writable
 
     (tmp_path / "file").touch()
     with pytest.raises(ClickException, match="--data FOLDER"):

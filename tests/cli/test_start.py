@@ -12,8 +12,14 @@ import pytest
 @pytest.mark.parametrize(
     ("modules", "needless"),
     [
-        ("comitia.cli.status", {"structlog", "comitia.net.host", "comitia.machines"}),
-        ("comitia.cli.serve, comitia.serve.fronts", {"comitia.protocols.pbft", "lupa"}),
+        (
+            "comitia.cli.commands.operate.status",
+            {"structlog", "comitia.node.host", "comitia.machines"},
+        ),
+        (
+            "comitia.cli.commands.run.serve, comitia.frontends.registry",
+            {"comitia.protocols.pbft", "lupa"},
+        ),
     ],
 )
 def test_a_command_imports_nothing_large_that_it_does_not_need(modules: str, needless) -> None:

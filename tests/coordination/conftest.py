@@ -13,7 +13,7 @@ from served_member import Stage
 import comitia
 from comitia.coordination import lease
 from comitia.coordination.session import Session
-from comitia.net.ports import free_ports
+from comitia.system.ports import free_ports
 from slowness import wait_for_port
 
 

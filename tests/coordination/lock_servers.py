@@ -16,8 +16,8 @@ from typing import Any
 
 import redis
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block, free_ports
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block, free_ports
 from comitia.torture.faults import wrong_wall_clock
 
 HOUR_MS = 3_600_000

@@ -15,8 +15,8 @@ import pytest
 from test_locks import take_away
 
 import comitia
-from comitia.coordination.claims import Block
-from comitia.coordination.home import Home
+from comitia.coordination.locks import Block
+from comitia.coordination.loop_thread import Home
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 import comitia
-from comitia.coordination.backend import Claim, Holder
-from comitia.coordination.cluster import Cluster, Opened
+from comitia.coordination.backends.cluster import Cluster, Opened
+from comitia.coordination.backends.interface import Claim, Holder
+from comitia.coordination.backends.redis_client import NoAnswer, Refused
 from comitia.coordination.errors import CoordinationError
 from comitia.coordination.lease import Lease, elapsed_s
-from comitia.coordination.redis_client import NoAnswer, Refused
 from comitia.coordination.session import Session
-from comitia.machines.coordination import Coordination
+from comitia.machines.locks import Coordination
 from comitia.machines.reply import Failure, Reply
 
 Connect = Callable[..., Session]

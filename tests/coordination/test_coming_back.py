@@ -12,7 +12,7 @@ import redis
 from test_locks import end_sessions, take_away
 
 import comitia
-from comitia.coordination.claims import Held
+from comitia.coordination.locks import Held
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]

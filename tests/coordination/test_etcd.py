@@ -9,9 +9,9 @@ import pytest
 from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception
 from lock_servers import Etcd as Servers
 
+from comitia.coordination.backends.etcd import Etcd, _told
+from comitia.coordination.endpoints import Server
 from comitia.coordination.errors import Unreachable
-from comitia.coordination.etcd import Etcd, _told
-from comitia.coordination.servers import Server
 
 REFUSED = (
     "HTTPConnectionPool(host='a', port=2379): Max retries exceeded with url: /version (Caused by "

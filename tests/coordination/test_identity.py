@@ -15,7 +15,7 @@ from lock_servers import JAR, Etcd, ZooKeeper
 
 import comitia
 from comitia.cli import main
-from comitia.coordination.servers import Server, address_of, of_one_cluster, shown_of
+from comitia.coordination.endpoints import Server, address_of, of_one_cluster, shown_of
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]

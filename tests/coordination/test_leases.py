@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
-from comitia.coordination.backend import Backend, Claim
+from comitia.coordination.backends.interface import Backend, Claim
+from comitia.coordination.backends.queue_locks import Entry, Queues
 from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
 from comitia.coordination.lease import Lease, Shared, elapsed_s, limited
-from comitia.coordination.queues import Entry, Queues
 from comitia.coordination.session import Session
 
 

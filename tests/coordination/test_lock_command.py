@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 from test_locks import ATTENTIVE
 
 from comitia.cli import main
-from comitia.cli._holding import Program
+from comitia.cli.support.locked_process import Program
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]
@@ -141,8 +141,10 @@ def test_a_signal_that_comes_while_the_command_is_being_started_reaches_it(
         return process
 
     program = Program(["sleep", "20"])
-    monkeypatch.setattr("comitia.cli._holding.subprocess", SimpleNamespace(**vars(subprocess)))
-    monkeypatch.setattr("comitia.cli._holding.subprocess.Popen", starting)
+    monkeypatch.setattr(
+        "comitia.cli.support.locked_process.subprocess", SimpleNamespace(**vars(subprocess))
+    )
+    monkeypatch.setattr("comitia.cli.support.locked_process.subprocess.Popen", starting)
     assert program.run({}) == 128 + signal.SIGTERM
 
 

@@ -20,7 +20,7 @@ import redis
 from time_limit import struck_everywhere
 
 import comitia
-from comitia.coordination.backend import Backend, Holder
+from comitia.coordination.backends.interface import Backend, Holder
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import comitia
-from comitia.net.disk.storage import Locked
+from comitia.node.storage.durable_state import Locked
 
 
 def test_the_names_for_programs_are_shown_before_they_are_imported() -> None:

@@ -10,10 +10,10 @@ import pytest
 
 import comitia
 from comitia.coordination import lease
-from comitia.coordination.cluster import Cluster
-from comitia.coordination.redis_client import Refused
+from comitia.coordination.backends.cluster import Cluster
+from comitia.coordination.backends.redis_client import Refused
 from comitia.coordination.session import Session
-from comitia.machines.coordination import Coordination
+from comitia.machines.locks import Coordination
 from comitia.machines.reply import Failure
 
 TTL_S = 1000
@@ -34,7 +34,7 @@ class Servers:
         self.machine, self.down, self.refused = Coordination(), False, 0
         self._guard, self.ahead_s, self.sessions = threading.Lock(), 0, []
         self.now_s = lambda: time.monotonic() + self.ahead_s
-        for module in "lease", "cluster", "claims":
+        for module in "lease", "backends.cluster", "locks":
             monkeypatch.setattr(f"comitia.coordination.{module}.elapsed_s", self.now_s)
         monkeypatch.setattr(lease, "LOOK_S", 0.01)
 

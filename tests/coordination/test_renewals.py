@@ -15,10 +15,10 @@ from lock_servers import JAR
 from lock_servers import Etcd as EtcdServers
 from lock_servers import ZooKeeper as ZooKeeperServers
 
-from comitia.coordination import etcd
+from comitia.coordination.backends import etcd
+from comitia.coordination.backends.zookeeper import ZooKeeper
+from comitia.coordination.endpoints import Server
 from comitia.coordination.errors import Lost, Unreachable
-from comitia.coordination.servers import Server
-from comitia.coordination.zookeeper import ZooKeeper
 
 
 class Member:

@@ -17,9 +17,9 @@ from lock_servers import JAR
 from lock_servers import ZooKeeper as Servers
 
 import comitia
-from comitia.coordination import zookeeper
+from comitia.coordination.backends import zookeeper
+from comitia.coordination.endpoints import Server
 from comitia.coordination.errors import Unreachable
-from comitia.coordination.servers import Server
 
 
 class Answer:

@@ -18,8 +18,8 @@ from stock import Order, SoldOut, Stock
 from time_limit import struck_everywhere
 
 import comitia
-from comitia.embedded.handle import access_to
 from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.proxy import access_to
 from slowness import copy_in_use
 
 

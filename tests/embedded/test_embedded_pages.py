@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.local import Ports
+from comitia.ops.local_cluster import Ports
 
 DOCS = Path(__file__).parents[2] / "docs"
 

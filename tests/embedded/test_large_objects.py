@@ -10,9 +10,9 @@ from stock import Stock
 
 import comitia
 from comitia.embedded import machine as machines
-from comitia.embedded.copying import POSSIBLE, copied
-from comitia.embedded.handle import access_to
+from comitia.embedded.fork_snapshot import POSSIBLE, copied
 from comitia.embedded.machine import ObjectMachine
+from comitia.embedded.proxy import access_to
 
 pytestmark = pytest.mark.skipif(not POSSIBLE, reason="this system does not copy processes safely")
 

@@ -25,14 +25,17 @@ import pytest
 from stock import Stock
 
 import comitia
-from comitia.coordination.inside import Inside
-from comitia.coordination.redis_client import NoAnswer
-from comitia.embedded import access, asking, attached, door, turns
-from comitia.embedded.asking import Ask
-from comitia.embedded.attached import Attached
-from comitia.embedded.handle import access_to
-from comitia.net.local import Ports
-from comitia.net.ports import free_ports
+from comitia.coordination.backends.embedded import Inside
+from comitia.coordination.backends.redis_client import NoAnswer
+from comitia.embedded import call as asking
+from comitia.embedded import member_access, reply_order
+from comitia.embedded.call import Ask
+from comitia.embedded.ipc import client as attached
+from comitia.embedded.ipc import server
+from comitia.embedded.ipc.client import Attached
+from comitia.embedded.proxy import access_to
+from comitia.ops.local_cluster import Ports
+from comitia.system.ports import free_ports
 
 HERE = Path(__file__).parent
 
@@ -70,7 +73,7 @@ def test_a_child_finds_out_by_itself_where_python_is_not_told_of_a_fork(tmp_path
     """As under uWSGI: its `--py-call-osafterfork` is off unless asked for."""
     with comitia.open(Stock, tmp_path) as stock:
         stock.put("chair")
-        monkeypatch.setattr(access, "_all", WeakSet())
+        monkeypatch.setattr(member_access, "_all", WeakSet())
 
         def work():
             assert access_to(stock).member is None
@@ -120,9 +123,9 @@ except stock.SoldOut as error:
     assert told.stdout == "2 2 []\nno chair is left chair\n", told.stderr
 
 
-@pytest.mark.parametrize("open_files", [door.OPEN_FILES, "/nowhere"], ids=["Linux", "macOS"])
+@pytest.mark.parametrize("open_files", [server.OPEN_FILES, "/nowhere"], ids=["Linux", "macOS"])
 def test_a_folder_with_a_long_name_is_shared_as_well(tmp_path, monkeypatch, open_files):
-    monkeypatch.setattr(door, "OPEN_FILES", open_files)
+    monkeypatch.setattr(server, "OPEN_FILES", open_files)
     folder = tmp_path / ("x" * 120)
     with comitia.open(Stock, folder) as stock:
         stock.put("chair")
@@ -271,14 +274,14 @@ print(opened.of("chair"))
 
 def test_only_what_was_sent_whole_is_in_doubt_when_the_other_process_dies(tmp_path):
     lost = []
-    with door.listening(tmp_path) as member:
+    with server.listening(tmp_path) as member:
         member.setblocking(True)
         attached = Attached(tmp_path, lost.extend)
         asks = [Ask("command", [b".put", LARGE.encode()], 60, lambda ask: None) for _ in range(3)]
         for ask in asks:
             attached.take(ask)
         with member.accept()[0] as visitor:
-            (length,) = door.LENGTH.unpack(visitor.recv(4, socket.MSG_WAITALL))
+            (length,) = server.LENGTH.unpack(visitor.recv(4, socket.MSG_WAITALL))
             assert len(visitor.recv(length, socket.MSG_WAITALL)) == length
             visitor.recv(10, socket.MSG_WAITALL)
     while len(lost) < 2:
@@ -291,22 +294,22 @@ class Clerk:
     """Stands in for the member's process, and answers when the test says so."""
 
     def __init__(self, folder):
-        self._door = door.listening(folder)
+        self._door = server.listening(folder)
         self._door.setblocking(True)
         self.attached = Attached(folder, [].extend)
         self.visitor = self._door.accept()[0]
 
     def questions(self, count, visitor=None):
         """Return the numbers of the questions that arrive, at least `count`."""
-        visitor, arriving, found = visitor or self.visitor, door.Arriving(), []
+        visitor, arriving, found = visitor or self.visitor, server.Arriving(), []
         while len(found) < count:
             size = visitor.recv_into(arriving.room())
-            found += [door._decode(data)[0] for data in arriving.came(size)]
+            found += [server._decode(data)[0] for data in arriving.came(size)]
         return found
 
     def answer(self, numbers):
-        data = [door.encode((number, *door.fate(b"1"))) for number in numbers]
-        self.visitor.sendall(b"".join(door.LENGTH.pack(len(each)) + each for each in data))
+        data = [server.encode((number, *server.fate(b"1"))) for number in numbers]
+        self.visitor.sendall(b"".join(server.LENGTH.pack(len(each)) + each for each in data))
 
     def call(self):
         ask = Ask("query", [b".of"], 60)
@@ -343,7 +346,7 @@ def test_threads_that_got_their_answers_together_call_again_together(clerk, monk
 @pytest.fixture
 def looping(monkeypatch):
     """Every thread seems to call in a loop."""
-    monkeypatch.setattr(turns, "STREAK", 0)
+    monkeypatch.setattr(reply_order, "STREAK", 0)
 
 
 @pytest.mark.parametrize("end", ["another call", "the connection's end"])
@@ -372,15 +375,15 @@ def test_a_thread_that_leaves_its_loop_keeps_no_answer_from_the_others(clerk, lo
 
 
 def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(monkeypatch):
-    now_s, taken, ask = 0.0, turns.Turns(), Ask("query", [b".of"], 60)
-    monkeypatch.setattr(turns, "monotonic", lambda: now_s)
+    now_s, taken, ask = 0.0, reply_order.Turns(), Ask("query", [b".of"], 60)
+    monkeypatch.setattr(reply_order, "monotonic", lambda: now_s)
     ask.end(b"1")
     loops = []
-    for pause_s in [0.0] * (turns.STREAK + 1) + [0.01, 0.0]:
+    for pause_s in [0.0] * (reply_order.STREAK + 1) + [0.01, 0.0]:
         now_s += pause_s
         loops.append(taken.loops())
         taken.wait(ask)
-    assert loops == [False] * turns.STREAK + [True, False, False]
+    assert loops == [False] * reply_order.STREAK + [True, False, False]
 
 
 def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
@@ -395,24 +398,24 @@ def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
 
 @pytest.mark.parametrize("piece", [1, 7, 50_000, 1 << 20])
 def test_messages_are_found_wherever_their_bytes_are_cut(piece):
-    sizes = [0, 3, 300, 1, 3 * door.BUFFER_BYTES if piece > 7 else 9, 2, 40]
+    sizes = [0, 3, 300, 1, 3 * server.BUFFER_BYTES if piece > 7 else 9, 2, 40]
     messages = [bytes([number]) * size for number, size in enumerate(sizes)]
-    data = b"".join(door.LENGTH.pack(len(each)) + each for each in messages)
-    arriving, found = door.Arriving(), []
+    data = b"".join(server.LENGTH.pack(len(each)) + each for each in messages)
+    arriving, found = server.Arriving(), []
     while data:
         room = arriving.room()
         size = min(piece, len(room), len(data))
         room[:size], data = data[:size], data[size:]
         found += map(bytes, arriving.came(size))
     assert found == messages
-    assert len(arriving.room()) == door.BUFFER_BYTES
+    assert len(arriving.room()) == server.BUFFER_BYTES
 
 
 def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forgotten(
     clerk, monkeypatch
 ):
     monkeypatch.setattr(attached, "GATHER_MS", 0)
-    monkeypatch.setattr(turns.Turns, "wait", lambda self, ask: None)  # the test waits instead
+    monkeypatch.setattr(reply_order.Turns, "wait", lambda self, ask: None)  # the test waits instead
     first, late = Ask("query", [b".of"], 60, lambda ask: None), Ask("query", [b".of"], 60)
 
     class Gathered(deque):
@@ -468,12 +471,12 @@ def test_two_event_loops_that_take_turns_keep_their_connections(tmp_path):
         with asyncio.Runner() as one, asyncio.Runner() as other:
             one.run(stock.put.aio("chair"))
             other.run(stock.put.aio("chair"))
-            before = len(os.listdir(door.OPEN_FILES))
+            before = len(os.listdir(server.OPEN_FILES))
             for _ in range(5):
                 one.run(stock.put.aio("chair"))
                 other.run(stock.put.aio("chair"))
             # Ten calls; threads that earlier tests have left open and close a file now and then.
-            assert len(os.listdir(door.OPEN_FILES)) < before + 5
+            assert len(os.listdir(server.OPEN_FILES)) < before + 5
         assert stock.of("chair") == 13
 
 

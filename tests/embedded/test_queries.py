@@ -10,11 +10,11 @@ import time
 import pytest
 
 import comitia
-from comitia.embedded import guard
-from comitia.embedded.copying import POSSIBLE
-from comitia.embedded.handle import access_to
-from comitia.embedded.values import Values
-from comitia.net.local import Ports
+from comitia.embedded import mutation_check
+from comitia.embedded.fork_snapshot import POSSIBLE
+from comitia.embedded.proxy import access_to
+from comitia.embedded.serialization import Values
+from comitia.ops.local_cluster import Ports
 
 
 class Seen:
@@ -61,7 +61,7 @@ def test_what_a_query_has_changed_is_taken_back_and_the_query_is_named(tmp_path,
 def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, monkeypatch, caplog):
     members[0].see("b")
     with monkeypatch.context() as blind:
-        blind.setattr(guard, "FIRST", 0)
+        blind.setattr(mutation_check, "FIRST", 0)
         for each in members:
             access_to(each).member.machine.guard._rest_s = float("inf")
         assert members[0].of("a") == 0
@@ -79,7 +79,7 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
 
 @pytest.mark.skipif(not POSSIBLE, reason="this system does not copy processes safely")
 def test_a_large_object_is_looked_at_in_a_copy_of_the_process(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(guard, "SMALL", 1)
+    monkeypatch.setattr(mutation_check, "SMALL", 1)
     with comitia.open(Seen, tmp_path) as seen:
         seen.see("b"), seen.see("c")
         seen.of("a")

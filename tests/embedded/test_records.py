@@ -10,7 +10,7 @@ import types
 import msgspec
 import pytest
 
-from comitia.embedded.values import Look, Unkept, Values
+from comitia.embedded.serialization import Look, Unkept, Values
 
 FORMS = {
     "dataclass": "@dataclasses.dataclass\nclass Order:",

@@ -10,7 +10,7 @@ import pytest
 from stock import SoldOut, Stock
 
 import comitia
-from comitia.embedded.rehearsal import Differs, Replicas
+from comitia.embedded.testing import Differs, Replicas
 
 
 @pytest.mark.slow

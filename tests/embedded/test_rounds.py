@@ -8,7 +8,7 @@ import threading
 from stock import Stock
 
 import comitia
-from comitia.embedded.handle import access_to
+from comitia.embedded.proxy import access_to
 from comitia.embedded.rounds import Gathering
 
 

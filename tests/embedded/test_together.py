@@ -11,14 +11,14 @@ import pytest
 from stock import SoldOut, Stock
 
 import comitia
-from comitia.coordination.home import Home
-from comitia.embedded.handle import access_to
-from comitia.net.clocks import wall_ms
-from comitia.net.disk.papers import Outdated
-from comitia.net.local import Ports
-from comitia.net.operators.remote import status_of
-from comitia.net.peers.authority import Authority
-from comitia.torture.relay import Relay
+from comitia.clients.admin import status_of
+from comitia.coordination.loop_thread import Home
+from comitia.embedded.proxy import access_to
+from comitia.node.clocks import wall_ms
+from comitia.node.storage.identity import Outdated
+from comitia.node.tls.certificate_authority import Authority
+from comitia.ops.local_cluster import Ports
+from comitia.torture.partition_proxy import Relay
 from slowness import copy_in_use
 
 

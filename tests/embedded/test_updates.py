@@ -10,7 +10,7 @@ import types
 import pytest
 
 import comitia
-from comitia.net.local import Ports
+from comitia.ops.local_cluster import Ports
 
 OLD = """
 import dataclasses, enum, typing

@@ -21,7 +21,7 @@ import zoneinfo
 import msgspec
 import pytest
 
-from comitia.embedded.values import Unkept, Values
+from comitia.embedded.serialization import Unkept, Values
 
 
 class Colour(enum.Enum):
@@ -182,7 +182,7 @@ def test_a_class_inside_a_function_is_refused_with_the_reason():
 
 def test_equal_values_are_equal_bytes_under_every_hash_seed():
     program = (
-        "from comitia.embedded.values import Values;"
+        "from comitia.embedded.serialization import Values;"
         "print(Values(int).pack([{'a','b','c','d'}, frozenset({('x',1), ('y',2)})]).hex())"
     )
     told = {

@@ -8,8 +8,8 @@ import time
 import pytest
 
 import comitia
-from comitia.embedded.handle import access_to
-from comitia.net.local import Ports
+from comitia.embedded.proxy import access_to
+from comitia.ops.local_cluster import Ports
 from slowness import copy_in_use
 
 

@@ -23,4 +23,4 @@ def short_slices(monkeypatch):
     Name it before `client`: the watches read these values when the first client connects.
     """
     for name in ("SLICE_S", "EVENT_S"):
-        monkeypatch.setattr(f"comitia.serve.etcd.watches.{name}", 0.0)
+        monkeypatch.setattr(f"comitia.frontends.etcd.watches.{name}", 0.0)

@@ -17,11 +17,11 @@ import h2.events
 import h2.settings
 
 from comitia import protocols
-from comitia.net.config import Config
-from comitia.net.ports import free_ports
-from comitia.serve.fronts import front_of
-from comitia.service.process import Member
-from comitia.wire.etcd import HEALTH, METHODS
+from comitia.frontends.registry import front_of
+from comitia.node.config import Config
+from comitia.service.member_process import Member
+from comitia.system.ports import free_ports
+from comitia.wire.etcd.messages import HEALTH, METHODS
 
 PATIENCE_S = 60
 KNOWN = METHODS | {method.name: method for method in HEALTH.values()}

@@ -19,12 +19,12 @@ import redis
 from click.testing import CliRunner
 from etcd_stage import PATIENCE_S, Failed, Stage, post, until
 
-from comitia.cli import _etcd_files
-from comitia.cli.tls import command as tls
+from comitia.cli.commands.run.tls import command as tls
+from comitia.frontends.etcd import grpc
+from comitia.frontends.registry import served
 from comitia.machines.etcd.machine import encode
-from comitia.serve.etcd import grpc
-from comitia.serve.fronts import served
-from comitia.wire import http2
+from comitia.ops.migrate.etcd import snapshot_files
+from comitia.wire.http2 import connection as http2
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 QUICK = {"election_timeout_ms": 50}
@@ -43,13 +43,13 @@ def talk(port, data):
 def test_a_member_imports_the_protocol_only_when_a_client_comes():
     code = (
         "import sys; from comitia.protocols.raft import PROTOCOL;"
-        "from comitia.serve.fronts import front_of; front_of(PROTOCOL)[1]();"
-        "ours = ('comitia.serve.etcd.', 'comitia.wire.h');"
+        "from comitia.frontends.registry import front_of; front_of(PROTOCOL)[1]();"
+        "ours = ('comitia.frontends.etcd.', 'comitia.wire.h');"
         "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     early = ("compactor", "door", "quota", "report")
-    assert said.stdout == f"{[f'comitia.serve.etcd.{name}' for name in early]}\n"
+    assert said.stdout == f"{[f'comitia.frontends.etcd.{name}' for name in early]}\n"
 
 
 def test_a_malformed_call_gets_an_error_and_the_connection_goes_on(client):
@@ -381,7 +381,7 @@ def test_etcdctl_with_a_certificate_or_the_password(guarded, certificates):
     assert ", 3.5.21, " in etcdctl("endpoint status")
     etcdctl(f"snapshot save {certificates}/saved.db")
     etcdctl(f"snapshot restore {certificates}/saved.db --data-dir {certificates}/restored")
-    saved, _ = _etcd_files.read(certificates / "saved.db")
+    saved, _ = snapshot_files.read(certificates / "saved.db")
     assert saved.records == guarded.door().machine.store.live != {}
 
 

@@ -9,9 +9,9 @@ import socket
 import pytest
 from etcd_stage import PATIENCE_S, Stage, until
 
-from comitia.net.host import Host
-from comitia.net.ports import free_ports
-from comitia.service.beside import Beside
+from comitia.node.host import Host
+from comitia.service.machine_backend import Beside
+from comitia.system.ports import free_ports
 
 NO_SPACE = (8, "etcdserver: mvcc: database space exceeded")
 

@@ -8,7 +8,7 @@ import pytest
 from etcd_stage import Failed, Stage, post
 
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.service.beside import Beside
+from comitia.service.machine_backend import Beside
 
 QUICK = {"election_timeout_ms": 50}
 TOO_LARGE = (3, "etcdserver: request is too large")

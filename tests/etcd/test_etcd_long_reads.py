@@ -10,18 +10,19 @@ import pytest
 from etcd_requests import KEYS, Requests
 from etcd_stage import post, until
 
-from comitia.machines.etcd import reads, requests
+from comitia.machines.etcd import long_reads as reads
+from comitia.machines.etcd import requests
 from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.key_value import listed
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.etcd.records import listed
-from comitia.machines.slices import finish
-from comitia.wire.etcd import MESSAGES
+from comitia.machines.sliced_work import finish
+from comitia.wire.etcd.messages import MESSAGES
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 def small_pages(monkeypatch, size):
-    for name in ("machines.etcd.store", "machines.etcd.slices", "serve.etcd.reads"):
+    for name in ("machines.etcd.mvcc_store", "machines.etcd.record_pages", "frontends.etcd.reads"):
         monkeypatch.setattr(f"comitia.{name}.PAGE", size)
 
 
@@ -145,7 +146,7 @@ def test_a_long_read_takes_many_turns_and_no_compaction_fails_it(
     stage.inside(lambda: filled(machine, 200))
     expected = client.call(method, **fields) | {"TTL": 0}
     small_pages(monkeypatch, 10)
-    monkeypatch.setattr("comitia.service.slices.TURN_S", 0)
+    monkeypatch.setattr("comitia.service.sliced_reads.TURN_S", 0)
     long_reads = stage.door().budget.slices
     work = long_reads._work
 

@@ -10,13 +10,13 @@ import pytest
 from etcd_requests import KEYS, Requests
 
 from comitia.kernel import DecodeError
+from comitia.machines.etcd import auto_compaction, key_value, mvcc_store, transactions
 from comitia.machines.etcd import machine as module
-from comitia.machines.etcd import records, retention, store, transactions
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, Rights
 from comitia.machines.reply import Failure, pack_replies
-from comitia.wire.etcd import MESSAGES
+from comitia.wire.etcd.messages import MESSAGES
 
 WORDS = {
     "DeleteRange": b"DELETE",
@@ -61,7 +61,7 @@ def test_every_revision_since_the_compaction_reads_as_it_did_when_it_was_new(see
 @pytest.mark.parametrize("seed", range(3))
 def test_a_snapshot_shows_its_moment_while_commands_and_compactions_go_on(seed, monkeypatch):
     monkeypatch.setattr(module, "PAGE", 2)
-    monkeypatch.setattr(store, "PAGE", 2)
+    monkeypatch.setattr(mvcc_store, "PAGE", 2)
     machine, copy = Etcd(), Etcd()
     source = commands(seed, machine)
     for _ in range(5):
@@ -117,15 +117,15 @@ def test_a_record_gives_its_numbers_back_even_if_they_look_like_tags():
     numbers = (1, 0x18, 0x20, 0x30, 0x18 << 7, 0x20 << 14, 0x30 << 42)
     for key, create, mod, lease in product((b"\x18", bytes(200)), numbers, numbers, (0, 0x30, -1)):
         for value in (b"", b"0\x18"):
-            made = records.record(key, create, mod, mod, lease, value)
-            assert (records.mod_of(made), records.lease_of(made)) == (mod, lease)
-            following = records.record(key, create, 5, mod + 1, 7, b"new")
-            assert records.following(made, 5, 7, b"new") == following
+            made = key_value.record(key, create, mod, mod, lease, value)
+            assert (key_value.mod_of(made), key_value.lease_of(made)) == (mod, lease)
+            following = key_value.record(key, create, 5, mod + 1, 7, b"new")
+            assert key_value.following(made, 5, 7, b"new") == following
 
 
 @pytest.mark.parametrize("word", [b"DELETE", b"REVOKE"])
 def test_many_keys_are_deleted_at_once_and_freed_in_pieces(word, monkeypatch):
-    monkeypatch.setattr(store, "PAGE", 10)
+    monkeypatch.setattr(mvcc_store, "PAGE", 10)
     machine, keys = Etcd(), [b"%03d" % n for n in range(300)]
     doomed = keys[20:280] if word == b"DELETE" else keys[20:280:2]
     do(machine, b"GRANT", ID=1, TTL=60)
@@ -147,7 +147,9 @@ def test_many_keys_are_deleted_at_once_and_freed_in_pieces(word, monkeypatch):
 def test_nested_transactions_do_not_compare_every_put_with_every_deletion(monkeypatch):
     """One such request could occupy all members for minutes, and again after each restart."""
     compared = []
-    monkeypatch.setattr(transactions, "within", lambda *a: compared.append(a) or store.within(*a))
+    monkeypatch.setattr(
+        transactions, "within", lambda *a: compared.append(a) or mvcc_store.within(*a)
+    )
 
     def nested(step, prefix):
         inner = [
@@ -186,7 +188,7 @@ def test_a_key_that_one_operation_puts_and_another_deletes_is_found_at_any_depth
     def twice(branch):
         inner = [each for o in branch for each in o.get("request_txn", {}).values()]
         return any(map(twice, inner)) or any(
-            store.within(put["key"], step["key"], step.get("range_end", b""))
+            mvcc_store.within(put["key"], step["key"], step.get("range_end", b""))
             for one, other in permutations(branch, 2)
             for put in steps(one)
             if "range_end" not in put
@@ -227,7 +229,7 @@ def test_rights_that_were_just_used_end_with_a_change_of_the_users_and_with_a_sn
 
 
 def test_the_machine_compacts_by_itself_what_is_both_old_and_far_back(monkeypatch):
-    monkeypatch.setattr(retention, "KEPT_REVISIONS", 1000)
+    monkeypatch.setattr(auto_compaction, "KEPT_REVISIONS", 1000)
     machine, puts = Etcd(), [[b"PUT", b"", encode({"key": b"a"})]] * 100
     for minute in range(30):
         machine.apply(puts, minute * 60_000)
@@ -237,8 +239,8 @@ def test_the_machine_compacts_by_itself_what_is_both_old_and_far_back(monkeypatc
 
 
 def test_the_machine_compacts_a_history_that_needs_too_much_memory(monkeypatch):
-    monkeypatch.setattr(retention, "KEPT_BYTES", 100_000)
-    monkeypatch.setattr(retention, "STEP_BYTES", 10_000)
+    monkeypatch.setattr(auto_compaction, "KEPT_BYTES", 100_000)
+    monkeypatch.setattr(auto_compaction, "STEP_BYTES", 10_000)
     machine = Etcd()
     for _ in range(500):
         do(machine, b"PUT", key=b"a", value=bytes(750))
@@ -337,7 +339,7 @@ def test_an_import_appears_at_once_and_survives_a_snapshot_between_its_parts():
 
 
 def test_a_snapshot_passes_over_newer_keys_a_page_at_a_time(monkeypatch):
-    monkeypatch.setattr(store, "PAGE", 4)
+    monkeypatch.setattr(mvcc_store, "PAGE", 4)
     machine, twin = Etcd(), Etcd()
     for key in (b"a", b"gone", b"z"):
         do(machine, b"PUT", key=key)
@@ -349,7 +351,7 @@ def test_a_snapshot_passes_over_newer_keys_a_page_at_a_time(monkeypatch):
     monkeypatch.setattr(machine.store, "at", lambda *what: asked.append(what) or at(*what))
     chunks = []
     for chunk in machine.snapshot():
-        assert len(asked) <= 2 * store.PAGE
+        assert len(asked) <= 2 * mvcc_store.PAGE
         asked.clear()
         chunks.append(chunk)
     twin.restore(chunks)

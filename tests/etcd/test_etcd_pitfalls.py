@@ -11,7 +11,7 @@ import pytest
 from etcd_stage import Failed, Stage, post, until
 
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.net.operators import operations
+from comitia.node.admin import admin_requests
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 NO_LEASE = (5, "etcdserver: requested lease not found")
@@ -105,7 +105,7 @@ def test_a_deletion_at_the_compacted_revision_is_told(client):
 
 def test_an_idle_watch_is_told_a_revision_that_survives_the_compaction(client, monkeypatch):
     """#20262, #8668."""
-    monkeypatch.setattr("comitia.serve.etcd.watches.PROGRESS_S", float("inf"))
+    monkeypatch.setattr("comitia.frontends.etcd.watches.PROGRESS_S", float("inf"))
     stream = client.watch(b"idle", progress_notify=True)
     last = [client.put(b"busy") for _ in range(5)][-1]
     client.call("Compact", revision=last)
@@ -116,7 +116,7 @@ def test_an_idle_watch_is_told_a_revision_that_survives_the_compaction(client, m
 
 
 def test_a_quiet_watch_is_told_the_revision_regularly(client, monkeypatch):
-    monkeypatch.setattr("comitia.serve.etcd.watches.PROGRESS_S", 0.0)
+    monkeypatch.setattr("comitia.frontends.etcd.watches.PROGRESS_S", 0.0)
     stream, revision = client.watch(b"idle", progress_notify=True), client.put(b"busy")
     until(lambda: stream.receive()["header"]["revision"] == revision)
 
@@ -213,7 +213,7 @@ def test_watches_go_on_when_the_member_installs_a_snapshot(stage, client):
 def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
     short_slices, stage, client, monkeypatch
 ):
-    monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
+    monkeypatch.setattr("comitia.frontends.etcd.watches.PAGE", 10)
     last = fill(stage, 100)
     stream, gone = client.watch(**ALL), client.watch(**ALL)
     machine, (asking, leaving) = stage.door().machine, watches(stage).current.all
@@ -240,7 +240,7 @@ def test_a_large_revision_is_told_over_several_turns_and_nothing_overtakes_it(
 def test_a_large_revision_takes_turns_for_its_pages_and_not_for_each_watch(
     short_slices, stage, client, monkeypatch
 ):
-    monkeypatch.setattr("comitia.serve.etcd.watches.PAGE", 10)
+    monkeypatch.setattr("comitia.frontends.etcd.watches.PAGE", 10)
     last, stream = fill(stage, 50), client.open("Watch")
     for number in range(50):
         assert stream.send(create_request={"key": b"k%06d" % number}).receive()["created"]
@@ -409,18 +409,18 @@ def test_a_new_leader_knows_how_much_of_a_lease_is_left(trio):
 
 @pytest.mark.slow
 def test_a_successor_is_asked_again_if_it_was_not_ready_or_has_not_heard(trio, monkeypatch):
-    monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPTS", 100)
-    monkeypatch.setattr("comitia.serve.etcd.maintenance.ATTEMPT_S", 0.05)
-    transfer, asked = operations.Operations.transfer, []
+    monkeypatch.setattr("comitia.frontends.etcd.maintenance.ATTEMPTS", 100)
+    monkeypatch.setattr("comitia.frontends.etcd.maintenance.ATTEMPT_S", 0.05)
+    transfer, asked = admin_requests.Operations.transfer, []
 
     async def reluctant(self, to):
         asked.append(to)
         if len(asked) == 1:
-            raise operations.Refused("the target did not catch up in time")
+            raise admin_requests.Refused("the target did not catch up in time")
         if len(asked) > 2:
             await transfer(self, to)
 
-    monkeypatch.setattr(operations.Operations, "transfer", reluctant)
+    monkeypatch.setattr(admin_requests.Operations, "transfer", reluctant)
 
     def moved():
         asked.clear()

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 from etcd_stage import Stage, until
 
-from comitia.machines.etcd import retention
+from comitia.machines.etcd import auto_compaction
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.requests import Policy
-from comitia.net.config import ConfigError, load
-from comitia.service.beside import Beside
+from comitia.node.config import ConfigError, load
+from comitia.service.machine_backend import Beside
 
 QUICK = {"election_timeout_ms": 50}
 MINUTE = 60_000
@@ -19,7 +19,7 @@ PUT = [b"PUT", b"", encode({"key": b"a", "value": bytes(735)})]  # a thousand by
 
 @pytest.fixture(autouse=True)
 def quick_checks(monkeypatch):
-    monkeypatch.setattr("comitia.serve.etcd.compactor.LOOK_S", 0.02)
+    monkeypatch.setattr("comitia.frontends.etcd.compactor.LOOK_S", 0.02)
 
 
 def kept(policy, minutes):
@@ -49,7 +49,7 @@ def test_the_history_has_the_length_that_the_policy_asks_for(policy, least, most
 
 
 def test_a_policy_without_a_measure_keeps_everything(monkeypatch):
-    monkeypatch.setattr(retention, "KEPT_REVISIONS", 1)
+    monkeypatch.setattr(auto_compaction, "KEPT_REVISIONS", 1)
     assert kept(Policy(), 100)[-1] == 1000
 
 

@@ -16,11 +16,11 @@ import redis
 from click.testing import CliRunner
 from etcd_stage import KNOWN, PATIENCE_S, Failed, Stage
 
-from comitia.cli.tls import command as tls
+from comitia.cli.commands.run.tls import command as tls
 from comitia.extension import USED
+from comitia.frontends.etcd.http2 import Http2
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, WRITE
-from comitia.serve.etcd.http2 import Http2
 
 # The kinds of rights.  The first two have no valid credentials: a `visitor` shows none to a member
 # without a password.  A `guest` may use all keys, and is not root.
@@ -291,8 +291,8 @@ class Scene:
 
 @pytest.fixture
 def scene(tmp_path, monkeypatch, guarded, enabled):
-    monkeypatch.setattr("comitia.serve.etcd.compactor.LOOK_S", 3600)
-    monkeypatch.setattr("comitia.serve.etcd.access._hashed", lambda word, salt: salt + word)
+    monkeypatch.setattr("comitia.frontends.etcd.compactor.LOOK_S", 3600)
+    monkeypatch.setattr("comitia.frontends.etcd.auth._hashed", lambda word, salt: salt + word)
     certificates, settings = None, {}
     if guarded:
         certificates = tmp_path / "certs"
@@ -316,9 +316,9 @@ def test_a_client_is_served_exactly_if_it_has_the_right(scene, guarded, enabled,
     alone, take_alone = [], Http2._take_alone
     monkeypatch.setattr(Http2, "_take_alone", lambda *a: alone.append(1) or take_alone(*a))
     if path == "ordinary":  # this includes the reads in slices
-        for module in ("serve.etcd.http2", "machines.etcd.machine"):
+        for module in ("frontends.etcd.http2", "machines.etcd.machine"):
             monkeypatch.setattr(f"comitia.{module}.USED", False)
-        monkeypatch.setattr("comitia.serve.etcd.reads.PAGE", 0)
+        monkeypatch.setattr("comitia.frontends.etcd.reads.PAGE", 0)
     wrong = []
     for way, kind in CLIENTS[guarded, enabled].items():
         call = (scene.by_json if path == "json" else scene.by_grpc)(*scene.credentials(way))

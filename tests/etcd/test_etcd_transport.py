@@ -10,11 +10,11 @@ import pytest
 from etcd_stage import PATIENCE_S, Failed, post, until
 from structlog.testing import capture_logs
 
+from comitia.frontends.etcd import call, connection
 from comitia.machines.etcd.machine import encode
-from comitia.serve.etcd import call, connection
-from comitia.service import budget
-from comitia.wire import http2
-from comitia.wire.etcd import METHODS
+from comitia.service import client_budget
+from comitia.wire.etcd.messages import METHODS
+from comitia.wire.http2 import connection as http2
 
 PUT = METHODS["Put"].path.decode()
 EXCEEDED = (4, "context deadline exceeded")
@@ -196,7 +196,7 @@ def test_large_requests_do_not_pile_up_behind_their_responses(stage, client, mon
 
 def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypatch):
     monkeypatch.setattr(connection, "BACKLOG", 10_000)
-    monkeypatch.setattr("comitia.serve.etcd.grpc.ALL_CONGESTED", 10_000)
+    monkeypatch.setattr("comitia.frontends.etcd.grpc.ALL_CONGESTED", 10_000)
     client.widen()
     client.put(b"large", 3 * VALUE)
     watch = client.watch(b"a")
@@ -207,8 +207,10 @@ def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypa
 
 
 def test_a_client_that_does_not_read_is_cut_off_and_the_log_says_so(stage, client, monkeypatch):
-    monkeypatch.setattr(budget, "STALLED_S", 0.0)
-    monkeypatch.setattr(budget.Journal, "to_logging", False)  # as it is in a process of a node
+    monkeypatch.setattr(client_budget, "STALLED_S", 0.0)
+    monkeypatch.setattr(
+        client_budget.Journal, "to_logging", False
+    )  # as it is in a process of a node
     client.put(b"large", 3 * VALUE)
     stage.door().budget.unread.limit = 200_000
     with capture_logs() as logs:
@@ -239,8 +241,8 @@ def test_a_renewal_is_read_and_answered_while_large_responses_fill_the_socket(st
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_long_response_becomes_json_in_slices(stage, client, version, monkeypatch):
-    monkeypatch.setattr("comitia.wire.protobuf.SLICE", 100)
-    monkeypatch.setattr("comitia.serve.etcd.gateway.SLICE", 200)
+    monkeypatch.setattr("comitia.wire.etcd.protobuf.SLICE", 100)
+    monkeypatch.setattr("comitia.frontends.etcd.json_gateway.SLICE", 200)
     monkeypatch.setattr(call, "SLICE", 200)
     keys = [b"%03d" % n for n in range(100)]
     client.call("Txn", success=[{"request_put": {"key": key, "value": key}} for key in keys])

@@ -11,10 +11,10 @@ from random import Random
 import pytest
 from etcd_stage import PATIENCE_S, until
 
+from comitia.frontends.etcd import watch_events, watches
+from comitia.frontends.etcd.watch_events import Index, Watch, prefix_end
 from comitia.machines.etcd.machine import encode
-from comitia.machines.etcd.store import Store, within
-from comitia.serve.etcd import events, watches
-from comitia.serve.etcd.events import Index, Watch, prefix_end
+from comitia.machines.etcd.mvcc_store import Store, within
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -60,7 +60,9 @@ def test_a_key_is_not_compared_with_every_range(monkeypatch):
     index, compared = Index(), []
     for n in range(1000):
         index.add(Watch(None, 0, {"key": b"%03d/a" % n, "range_end": b"%03d/n" % n}, 1))
-    monkeypatch.setattr(events, "within", lambda *args: compared.append(args) or within(*args))
+    monkeypatch.setattr(
+        watch_events, "within", lambda *args: compared.append(args) or within(*args)
+    )
     assert len(index.find(b"007/c")) == len(compared) == 1
 
 
@@ -86,9 +88,9 @@ def test_each_watch_gets_its_events_once_and_each_revision_whole(
     short_slices, stage, client, monkeypatch, seed
 ):
     """Pages and buffers are tiny, so watches keep falling behind and catching up."""
-    for module in (events, watches):
+    for module in (watch_events, watches):
         monkeypatch.setattr(module, "PAGE", 3)
-    monkeypatch.setattr("comitia.serve.etcd.grpc.CONGESTED", 100)
+    monkeypatch.setattr("comitia.frontends.etcd.grpc.CONGESTED", 100)
     random, stream, asked, history = Random(seed), client.open("Watch"), [], []
     machine = stage.door().machine
 
@@ -114,7 +116,9 @@ def test_each_watch_gets_its_events_once_and_each_revision_whole(
         for record in machine.store.written_at(revision):
             key = watches.key_of(record)
             before = machine.store.at(key, revision - 1)
-            history.append((revision, key, int(events.is_deletion(record)), before is not None))
+            history.append(
+                (revision, key, int(watch_events.is_deletion(record)), before is not None)
+            )
     stream.send(progress_request={})
     told, ended = [[] for _ in asked], [0] * len(asked)
     while (id := (response := stream.receive()).get("watch_id", 0)) != -1:
@@ -167,7 +171,7 @@ def test_a_large_deletion_is_encoded_as_the_client_reads_and_survives_a_compacti
 
 
 def test_a_long_revision_is_one_line_of_json(stage, monkeypatch):
-    monkeypatch.setattr(events, "PAGE", 10)
+    monkeypatch.setattr(watch_events, "PAGE", 10)
     fill(stage, 100, bytes(1000))
     deleted = apply(stage, (b"DELETE", ALL))
     apply(stage, (b"PUT", {"key": b"later"}))
@@ -185,7 +189,7 @@ def test_a_long_revision_is_one_line_of_json(stage, monkeypatch):
 def test_a_revision_that_no_client_could_take_ends_the_watch_as_compacted(
     stage, client, monkeypatch
 ):
-    monkeypatch.setattr(events, "PAGE", 10)
+    monkeypatch.setattr(watch_events, "PAGE", 10)
     monkeypatch.setattr(watches, "LONGEST_RESPONSE", 100)
     fill(stage, 100)
     stream = client.watch(**ALL)

@@ -11,14 +11,14 @@ from kazoo.exceptions import NoNodeError
 from kazoo.security import make_digest_acl
 from prometheus_client.parser import text_string_to_metric_families
 
-from comitia.cli.status import command as status_command
-from comitia.explorer.contents import excerpts
-from comitia.net.host import Host
-from comitia.net.operators.metrics import Metrics
-from comitia.net.operators.remote import call, entry, status_of
-from comitia.net.ports import free_ports
-from comitia.net.reporting import MOST, Reporter, Summary
-from comitia.service.beside import Beside
+from comitia.cli.commands.operate.status import command as status_command
+from comitia.clients.admin import call, entry, status_of
+from comitia.explorer.cluster_contents import excerpts
+from comitia.node.admin.metrics import Metrics
+from comitia.node.host import Host
+from comitia.node.service_reports import MOST, Reporter, Summary
+from comitia.service.machine_backend import Beside
+from comitia.system.ports import free_ports
 
 
 def staged(folder, **settings):
@@ -28,7 +28,7 @@ def staged(folder, **settings):
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch):
-    monkeypatch.setattr("comitia.explorer.contents.PATIENCE_S", PATIENCE_S)
+    monkeypatch.setattr("comitia.explorer.cluster_contents.PATIENCE_S", PATIENCE_S)
 
 
 @pytest.fixture

@@ -13,13 +13,13 @@ import redis
 from browser import browser, tab
 from test_watch import said, told
 
-from comitia.explorer.contents import Contents, contents
+from comitia.clients.admin import entry
+from comitia.explorer.cluster_contents import Contents, contents
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listening, server
-from comitia.net.local import LocalCluster
-from comitia.net.operators.remote import entry
-from comitia.net.operators.survey import survey
-from comitia.net.reporting import Excerpt, Held, Summary, string_key
+from comitia.node.service_reports import Excerpt, Held, Summary, string_key
+from comitia.ops.cluster_status import survey
+from comitia.ops.local_cluster import LocalCluster
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium"), pytest.mark.usefix
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.explorer.contents.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.explorer.cluster_contents.PATIENCE_S", 60)
 
 
 def ask(at: str, *commands: list[bytes]) -> None:

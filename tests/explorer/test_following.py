@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from comitia import protocols
-from comitia.explorer.following import follow
+from comitia.explorer.recording_replay import follow
 from comitia.explorer.session import Session
+from comitia.sim.replay.counterexample import record
 from comitia.sim.run import Settings
-from comitia.sim.story import record
 
 
 @pytest.mark.parametrize("name", ["raft", "zab", "paxos", "viewstamped"])

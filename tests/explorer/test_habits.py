@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from browser import address, browser, tab
 
+from comitia.explorer.manual_simulation import Stage
 from comitia.explorer.session import Action, Scenario, Session
-from comitia.explorer.stage import Stage
 
 __all__ = ["address", "browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")

@@ -6,8 +6,8 @@ import pytest
 
 from comitia.explorer.lesson import Lesson
 from comitia.explorer.lessons import LESSONS, named
+from comitia.explorer.manual_simulation import Impossible
 from comitia.explorer.session import Action, Session
-from comitia.explorer.stage import Impossible
 
 
 @pytest.mark.parametrize("lesson", LESSONS, ids=lambda lesson: lesson.name)

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from comitia.clients.admin import entry
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.page import of_protocols, page
 from comitia.explorer.server import Explorer, listening, server
-from comitia.net.operators.remote import entry
 
 Post = Callable[..., tuple[int, Any]]
 

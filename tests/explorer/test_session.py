@@ -6,8 +6,8 @@ import pytest
 
 from comitia import protocols
 from comitia.explorer import Scenario, Session, play
+from comitia.explorer.manual_simulation import Impossible, Stage
 from comitia.explorer.session import Action
-from comitia.explorer.stage import Impossible, Stage
 from comitia.history.trace import write_trace
 
 

@@ -12,10 +12,10 @@ import pytest
 from browser import browser, explorer, tab
 
 from comitia.explorer.session import Scenario, Session
-from comitia.explorer.specification import Page, Where
+from comitia.explorer.specification_page import Page, Where
 from comitia.protocols.raft import PROTOCOL as RAFT
-from comitia.tla.refinement import refining
-from comitia.tla.walk import Recording
+from comitia.tla.checking.refinement import refining
+from comitia.tla.step_navigation import Recording
 
 __all__ = ["browser", "tab"]
 

@@ -6,9 +6,9 @@ from io import StringIO
 
 from rich.console import Console
 
-from comitia.cli.top import shown, spark
-from comitia.explorer.watch import Change, Member, Picture
-from comitia.net.operators.services import Service
+from comitia.cli.commands.operate.top import shown, spark
+from comitia.explorer.cluster_monitor import Change, Member, Picture
+from comitia.node.admin.service_summary import Service
 
 
 def text_of(picture: Picture) -> str:

@@ -6,10 +6,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from comitia.explorer.watch import Change, Watch
-from comitia.net.operators.status import Peer, Status
-from comitia.net.operators.survey import Survey
-from comitia.net.reporting import Summary, Usage
+from comitia.explorer.cluster_monitor import Change, Watch
+from comitia.node.admin.status import Peer, Status
+from comitia.node.service_reports import Summary, Usage
+from comitia.ops.cluster_status import Survey
 
 
 def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status:

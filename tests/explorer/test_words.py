@@ -13,9 +13,9 @@ from comitia import protocols
 from comitia.explorer.lessons import LESSONS
 from comitia.explorer.page import FOLDER
 from comitia.explorer.session import Scenario, Session
-from comitia.net.operators.outlook import judge
-from comitia.net.reporting import Summary, Usage
-from comitia.serve.etcd.report import ADVICE
+from comitia.frontends.etcd.status_report import ADVICE
+from comitia.node.service_reports import Summary, Usage
+from comitia.ops.cluster_health import judge
 
 
 def words(name: str) -> dict[str, str]:

@@ -7,16 +7,16 @@ from random import Random
 from plain_commands import damaged
 
 from comitia.extension import native
+from comitia.machines.etcd.key_value import mod_of
 from comitia.machines.etcd.machine import encode
-from comitia.machines.etcd.records import mod_of
-from comitia.machines.etcd.store import Store
+from comitia.machines.etcd.mvcc_store import Store
 from comitia.machines.etcd.transactions import MOD
-from comitia.machines.zookeeper import access
+from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import INT, LONG, string
 
 PATHS = [b"/", b"/a", b"/a/b", b"/a/c", b"/long" + b"g" * 140, b"/zookeeper/config", b"a", b"/a/"]
-ACLS = [access.encoded([(rights, *access.ANYONE)]) for rights in (access.ALL,) * 7 + (3, 29)]
+ACLS = [acl.encoded([(rights, *acl.ANYONE)]) for rights in (acl.ALL,) * 7 + (3, 29)]
 KEYS = [b"a", b"b", b"c", b"k" * 127, b"k" * 128, b""]
 SIZES = [0, 1, 1, 100, 100, 127, 128, 140, 141, 142, 143, 255, 256, 4091, 4092, 4093]
 

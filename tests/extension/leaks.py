@@ -15,16 +15,16 @@ from door_commands import inner, of_etcd, of_zookeeper
 from plain_commands import KNOWN, command
 
 from comitia.extension import native
+from comitia.frontends.redis.permissions import plain
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, Sessions, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.records import string
-from comitia.serve.redis.access import plain
-from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
-from comitia.wire.resp import bulk_command, join
+from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from comitia.wire.redis.encoder import bulk_command, join
 
 PLAIN = plain(LEVEL)
 

@@ -14,17 +14,17 @@ from fake_cluster import Cluster
 from plain_commands import KEYS, KNOWN, MISFITS, OTHERS, command
 
 from comitia import extension
-from comitia.machines.coordination import Coordination
+from comitia.frontends.redis import RedisFront
+from comitia.frontends.redis.permissions import plain
+from comitia.machines.locks import Coordination
+from comitia.machines.multiplexer import Together
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
-from comitia.machines.together import Together
-from comitia.net.intake import Intake
-from comitia.serve.redis import RedisFront
-from comitia.serve.redis.access import plain
-from comitia.service.expiry import Expiry
-from comitia.wire.resp import bulk_command
+from comitia.node.flow_control import Intake
+from comitia.service.key_expiry import Expiry
+from comitia.wire.redis.encoder import bulk_command
 
 pytestmark = pytest.mark.usefixtures("native")
 
@@ -156,11 +156,13 @@ def clients_of_three_members(seed: int):
 def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
     monkeypatch.setattr(Intake, "worked", lambda *_: None)  # how fast they are may not matter
-    monkeypatch.setattr("comitia.service.scheduler.SLICE_S", 3600)
+    monkeypatch.setattr("comitia.service.input_scheduler.SLICE_S", 3600)
     monkeypatch.setattr("comitia.service.replicated.FIRST_UNDER_WAY", 1 << 30)
     monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
-    monkeypatch.setattr("comitia.service.outbox.Outbox.answers_soon", lambda self: False)
-    monkeypatch.setattr("comitia.serve.redis.measuring.time", SimpleNamespace(time=lambda: 1.0))
+    monkeypatch.setattr("comitia.service.proposals.Outbox.answers_soon", lambda self: False)
+    monkeypatch.setattr(
+        "comitia.frontends.redis.commands.diagnostics.time", SimpleNamespace(time=lambda: 1.0)
+    )
     runs, run_packed = [], Redis._run_packed
     monkeypatch.setattr(Redis, "_run_packed", lambda *args: runs.append(1) or run_packed(*args))
 

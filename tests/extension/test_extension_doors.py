@@ -13,28 +13,29 @@ import pytest
 from door_commands import PATHS, inner, of_etcd, of_zookeeper
 from plain_commands import damaged
 
+from comitia.frontends.etcd.connection import Client
+from comitia.frontends.etcd.dispatch import Services
+from comitia.machines.etcd.key_value import following, record
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.etcd.records import following, record
+from comitia.machines.multiplexer import Together
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
-from comitia.machines.together import Together
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import GET_DATA, INT, STAT, VERSION, read_string, string
-from comitia.net.config import Config
-from comitia.serve.etcd.connection import Client
-from comitia.serve.etcd.services import Services
-from comitia.service.budget import Budget
-from comitia.service.gathering import Gathered
-from comitia.service.measures import Measures, Several, Vocabulary
+from comitia.node.config import Config
+from comitia.service.batching.pending import Gathered
+from comitia.service.client_budget import Budget
+from comitia.service.command_stats import Measures, Several, Vocabulary
 from comitia.service.outcome import GivenUp
 from comitia.service.replicated import BEHIND, UNKNOWN
-from comitia.wire import hpack, http2
-from comitia.wire.etcd import METHODS
-from comitia.wire.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from comitia.wire.etcd.messages import METHODS
+from comitia.wire.http2 import connection as http2
+from comitia.wire.http2 import hpack
+from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
-USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records"
-MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.http2")]
+USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.key_value"
+MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "frontends.etcd.http2")]
 GRPC = [(b":method", b"POST"), (b"content-type", b"application/grpc")]
 ENABLING = [
     [b"USERADD", b"", encode({"name": "root"})],

@@ -11,12 +11,12 @@ import pytest
 from plain_commands import KNOWN, MISFITS, command, damaged
 
 from comitia import extension
-from comitia.machines.redis.command import LEVEL
+from comitia.frontends.redis.permissions import plain
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK, Failure
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.serve.redis.access import plain
-from comitia.wire.requests import Requests
-from comitia.wire.resp import ENCODERS, Encoded, bulk_command
+from comitia.wire.redis.encoder import ENCODERS, Encoded, bulk_command
+from comitia.wire.redis.parser import Requests
 
 PLAIN = plain(LEVEL)
 GET, SET = [b"GET", b"k"], [b"SET", b"k", b"v"]

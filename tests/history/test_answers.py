@@ -19,7 +19,7 @@ from comitia.history import (
     sequential,
     sessions,
 )
-from comitia.history.answers import as_jepsen_means, repeating, unclear, unrepeated
+from comitia.history.completions import as_jepsen_means, repeating, unclear, unrepeated
 from comitia.history.operation import freeze
 
 Call = tuple[str, Any, Any]

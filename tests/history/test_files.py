@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.cli._stored import histories
+from comitia.cli.support.history_files import histories
 from comitia.history import HistoryError, events, read
 from comitia.history.formats.decoding import text_of
 from comitia.history.formats.readers import recorded

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from comitia.cli._judging import LEVELS as OFFERED
+from comitia.cli.support.history_verification import LEVELS as OFFERED
 from comitia.history import Event, HistoryError, Operation, Register, check, isolation
-from comitia.history.transactions.circles import LEVELS
+from comitia.history.transactions.cycles import LEVELS
 
 from .test_isolation import Txn, a, r, run
 

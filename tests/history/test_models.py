@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.cli.history import MODELS as OFFERED
+from comitia.cli.commands.test.history import MODELS as OFFERED
 from comitia.history import MODELS as ALL
 from comitia.history import Event
 

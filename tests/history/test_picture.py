@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from comitia.history import Contradiction, Operation, Part, Queue, Register, Verdict, check
-from comitia.history.picture import page
+from comitia.history.html_report import page
 
 from .generate import history
 

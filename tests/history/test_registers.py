@@ -9,13 +9,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.history import UNKNOWN, Contradiction, Operation, Register, Set, check
-from comitia.history.registers.beam import Beam, decide
-from comitia.history.registers.moves import Moves, member, register
+from comitia.history.minimal_counterexample import contradicts
+from comitia.history.registers.beam_search import Beam, decide
+from comitia.history.registers.operation_kinds import Moves, member, register
 from comitia.history.registers.sweep import Sweep
 from comitia.history.registers.zones import zones
 from comitia.history.search import Search
 from comitia.history.verdict import GaveUp
-from comitia.history.window import contradicts
 
 from .generate import history
 from .oracle import explains, linearizable

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.history import MODELS, UNKNOWN, Operation, Register, Set, Stack, check
+from comitia.history.minimal_counterexample import of_search
 from comitia.history.search import Search
 from comitia.history.verdict import Expired, GaveUp, never
-from comitia.history.window import of_search
 
 from .generate import history
 from .oracle import explains, linearizable

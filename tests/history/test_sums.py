@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.history import UNKNOWN, Counter, Operation, check, operations
-from comitia.history.counting import sums
-from comitia.history.window import relaxed
+from comitia.history.counting import counters
+from comitia.history.minimal_counterexample import relaxed
 from comitia.kernel.message import replace
 
 from .generate import events
@@ -49,7 +49,7 @@ def counted(
     narrow=st.sampled_from((1, 64)),
 )
 def test_a_counter_agrees_with_the_definition(off: int, narrow: int, **shape: Any) -> None:
-    with mock.patch.object(sums, "_NARROW", narrow):
+    with mock.patch.object(counters, "_NARROW", narrow):
         _agrees(off, shape)
 
 

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from comitia.kernel.clock import AGREE_MS, FASTER_MS, FRESH_MS, LOOK_MS, SLOWER_MS, Clock, agreement
+from comitia.kernel.cluster_time import (
+    AGREE_MS,
+    FASTER_MS,
+    FRESH_MS,
+    LOOK_MS,
+    SLOWER_MS,
+    Clock,
+    agreement,
+)
 
 HOUR = 3_600_000
 NOON = 1_700_000_000_000

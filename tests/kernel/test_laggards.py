@@ -2,7 +2,7 @@
 
 import pytest
 
-from comitia.kernel.laggards import LATELY_S, Laggards
+from comitia.kernel.lagging_members import LATELY_S, Laggards
 
 
 @pytest.mark.parametrize("uptime_s", [0.0, 5e3, 2e4, 1e5, 3e5, 2e6])  # each rounds differently

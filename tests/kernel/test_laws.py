@@ -7,8 +7,8 @@ from typing import Any, ClassVar
 import pytest
 
 from comitia.kernel import Log, Node
-from comitia.kernel.laws import DiskBeforeWire, LawBroken, ValuesLaw
-from comitia.kernel.stable import StableCodec
+from comitia.kernel.node_contract import DiskBeforeWire, LawBroken, ValuesLaw
+from comitia.kernel.stable_state import StableCodec
 
 
 class Voter(Node):

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.kernel import Ballot, DecodeError, Log, Node, Record
-from comitia.kernel.stable import StableCodec
+from comitia.kernel.stable_state import StableCodec
 
 
 class Entry(Record):

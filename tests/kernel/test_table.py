@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.kernel import Node, Record, Table
-from comitia.kernel.stable import StableCodec
+from comitia.kernel.stable_state import StableCodec
 
 
 class Register(Record):

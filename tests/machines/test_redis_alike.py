@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.key_listeners import News
 from comitia.machines.redis.machine import Redis
-from comitia.machines.redis.touches import News
 from comitia.machines.reply import Failure
 
 KEYS = [b"k%d" % number for number in range(30)]

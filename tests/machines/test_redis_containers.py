@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from comitia.kernel import DecodeError
 from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.key_listeners import News
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
-from comitia.machines.redis.touches import News
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 

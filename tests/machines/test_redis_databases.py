@@ -6,7 +6,7 @@ import pytest
 
 from comitia.machines.redis import DATA, Redis
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
-from comitia.machines.redis.command import LEVEL, TOO_NEW
+from comitia.machines.redis.command_spec import LEVEL, TOO_NEW
 from comitia.machines.redis.databases import TooOld
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 

@@ -11,10 +11,10 @@ import pytest
 from redis_calls import CALLS, calls
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.payloads import opened, sealed
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.rdb.encoding import opened, sealed
 from comitia.machines.reply import Failure, Shaped
-from comitia.wire.resp import ENCODERS, bulk_command
+from comitia.wire.redis.encoder import ENCODERS, bulk_command
 from redis_peer import Peer
 
 LOOKS = {

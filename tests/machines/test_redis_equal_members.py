@@ -5,18 +5,19 @@ from __future__ import annotations
 import pytest
 from redis_calls import CALLS, calls, odd_calls
 
-from comitia.machines.redis import Redis, rows, series, streams, timelines
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.types import chunked_dict, chunked_list, stream_index, streams
 from comitia.machines.reply import pack_replies
-from comitia.wire.resp import ENCODERS
+from comitia.wire.redis.encoder import ENCODERS
 
 
 @pytest.fixture(autouse=True)
 def _short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Containers of some ten elements are cut as those of thousands are."""
-    monkeypatch.setattr(rows, "ROW", 4)
-    monkeypatch.setattr(series, "ROW", 4)
-    monkeypatch.setattr(timelines, "ROW", 4)
+    monkeypatch.setattr(chunked_dict, "ROW", 4)
+    monkeypatch.setattr(chunked_list, "ROW", 4)
+    monkeypatch.setattr(stream_index, "ROW", 4)
     monkeypatch.setattr(streams, "ROOM", 100)
 
 

@@ -10,9 +10,9 @@ import pytest
 from redis_calls import CALLS, calls
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.touches import Published
-from comitia.wire.resp import bulk_command
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.key_listeners import Published
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 SCRIPT = """

@@ -12,7 +12,7 @@ import pytest
 from redis_calls import CALLS, calls
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import pack_replies
 
 TESTS = Path(__file__).parents[1]

@@ -18,9 +18,9 @@ import pytest
 from redis_calls import CALLS, PICKS, UNORDERED, calls
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
-from comitia.net.local import LocalCluster
-from comitia.wire.resp import ENCODERS, bulk_command
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.ops.local_cluster import LocalCluster
+from comitia.wire.redis.encoder import ENCODERS, bulk_command
 from redis_peer import Peer
 
 pytestmark = pytest.mark.peer("redis-server")

@@ -6,10 +6,11 @@ from collections import Counter
 
 import pytest
 
-from comitia.machines.redis import graves, rows
-from comitia.machines.redis.dice import Dice
-from comitia.machines.redis.hashes import Hash
-from comitia.machines.redis.values import PIECE
+from comitia.machines.redis import lazy_free
+from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.types import chunked_dict
+from comitia.machines.redis.types.container import PIECE
+from comitia.machines.redis.types.hashes import Hash
 
 
 def hash_of(count: int) -> Hash:
@@ -23,7 +24,7 @@ def test_elements_are_found_however_often_rows_were_cut() -> None:
     fields = hash_of(5000)
     assert len(fields) == 5000
     assert len(fields._rows) > 8
-    assert max(map(len, fields._rows)) <= rows.ROW
+    assert max(map(len, fields._rows)) <= chunked_dict.ROW
     assert all(fields.get(b"%d" % number) == b"v%d" % number for number in range(5000))
     assert not fields.put(b"7", b"new")
     assert fields.discard(b"7")
@@ -35,7 +36,7 @@ def test_elements_are_found_however_often_rows_were_cut() -> None:
 def test_names_of_one_crc_share_a_row_that_is_not_cut_for_ever(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(rows, "crc32", lambda name: 7)
+    monkeypatch.setattr(chunked_dict, "crc32", lambda name: 7)
     fields = hash_of(2000)
     assert len(fields) == len([*fields.items()]) == 2000
     assert len(fields._rows) <= 33
@@ -107,19 +108,19 @@ def test_positions_are_all_different() -> None:
 
 
 def test_what_is_large_is_freed_a_few_rows_at_a_time() -> None:
-    while graves._parts:
-        graves.free()
+    while lazy_free._parts:
+        lazy_free.free()
     hash_of(10)
-    assert graves._parts == []
+    assert lazy_free._parts == []
     fields = hash_of(10_000)
     count = len(fields._rows)
     del fields
-    assert len(graves._parts) == count
-    graves.free()
-    assert len(graves._parts) == count - graves.FEW
-    graves.bury([{} for _ in range(64 * graves.FEW)])
-    before = len(graves._parts)
-    graves.free()
-    assert len(graves._parts) < before - graves.FEW  # the more there are, the more
-    while graves._parts:
-        graves.free()
+    assert len(lazy_free._parts) == count
+    lazy_free.free()
+    assert len(lazy_free._parts) == count - lazy_free.FEW
+    lazy_free.bury([{} for _ in range(64 * lazy_free.FEW)])
+    before = len(lazy_free._parts)
+    lazy_free.free()
+    assert len(lazy_free._parts) < before - lazy_free.FEW  # the more there are, the more
+    while lazy_free._parts:
+        lazy_free.free()

@@ -16,10 +16,10 @@ import msgspec
 import pytest
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL, TOO_NEW
+from comitia.machines.redis.command_spec import LEVEL, TOO_NEW
 from comitia.machines.redis.scripts import engine
 from comitia.machines.reply import Failure, Reply, pack_replies, unpack_replies
-from comitia.wire.resp import ENCODERS
+from comitia.wire.redis.encoder import ENCODERS
 
 pytest.importorskip("lupa")
 

@@ -10,7 +10,7 @@ import pytest
 from redis_calls import CALLS, PICKS, UNORDERED, calls
 from test_redis_against_peer import Pair, commands_of
 
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 pytest.importorskip("lupa")

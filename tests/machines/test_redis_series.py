@@ -8,15 +8,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from comitia.machines.redis import series
-from comitia.machines.redis.series import Series
+from comitia.machines.redis.types import chunked_list
+from comitia.machines.redis.types.chunked_list import Series
 
 Change = tuple[str, int, int]
 
 
 @pytest.fixture(autouse=True)
 def short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(series, "ROW", 4)
+    monkeypatch.setattr(chunked_list, "ROW", 4)
 
 
 def appended(made: Series[int], model: list[int], a: int, b: int) -> None:

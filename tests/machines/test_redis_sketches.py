@@ -8,9 +8,9 @@ from random import Random
 import pytest
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.places import EAST, NORTH, Shape, cell, distance, place
-from comitia.machines.redis.sketches import Dense, Sparse, estimate, filled, murmur, opened
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.types.geohash import EAST, NORTH, Shape, cell, distance, place
+from comitia.machines.redis.types.hyperloglog import Dense, Sparse, estimate, filled, murmur, opened
 from comitia.machines.reply import Failure
 
 

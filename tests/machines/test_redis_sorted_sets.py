@@ -6,16 +6,17 @@ from random import Random
 
 import pytest
 
-from comitia.machines.redis import Redis, order
+from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.doubles import double
-from comitia.machines.redis.order import Order
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.types import score_index
+from comitia.machines.redis.types.doubles import double
+from comitia.machines.redis.types.score_index import Order
 
 
 @pytest.fixture(autouse=True)
 def _short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(order, "ROW", 4)
+    monkeypatch.setattr(score_index, "ROW", 4)
 
 
 def test_entries_stay_in_order_in_a_copy_and_in_its_original() -> None:

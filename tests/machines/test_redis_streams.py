@@ -7,12 +7,13 @@ from random import Random
 
 import pytest
 
-from comitia.machines.redis import Redis, timelines
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.streams import Group
-from comitia.machines.redis.timelines import HIGHEST, Timeline
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.types import stream_index
+from comitia.machines.redis.types.stream_index import HIGHEST, Timeline
+from comitia.machines.redis.types.streams import Group
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
-from comitia.wire.resp import ENCODERS, bulk_command
+from comitia.wire.redis.encoder import ENCODERS, bulk_command
 from redis_peer import Peer
 
 
@@ -23,7 +24,7 @@ def call(machine: Redis, line: str, time_ms: int = 0) -> Reply:
 def test_values_stay_in_order_in_a_copy_and_in_its_original(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(timelines, "ROW", 4)
+    monkeypatch.setattr(stream_index, "ROW", 4)
     dice = Random(1)
     pairs: list[tuple[Timeline[int], dict[int, int]]] = [(Timeline(), {})]
     for step in range(4000):

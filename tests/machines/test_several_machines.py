@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from comitia.kernel import DecodeError
-from comitia.machines.coordination import Coordination
+from comitia.machines.locks import Coordination
+from comitia.machines.multiplexer import MARK, Together, part_of
 from comitia.machines.redis import Redis
 from comitia.machines.reply import OK
-from comitia.machines.together import MARK, Together, part_of
 
 SET = [b"SET", b"k", b"v"]
 OPEN = [b"LOCKS", b"OPEN", b"a", b"1000", b"-"]

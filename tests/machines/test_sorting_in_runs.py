@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
-from comitia.machines import slices
+from comitia.machines import sliced_work
 
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_equal_items_keep_their_order(reverse, monkeypatch):
-    monkeypatch.setattr(slices, "RUNS", (3, 9))
+    monkeypatch.setattr(sliced_work, "RUNS", (3, 9))
     dice, first = Random(1), itemgetter(0)
     for count in range(40):
         items = [(dice.randrange(5), place) for place in range(count)]
         expected = sorted(items, key=first, reverse=reverse)
-        assert slices.sorted_in_runs(items, first, reverse) == expected
+        assert sliced_work.sorted_in_runs(items, first, reverse) == expected

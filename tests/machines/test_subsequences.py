@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from comitia.machines.redis.subsequences import length, matches
+from comitia.machines.redis.types.lcs import length, matches
 
 
 def by_table(a: bytes, b: bytes) -> tuple[int, list[list[int]]]:

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import entry
-from comitia.net.ports import free_ports
+from comitia.clients.admin import entry
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
 
 
 @pytest.fixture

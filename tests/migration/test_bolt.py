@@ -11,11 +11,12 @@ from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from comitia.cli import _etcd_files, main
-from comitia.cli._etcd_files import KEY_VALUE, Snapshot
-from comitia.cli._tally import Stopped
-from comitia.net.ports import free_ports
-from comitia.wire import bolt
+from comitia.cli import main
+from comitia.cli.support.migration_report import Stopped
+from comitia.ops.migrate.etcd import snapshot_files
+from comitia.ops.migrate.etcd.snapshot_files import KEY_VALUE, Snapshot
+from comitia.system.ports import free_ports
+from comitia.wire.etcd import bolt
 
 
 def database(buckets: dict[bytes, dict[bytes, bytes]]) -> bytes:
@@ -58,15 +59,15 @@ def saved(tmp_path: Path) -> Path:
     kv = {"create_revision": 2, "mod_revision": 4, "version": 2, "value": b"v", "lease": -7}
     records = {key: KEY_VALUE.encode({"key": key, **kv}) for key in (b"a", b"b")}
     snapshot = Snapshot(9, records, {-7: 60, 3: 5})
-    _etcd_files.write(tmp_path / "etcd.db", snapshot)
-    assert _etcd_files.read(tmp_path / "etcd.db")[0] == snapshot
+    snapshot_files.write(tmp_path / "etcd.db", snapshot)
+    assert snapshot_files.read(tmp_path / "etcd.db")[0] == snapshot
     return tmp_path / "etcd.db"
 
 
 def test_the_database_of_a_member_has_no_hash(saved: Path) -> None:
-    expected = _etcd_files.read(saved)
+    expected = snapshot_files.read(saved)
     saved.write_bytes(saved.read_bytes()[:-32])
-    assert _etcd_files.read(saved) == expected
+    assert snapshot_files.read(saved) == expected
 
 
 def refusal(*words: object) -> str:
@@ -87,7 +88,7 @@ def test_a_file_that_is_cut_off_is_refused(saved: Path, size: int, said: str) ->
 def test_a_changed_value_is_noticed(saved: Path) -> None:
     saved.write_bytes(saved.read_bytes().replace(b"*\x01v", b"*\x01w"))
     with pytest.raises(Stopped, match="does not match its SHA-256"):
-        _etcd_files.read(saved)
+        snapshot_files.read(saved)
 
 
 def test_other_sources_are_refused_with_the_right_way(tmp_path: Path) -> None:

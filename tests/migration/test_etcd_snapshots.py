@@ -10,14 +10,15 @@ import pytest
 from click.testing import CliRunner
 from lock_servers import Etcd
 
-from comitia.cli import _etcd_files, _etcd_stores, main
-from comitia.cli._etcd_files import Snapshot
-from comitia.cli._etcd_stores import Store
-from comitia.cli._tally import Stopped
-from comitia.net.operators.remote import entry
-from comitia.net.peers.certificates import trusting
-from comitia.net.ports import free_ports
-from comitia.wire.etcd_snapshots import KEY_VALUE
+from comitia.cli import main
+from comitia.cli.support.migration_report import Stopped
+from comitia.clients.admin import entry
+from comitia.node.tls.certificates import trusting
+from comitia.ops.migrate.etcd import snapshot_files, transfer
+from comitia.ops.migrate.etcd.snapshot_files import Snapshot
+from comitia.ops.migrate.etcd.transfer import Store
+from comitia.system.ports import free_ports
+from comitia.wire.etcd.snapshot_file import KEY_VALUE
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("etcd", "etcdctl")]
 
@@ -110,14 +111,14 @@ def test_an_interrupted_import_shows_nothing_and_can_be_repeated(
     saved, node, move, monkeypatch
 ) -> None:
     (file, expected), cluster = saved, node("etcd")
-    port, parts = cluster.door("etcd", 1), _etcd_stores._parts
+    port, parts = cluster.door("etcd", 1), transfer._parts
 
     def interrupted(*arguments):
         yield from list(parts(*arguments))[:-1]
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(_etcd_stores, "_parts", interrupted)
+        patch.setattr(transfer, "_parts", interrupted)
         assert "run the same command again" in move("import", file, "--target", port, code=130)
     assert content(store_at(port)) == (1, [], {})
     for _ in range(2):
@@ -152,7 +153,7 @@ def test_a_comparison_names_other_values_and_leases(saved, node, move) -> None:
 def snapshot_with(file: Path, *sizes: int) -> Path:
     numbers = {"create_revision": 2, "mod_revision": 2, "version": 1}
     kvs = [{"key": b"k%d" % at, "value": bytes(size), **numbers} for at, size in enumerate(sizes)]
-    _etcd_files.write(file, Snapshot(2, {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}))
+    snapshot_files.write(file, Snapshot(2, {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}))
     return file
 
 
@@ -192,6 +193,6 @@ def test_users_are_named_as_left_out(node, move, tmp_path) -> None:
         etcdctl(at, "snapshot", "save", tmp_path / "etcd.db")
     finally:
         server.stop()
-    assert _etcd_files.read(tmp_path / "etcd.db")[0].revision == 1
+    assert snapshot_files.read(tmp_path / "etcd.db")[0].revision == 1
     told = move("import", tmp_path / "etcd.db", "--target", node("etcd").door("etcd", 1), code=1)
     assert list(told["reasons"]) == ["user alice"]

@@ -11,14 +11,14 @@ from random import Random
 import pytest
 import redis
 
-from comitia.cli._redis_comparison import _of_value
-from comitia.cli._redis_files import Source
-from comitia.cli._redis_replay import Replay
 from comitia.machines.redis import Redis
-from comitia.machines.redis.dumps import Foreign
-from comitia.machines.redis.files import Entry, Library
+from comitia.machines.redis.rdb.reader import Entry, Library
+from comitia.machines.redis.rdb.values import Foreign
 from comitia.machines.reply import Failure
-from comitia.net.ports import free_ports
+from comitia.ops.migrate.redis.aof_replay import Replay
+from comitia.ops.migrate.redis.comparison import _of_value
+from comitia.ops.migrate.redis.files import Source
+from comitia.system.ports import free_ports
 from slowness import wait
 
 NOW_MS = 1_800_000_000_000

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.local import LocalCluster, Ports
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 
 @pytest.mark.slow

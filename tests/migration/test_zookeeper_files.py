@@ -16,10 +16,10 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
 from zookeeper_clients import connected
 
-from comitia.cli import _zookeeper_files
-from comitia.cli._tally import Stopped, Tally
+from comitia.cli.support.migration_report import Stopped, Tally
 from comitia.machines.zookeeper.tree import CONTAINER
-from comitia.wire.zookeeper_files import Damaged, Database, transactions
+from comitia.ops.migrate.zookeeper import data_directory
+from comitia.wire.zookeeper.data_files import Damaged, Database, transactions
 from slowness import wait
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
@@ -125,12 +125,12 @@ def files(left: Left, tmp_path: Path) -> Path:
 
 
 def listed(folder: Path, kind: str) -> list[Path]:
-    return [file for _, file in _zookeeper_files._files(folder, kind)]
+    return [file for _, file in data_directory._files(folder, kind)]
 
 
 def read(path: Path, logs: Path | None = None):
     tally = Tally("nodes")
-    nodes = _zookeeper_files.read(path, logs, tally, lambda: None)
+    nodes = data_directory.read(path, logs, tally, lambda: None)
     assert not tally.left_out  # the digest is that of the server
     return nodes
 
@@ -212,7 +212,7 @@ def test_a_tree_that_differs_from_the_digest_of_the_server_is_reported(files, mo
     monkeypatch.setattr(Database, "_delete", lambda *_: None)
     for snapshot in listed(files, "snapshot")[1:]:
         snapshot.unlink()
-    _zookeeper_files.read(files, None, tally := Tally("nodes"), lambda: None)
+    data_directory.read(files, None, tally := Tally("nodes"), lambda: None)
     assert "digest differs" in tally.left_out["some part of the tree"]
 
 

@@ -12,12 +12,13 @@ from kazoo.security import READ_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
 from zookeeper_clients import connected
 
-from comitia.cli import _zookeeper_link, main
-from comitia.cli._zookeeper_link import Link
-from comitia.cli._zookeeper_trees import counter
-from comitia.machines.zookeeper.loading import LOAD
-from comitia.net.operators.remote import entry
-from comitia.net.peers.certificates import trusting
+from comitia.cli import main
+from comitia.clients.admin import entry
+from comitia.machines.zookeeper.bulk_import import LOAD
+from comitia.node.tls.certificates import trusting
+from comitia.ops.migrate.zookeeper import import_client
+from comitia.ops.migrate.zookeeper.import_client import Link
+from comitia.ops.migrate.zookeeper.tree_copy import counter
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
 OWNER = [make_digest_acl("app", "secret", all=True)]
@@ -118,7 +119,7 @@ def test_an_import_goes_on_wherever_it_was_interrupted(
             raise KeyboardInterrupt
         return reply
 
-    monkeypatch.setattr(_zookeeper_link, "MOST", 2)
+    monkeypatch.setattr(import_client, "MOST", 2)
     monkeypatch.setattr(Link, "_send", interrupted)
     while isinstance(told := move(*words, code=None), str):
         assert "run the same command again" in told

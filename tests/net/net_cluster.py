@@ -9,16 +9,16 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from comitia.kernel import NodeId, Propose, Protocol, Request, Slot
-from comitia.kernel.stable import StableCodec
-from comitia.net.application import Application
-from comitia.net.disk.papers import Gate
-from comitia.net.disk.segment import Identity
-from comitia.net.disk.storage import Storage
-from comitia.net.host import Host
-from comitia.net.peers.book import Address, Book, Place
-from comitia.net.peers.links import Links
-from comitia.net.ports import free_ports
+from comitia.kernel.stable_state import StableCodec
+from comitia.node.application import Application
+from comitia.node.host import Host
+from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.identity import Gate
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links
 from comitia.protocols.raft import PROTOCOL
+from comitia.system.ports import free_ports
 
 
 class Ledger(Application):

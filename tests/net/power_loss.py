@@ -37,7 +37,7 @@ class Disk:
         self._true = {name: getattr(os, name) for name in _WATCHED}
         for name in _WATCHED:
             patch.setattr(os, name, getattr(self, f"_{name}"))
-        patch.setattr("comitia.net.disk.wal._sync", self._fsync)
+        patch.setattr("comitia.node.storage.wal._sync", self._fsync)
 
     def _asked(self, call: str) -> None:
         if number := self.refuses(call):

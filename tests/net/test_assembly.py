@@ -10,8 +10,8 @@ import google_crc32c
 import pytest
 
 from comitia import protocols
-from comitia.net import assembly
-from comitia.net.application import Application
+from comitia.node import assembly
+from comitia.node.application import Application
 
 
 @pytest.mark.parametrize(("implementation", "warnings"), [("c", 0), ("python", 1)])

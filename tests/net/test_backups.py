@@ -14,15 +14,16 @@ import pytest
 from click.testing import CliRunner
 from net_cluster import Cluster, Ledger, eventually
 
-from comitia.cli import backup, main
-from comitia.cli._backups import Held, read_back
+from comitia.cli import main
+from comitia.cli.commands.operate import backup
+from comitia.cli.support.backup import Held, read_back
 from comitia.kernel import Compact, View
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.net.disk import compaction
-from comitia.net.disk.compaction import Busy, Compaction
-from comitia.net.disk.segment import Identity
-from comitia.net.operators.backups import Backup, BackupError, stream
+from comitia.node.storage import compaction
+from comitia.node.storage.backup_file import Backup, BackupError, stream
+from comitia.node.storage.compaction import Busy, Compaction
+from comitia.node.storage.wal_segment import Identity
 from comitia.protocols.raft import PROTOCOL
 from comitia.service.replicated import Service
 

@@ -14,13 +14,14 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.disk.segment import Identity
-from comitia.net.operators.remote import call, entry
-from comitia.net.peers import authority, certificates
-from comitia.net.peers.authority import Authority
-from comitia.net.peers.book import Address, Book, Place
-from comitia.net.peers.certificates import CertificateError, Certificates
-from comitia.net.peers.links import Links
+from comitia.clients.admin import call, entry
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls import certificate_authority as authority
+from comitia.node.tls import certificates
+from comitia.node.tls.certificate_authority import Authority
+from comitia.node.tls.certificates import CertificateError, Certificates
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links
 
 DAY_S = 86400
 PAGE = Path(__file__).parents[2] / "docs" / "operations.md"

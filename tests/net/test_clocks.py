@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.kernel.clock import AGREE_MS
-from comitia.net import clocks
-from comitia.net.host import Host
-from comitia.net.operators.outlook import wrong_clocks
+from comitia.kernel.cluster_time import AGREE_MS
+from comitia.node import clocks
+from comitia.node.host import Host
+from comitia.ops.cluster_health import wrong_clocks
 from comitia.protocols import load
 
 HOUR = 3_600_000

@@ -11,12 +11,12 @@ from unittest.mock import Mock
 import pytest
 from net_cluster import bound
 
-from comitia.net.disk.segment import Identity
-from comitia.net.peers.book import Address, Book, Place
-from comitia.net.peers.connections import Inbound
-from comitia.net.peers.links import Links
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links
+from comitia.node.transport.peer_connection import Inbound
 from comitia.service.connection import Connection
-from comitia.service.port import Port
+from comitia.service.listener import Port
 
 
 def links_in(directory: Path) -> Links:
@@ -76,7 +76,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 
         listen = bound()
         if kind == "peers":
-            monkeypatch.setattr("comitia.net.peers.links.Inbound", Late)
+            monkeypatch.setattr("comitia.node.transport.links.Inbound", Late)
             await owner.start(listen, Mock())
         else:
             owner.connection = lambda: Late(owner)

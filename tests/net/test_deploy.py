@@ -16,8 +16,8 @@ import pytest
 import yaml
 
 from comitia.cli import main
-from comitia.net.config import Config, load
-from comitia.net.protection import check_protected
+from comitia.node.config import Config, load
+from comitia.node.port_protection import check_protected
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 

@@ -7,7 +7,7 @@ import threading
 import pytest
 import structlog
 
-from comitia.net.operators.diagnosis import profiled, say
+from comitia.node.admin.profiling import profiled, say
 
 
 def test_a_profile_names_what_each_thread_was_busy_with() -> None:

@@ -13,15 +13,15 @@ from typing import Any
 
 import pytest
 
-from comitia.coordination.home import Home
+from comitia.clients.admin import status_of
+from comitia.coordination.loop_thread import Home
 from comitia.kernel import NodeId
-from comitia.net.disk.segment import Identity
-from comitia.net.operators.remote import status_of
-from comitia.net.peers.book import Address, Book, Place
-from comitia.net.peers.dialling import Dialler
-from comitia.net.peers.keyring import Keyring, generate
-from comitia.net.peers.links import Links
-from comitia.net.ports import free_ports
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.keyring import Keyring, generate
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.dialer import Dialler
+from comitia.node.transport.links import Links
+from comitia.system.ports import free_ports
 
 real = socket.getaddrinfo
 

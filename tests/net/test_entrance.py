@@ -15,10 +15,10 @@ import pytest
 from net_cluster import Cluster, bound, eventually
 from test_certificates import Deaf, certified, links
 
-from comitia.net.entrance import Entrance
-from comitia.net.operators.http import Api, HttpServer
-from comitia.net.peers.book import Address
-from comitia.net.peers.certificates import Certificates, trusting
+from comitia.node.admin.http_server import Api, HttpServer
+from comitia.node.tls.certificates import Certificates, trusting
+from comitia.node.tls.listener import Entrance
+from comitia.node.transport.address_book import Address
 
 
 class Echo(asyncio.Protocol):

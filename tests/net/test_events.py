@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.cli.events import told
-from comitia.net.operators.events import KEPT, Events, Happening, read
+from comitia.cli.commands.operate.events import told
+from comitia.node.admin.event_log import KEPT, Events, Happening, read
 
 
 @pytest.mark.slow

@@ -15,9 +15,9 @@ from net_cluster import Cluster
 
 from comitia.check import WrongModel, breadth_first, space_of
 from comitia.kernel import Codec, Message, Model, Node, Propose, Protocol, Read, View
-from comitia.kernel.laws import LawBroken
+from comitia.kernel.node_contract import LawBroken
+from comitia.sim.determinism import certain
 from comitia.sim.run import Settings
-from comitia.sim.twice import certain
 
 
 class Hello(Message):

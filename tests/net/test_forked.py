@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from comitia.net.forked import computed
+from comitia.system.fork import computed
 
 
 def test_a_copy_sees_the_state_of_its_moment() -> None:

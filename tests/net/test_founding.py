@@ -12,11 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from comitia.frontends.registry import keeps_log, served
 from comitia.kernel import Node, Propose, View
-from comitia.net.operators.founding import Founder, Founding
+from comitia.ops.bootstrap import Founder, Founding
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
-from comitia.serve.fronts import keeps_log, served
 
 
 @pytest.mark.parametrize("fails", ["in making", "in starting"])

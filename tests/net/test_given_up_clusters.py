@@ -10,9 +10,9 @@ import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.kernel.admission import Origin
-from comitia.net.disk.papers import SUCCESSOR, Gate, Outdated, read
-from comitia.net.disk.segment import Identity
-from comitia.net.operators.founding import identify
+from comitia.node.storage.identity import SUCCESSOR, Gate, Outdated, read
+from comitia.node.storage.wal_segment import Identity
+from comitia.ops.bootstrap import identify
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from comitia.net.operators import guesses
-from comitia.net.operators.guesses import DIFFERENT, Guesses, Guessing
+from comitia.node.admin import login_throttle
+from comitia.node.admin.login_throttle import DIFFERENT, Guesses, Guessing
 
 
 def counted(sources: list[str]) -> Guesses:
@@ -29,7 +29,7 @@ def test_a_network_of_ipv6_is_one_source_and_each_number_of_ipv4_is() -> None:
 def test_no_more_sources_are_remembered_than_there_is_room_for(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(guesses, "SOURCES", 2)
+    monkeypatch.setattr(login_throttle, "SOURCES", 2)
     found = counted(["10.0.0.1"])
     found.wrong("10.0.0.2", b"bob", b"x")
     found.wrong("10.0.0.3", b"bob", b"x")

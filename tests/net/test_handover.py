@@ -12,12 +12,12 @@ from net_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Propose, View
-from comitia.net import handover
-from comitia.net.durations import Durations
-from comitia.net.handover import FULL_LOOKS, SLOW_LOOKS, HandOver
-from comitia.net.host import Host
-from comitia.net.peers.report import Report
+from comitia.node import leader_handover
+from comitia.node.host import Host
+from comitia.node.leader_handover import FULL_LOOKS, SLOW_LOOKS, HandOver
+from comitia.node.transport.peer_status import Report
 from comitia.protocols import load
+from comitia.system.durations import Durations
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -80,9 +80,9 @@ def test_a_slow_disk_hands_over_when_it_lasts_and_another_is_several_times_as_fa
 
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handover, "LOOK_S", 0.05)
-    monkeypatch.setattr(handover, "LEAVE_S", 60)
-    monkeypatch.setattr("comitia.net.peers.links.PING_S", 0.05)
+    monkeypatch.setattr(leader_handover, "LOOK_S", 0.05)
+    monkeypatch.setattr(leader_handover, "LEAVE_S", 60)
+    monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.05)
 
 
 async def served_by_another(cluster: Cluster, former: Host) -> None:
@@ -91,7 +91,7 @@ async def served_by_another(cluster: Cluster, former: Host) -> None:
     leader = await cluster.leader()
     await cluster.propose([b"after"])
     changes = leader.leader_changes
-    await asyncio.sleep(20 * handover.LOOK_S)
+    await asyncio.sleep(20 * leader_handover.LOOK_S)
     assert leader.leader_changes == changes
     assert former.handover.count == 1
 

@@ -12,15 +12,15 @@ import pytest
 from net_cluster import Cluster, eventually
 from replicated_logs import every_log
 
+from comitia.frontends.registry import REGISTERS
 from comitia.kernel import Clients, Out, Propose, Request
-from comitia.net.host import Host
-from comitia.net.operators.outlook import judge
-from comitia.net.operators.status import status, unready
+from comitia.node.admin.status import status, unready
+from comitia.node.host import Host
+from comitia.ops.cluster_health import judge
 from comitia.protocols import load
 from comitia.protocols.abd.messages import WriteRegister
 from comitia.protocols.caspaxos.messages import Change
 from comitia.protocols.raft import PROTOCOL, Options, Raft
-from comitia.serve.fronts import REGISTERS
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -43,7 +43,7 @@ class Hanging:
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.HANGS_S", 0.3)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.3)
 
 
 async def told_of(cluster: Cluster, host: Host) -> None:

@@ -13,14 +13,14 @@ from net_cluster import Cluster, Ledger, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Message, NodeId, Propose, Read, Request
-from comitia.kernel.laws import DiskBeforeWire, LawBroken, ValuesLaw
-from comitia.kernel.stable import StableCodec
-from comitia.net.disk import compaction
-from comitia.net.disk.segment import STOP
-from comitia.net.disk.wal import Wal
-from comitia.net.host import Host
-from comitia.net.operators.operations import Refused
-from comitia.net.turn import Turn
+from comitia.kernel.node_contract import DiskBeforeWire, LawBroken, ValuesLaw
+from comitia.kernel.stable_state import StableCodec
+from comitia.node.admin.admin_requests import Refused
+from comitia.node.host import Host
+from comitia.node.storage import compaction
+from comitia.node.storage.wal import Wal
+from comitia.node.storage.wal_segment import STOP
+from comitia.node.turn import Turn
 from comitia.protocols import load
 from comitia.protocols.raft import Raft
 
@@ -73,8 +73,8 @@ class HastyHost(CheckedHost):
 
 @pytest.fixture(autouse=True)
 def inline(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
 
 
 def run(directory: Path, play: Callable[[Cluster], Any], **options: Any) -> Cluster:
@@ -214,8 +214,8 @@ def test_slow_disks_sync_in_a_thread_and_the_cluster_loses_nothing(
         time.sleep(0.003)
         os.fdatasync(fd)
 
-    monkeypatch.setattr("comitia.net.disk.wal._sync", slow)
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 0.0005)
+    monkeypatch.setattr("comitia.node.storage.wal._sync", slow)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 0.0005)
     values = [b"%d" % number for number in range(200)]
 
     async def scene(cluster: Cluster) -> None:
@@ -358,7 +358,7 @@ def test_a_log_is_compacted_and_a_lagging_member_gets_the_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compaction, "LOG_BYTES", 20_000)
-    monkeypatch.setattr("comitia.net.peers.snapshot_transfer.PIECE_BYTES", 1000)
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.PIECE_BYTES", 1000)
     values = [b"%d " % number + bytes(900) for number in range(60)]
 
     async def scene(cluster: Cluster) -> None:
@@ -398,9 +398,9 @@ def test_a_slow_member_is_sent_the_state_once_while_clients_go_on_writing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
 ) -> None:
     monkeypatch.setattr(compaction, "LOG_BYTES", 20_000)
-    monkeypatch.setattr("comitia.net.peers.links.PING_S", 0.1)
-    monkeypatch.setattr("comitia.net.peers.snapshot_transfer.PIECE_BYTES", 1000)
-    monkeypatch.setattr("comitia.net.peers.snapshot_transfer.WINDOW_BYTES", 2000)
+    monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.1)
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.PIECE_BYTES", 1000)
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.WINDOW_BYTES", 2000)
     before, meanwhile = ([b"%d " % n + bytes(900) for n in some] for some in (range(60), range(40)))
 
     async def life() -> None:
@@ -485,8 +485,8 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compaction, "LOG_BYTES", 20_000)
-    monkeypatch.setattr("comitia.net.peers.snapshot_transfer.PIECE_BYTES", 1000)
-    monkeypatch.setattr("comitia.net.peers.snapshot_transfer.WINDOW_BYTES", 2000)
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.PIECE_BYTES", 1000)
+    monkeypatch.setattr("comitia.node.transport.snapshot_transfer.WINDOW_BYTES", 2000)
     values = [b"%d " % number + bytes(900) for number in range(60)]
 
     async def scene(cluster: Cluster) -> None:
@@ -521,7 +521,7 @@ def test_a_transfer_goes_on_where_a_broken_connection_left_it(
 def test_a_member_with_a_full_disk_refuses_and_catches_up_when_there_is_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.RETRY_S", 0.05)
+    monkeypatch.setattr("comitia.node.storage.durable_state.RETRY_S", 0.05)
 
     async def scene(cluster: Cluster) -> None:
         await cluster.start_all()
@@ -595,8 +595,8 @@ def test_what_follows_a_value_that_could_not_be_applied_is_not_applied_either(
 def test_who_is_told_much_at_once_does_it_in_slices_and_in_order(
     tmp_path: Path, protocol: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.backlog.SLICE_S", 0)
-    monkeypatch.setattr("comitia.net.host.BACKLOG", 5)
+    monkeypatch.setattr("comitia.node.effect_queue.SLICE_S", 0)
+    monkeypatch.setattr("comitia.node.host.BACKLOG", 5)
     values = [b"%d" % number for number in range(60)]
 
     async def scene(cluster: Cluster) -> None:
@@ -622,8 +622,8 @@ def test_who_is_told_much_at_once_does_it_in_slices_and_in_order(
 def test_a_large_snapshot_is_left_to_the_next_start_where_somebody_sees_to_that(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.compaction.LOG_BYTES", 30_000)
-    monkeypatch.setattr("comitia.net.delivery.RESTORED_BYTES", 1000)
+    monkeypatch.setattr("comitia.node.storage.compaction.LOG_BYTES", 30_000)
+    monkeypatch.setattr("comitia.node.delivery.RESTORED_BYTES", 1000)
     values = [b"%d" % number * 500 for number in range(40)]
 
     async def scene(cluster: Cluster) -> None:

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, bound, eventually
 
-from comitia.net.operators.guesses import Guessing
-from comitia.net.operators.http import Api, HttpServer
-from comitia.net.operators.remote import call
+from comitia.clients.admin import call
+from comitia.node.admin.http_server import Api, HttpServer
+from comitia.node.admin.login_throttle import Guessing
 
 
 def ask(port: int, request: str) -> int:
@@ -50,7 +50,7 @@ def answers(tmp_path: Path) -> Callable[[str], int]:
 def test_who_opens_connections_and_says_nothing_keeps_no_operator_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.operators.http.CONNECTIONS", 5)
+    monkeypatch.setattr("comitia.node.admin.http_server.CONNECTIONS", 5)
 
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)
@@ -162,7 +162,7 @@ def test_an_answer_has_the_date_of_its_request(
         await eventually(lambda: server._server.started)
         for day in ("Monday", "Tuesday"):
             monkeypatch.setattr(
-                "comitia.net.operators.http.formatdate", lambda usegmt, day=day: day
+                "comitia.node.admin.http_server.formatdate", lambda usegmt, day=day: day
             )
             assert await asyncio.to_thread(date, listen.getsockname()[1]) == day
         await server.close()

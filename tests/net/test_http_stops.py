@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, bound, eventually
 
-from comitia.net.operators.http import Api, HttpServer
+from comitia.node.admin.http_server import Api, HttpServer
 
 BACKUP = (
     b"POST /backup HTTP/1.1\r\nHost: localhost\r\n"
@@ -19,7 +19,7 @@ BACKUP = (
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.net.operators.http.CLOSING_S", 0.3)
+    monkeypatch.setattr("comitia.node.admin.http_server.CLOSING_S", 0.3)
 
 
 async def asked(cluster: Cluster) -> tuple[HttpServer, socket.socket]:

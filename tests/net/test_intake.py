@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from comitia.net import intake
-from comitia.net.intake import MAX_UNDER_WAY, PASSES, SILENCE, Intake
+from comitia.node import flow_control
+from comitia.node.flow_control import MAX_UNDER_WAY, PASSES, SILENCE, Intake
 
 
 @pytest.fixture
 def clients(monkeypatch: pytest.MonkeyPatch) -> Intake:
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    monkeypatch.setattr(intake, "GATHER_S", 3600)
+    monkeypatch.setattr(flow_control, "GATHER_S", 3600)
     return Intake()
 
 
@@ -39,7 +39,7 @@ def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
     clients.waiting = 0
     clients.answered(1000, 0)
     assert clients.gathers(True)
-    monkeypatch.setattr(intake, "time", SimpleNamespace(monotonic=lambda: float("inf")))
+    monkeypatch.setattr(flow_control, "time", SimpleNamespace(monotonic=lambda: float("inf")))
     clients.came(1, 0)
     assert not clients.gathers(False)
 
@@ -68,7 +68,7 @@ def test_clients_are_read_again_once_there_is_room(clients: Intake) -> None:
 def test_what_waits_too_long_is_looked_for_while_anything_is_under_way(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(intake, "TICK_S", 0.0)
+    monkeypatch.setattr(flow_control, "TICK_S", 0.0)
 
     async def scene() -> int:
         clients, looks = Intake(), 0
@@ -90,13 +90,13 @@ def test_what_waits_too_long_is_looked_for_while_anything_is_under_way(
 
 @pytest.mark.parametrize(
     ("answered", "back", "wrote", "naps"),
-    [(20, 20, True, intake.NAPS), (20, 9, True, 0), (20, 20, False, 0), (3, 3, True, 0)],
+    [(20, 20, True, flow_control.NAPS), (20, 9, True, 0), (20, 20, False, 0), (3, 3, True, 0)],
 )
 def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
     clients: Intake, monkeypatch: pytest.MonkeyPatch, answered, back, wrote, naps
 ) -> None:
     slept = []
-    monkeypatch.setattr(intake, "time", SimpleNamespace(sleep=slept.append, monotonic=float))
+    monkeypatch.setattr(flow_control, "time", SimpleNamespace(sleep=slept.append, monotonic=float))
     for coming in (back, 0, 0):
         clients.waiting = clients.awaited = 0
         clients.answered(answered, 0)

@@ -10,11 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.config import Config
-from comitia.net.disk.segment import Identity
-from comitia.net.peers import frames
-from comitia.net.peers.book import Address, Book, Place
-from comitia.net.peers.keyring import (
+from comitia.node.config import Config
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.keyring import (
     Keyring,
     KeysError,
     certificates_in,
@@ -22,7 +20,9 @@ from comitia.net.peers.keyring import (
     generate_at_once,
     keyring,
 )
-from comitia.net.peers.links import Links
+from comitia.node.transport import frames
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links
 
 
 def test_keys_that_exist_name_the_missing_extra(tmp_path: Path, monkeypatch) -> None:

@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from comitia.cli import backup
-from comitia.net.disk.snapshots import SYNC_BYTES, SnapshotWriter, identify, snapshot_path
-from comitia.net.peers import frames
-from comitia.net.peers.snapshot_transfer import Chunk, Offer, Transfers, _encode
+from comitia.cli.commands.operate import backup
+from comitia.node.storage.snapshots import SYNC_BYTES, SnapshotWriter, identify, snapshot_path
+from comitia.node.transport import frames
+from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _encode
 
 PIECES = [bytes([number]) * (1 << 20) for number in range(14)]
 

@@ -11,12 +11,12 @@ from unittest.mock import patch
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.net.disk.snapshots import SnapshotWriter, identify, snapshot_path
-from comitia.net.disk.storage import Locked
-from comitia.net.disk.threads import Beside
-from comitia.net.host import Host
-from comitia.net.peers import frames
-from comitia.net.peers.snapshot_transfer import Chunk, Offer, _encode
+from comitia.node.host import Host
+from comitia.node.storage.durable_state import Locked
+from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
+from comitia.node.transport import frames
+from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
 from comitia.protocols.raft.messages import InstallSnapshot
 
 
@@ -35,14 +35,16 @@ def offer(host: Host, directory: Path, slot: int) -> Chunk:
 def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.threads.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.io_thread.PATIENCE_S", 60)
 
     async def scene() -> None:
         cluster = Cluster(tmp_path)
         host = await cluster.start(1)
         try:
             with monkeypatch.context() as patched:
-                patched.setattr("comitia.net.disk.storage.WINDOW", 0)  # steps wait for the disk
+                patched.setattr(
+                    "comitia.node.storage.durable_state.WINDOW", 0
+                )  # steps wait for the disk
                 host.on_frame(2, frames.CHUNK, _encode(offer(host, tmp_path, 7)))
                 await eventually(lambda: not host.transfers.receiving)
                 later = offer(host, tmp_path, 9)
@@ -78,7 +80,7 @@ def test_a_snapshot_that_is_offered_under_another_slot_is_not_received(tmp_path:
             for sock in cluster.sockets.values():
                 sock.close()
 
-    with patch("comitia.net.disk.threads.PATIENCE_S", 60):
+    with patch("comitia.node.storage.io_thread.PATIENCE_S", 60):
         asyncio.run(scene())
 
 
@@ -138,7 +140,7 @@ def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_i
 ) -> None:
     reading, answers = threading.Event(), threading.Event()
     end = Beside.end
-    monkeypatch.setattr("comitia.net.disk.threads.CLOSING_S", 0)
+    monkeypatch.setattr("comitia.node.storage.io_thread.CLOSING_S", 0)
     monkeypatch.setattr(Beside, "end", lambda beside, within_s=0: end(beside, 0))
     monkeypatch.setattr(Host, "_load", lambda host: (reading.set(), answers.wait()))
 

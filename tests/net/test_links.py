@@ -14,20 +14,20 @@ from hypothesis import strategies as st
 from net_cluster import Cluster, eventually
 
 from comitia.kernel import NodeId, replace
-from comitia.net.config import Config
-from comitia.net.disk.segment import Identity
-from comitia.net.listening import announce, places
-from comitia.net.peers import book as books
-from comitia.net.peers import frames, greeting
-from comitia.net.peers.book import Address, Book, BookError, Place
-from comitia.net.peers.frames import FrameError, FrameReader
-from comitia.net.peers.greeting import Greeting, GreetingError, objection
-from comitia.net.peers.links import Links
+from comitia.node.config import Config
+from comitia.node.listen_addresses import announce, places
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.transport import address_book as books
+from comitia.node.transport import frames, handshake
+from comitia.node.transport.address_book import Address, Book, BookError, Place
+from comitia.node.transport.frames import FrameError, FrameReader
+from comitia.node.transport.handshake import Greeting, GreetingError, objection
+from comitia.node.transport.links import Links
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
 ME = Identity("demo", 1, "raft", 1)
-HELLO = Greeting(greeting.WIRE, replace(ME, node=2), 1, b"nonce", ())
+HELLO = Greeting(handshake.WIRE, replace(ME, node=2), 1, b"nonce", ())
 
 
 @pytest.mark.slow
@@ -86,7 +86,7 @@ def test_a_frame_that_claims_to_be_huge_is_refused_before_it_is_read() -> None:
 @settings(deadline=None)
 @given(st.binary(max_size=200))
 def test_any_bytes_give_a_greeting_or_an_address_book_or_an_error(data: bytes) -> None:
-    for decode, error in ((greeting.decode, GreetingError), (books.decode, BookError)):
+    for decode, error in ((handshake.decode, GreetingError), (books.decode, BookError)):
         try:
             decode(data)
         except error as caught:
@@ -131,7 +131,7 @@ def test_a_node_of_another_cluster_is_told_why_it_is_refused(tmp_path: Path) -> 
         port = cluster.addresses[1].port
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         stranger = replace(HELLO, identity=Identity("prod", 2, "raft", 1))
-        writer.write(frames.frame(frames.HELLO, greeting.encode(stranger)))
+        writer.write(frames.frame(frames.HELLO, handshake.encode(stranger)))
         answer = FrameReader().feed(await reader.read())
         ((kind, reason),) = answer
         assert kind == frames.REFUSED
@@ -215,8 +215,8 @@ def test_a_member_that_sends_what_no_codec_knows_is_cut_off_and_counted(tmp_path
 def test_connections_that_never_say_who_they_are_are_few_and_short(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.peers.connections.GREETING_S", 0.3)
-    monkeypatch.setattr("comitia.net.peers.connections.STRANGERS", 4)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.GREETING_S", 0.3)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.STRANGERS", 4)
 
     async def scene(cluster: Cluster) -> None:
         port = cluster.addresses[1].port
@@ -233,7 +233,7 @@ def test_connections_that_never_say_who_they_are_are_few_and_short(
 def test_what_a_peer_does_not_take_is_dropped_and_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.peers.links.QUEUE_BYTES", 1 << 20)
+    monkeypatch.setattr("comitia.node.transport.links.QUEUE_BYTES", 1 << 20)
 
     async def scene(cluster: Cluster) -> None:
         one, two = cluster.hosts[1], cluster.hosts[2]

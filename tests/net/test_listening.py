@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from comitia.net.journal import Journal
-from comitia.net.listening import listening
+from comitia.node.listen_addresses import listening
+from comitia.system.logging import Journal
 
 
 @pytest.mark.parametrize(

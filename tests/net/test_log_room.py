@@ -13,10 +13,10 @@ import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.kernel import Log, Node, Table
-from comitia.kernel.stable import StableCodec
-from comitia.net.disk import compaction
-from comitia.net.disk.rewriting import PART_BYTES, parts
-from comitia.net.host import Host
+from comitia.kernel.stable_state import StableCodec
+from comitia.node.host import Host
+from comitia.node.storage import compaction
+from comitia.node.storage.wal_rewrite import PART_BYTES, parts
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 VALUES = [b"%d " % number + bytes(900) for number in range(60)]
@@ -101,7 +101,7 @@ def test_a_snapshot_that_lacks_memory_is_tried_again(
 def test_a_chunk_that_does_not_fit_raises_an_error_and_crashes_nothing() -> None:
     program = """
 import resource
-from comitia.machines.chunks import as_chunk
+from comitia.machines.snapshot_chunks import as_chunk
 resource.setrlimit(resource.RLIMIT_DATA, (200 << 20, 200 << 20))
 as_chunk([bytes(1 << 20)] * 300)
 """

@@ -4,7 +4,7 @@ import resource
 
 import pytest
 
-from comitia.net import memory
+from comitia.system import memory
 
 
 def process_in(tmp_path, group, system, limits, root="/"):

@@ -12,7 +12,7 @@ from net_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Request
-from comitia.net.disk.papers import Outdated
+from comitia.node.storage.identity import Outdated
 from comitia.protocols import load
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.usefixtures("quick_disk")
 @pytest.fixture(autouse=True)
 def quick_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     """The copies are made before members write down how far the others' logs have come."""
-    monkeypatch.setattr("comitia.net.disk.papers.MARKS_S", float("inf"))
+    monkeypatch.setattr("comitia.node.storage.identity.MARKS_S", float("inf"))
 
 
 def run(directory: Path, protocol: str, scene: Callable[[Cluster], Awaitable[None]]) -> None:

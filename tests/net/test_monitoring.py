@@ -14,12 +14,12 @@ import pytest
 import yaml
 from net_cluster import Cluster
 
-from comitia.net.config import Config
-from comitia.net.operators.metrics import Metrics
-from comitia.net.ports import free_ports
+from comitia.frontends.registry import front_of
+from comitia.node.admin.metrics import Metrics
+from comitia.node.config import Config
 from comitia.protocols.raft import PROTOCOL
-from comitia.serve.fronts import front_of
-from comitia.service.process import Member
+from comitia.service.member_process import Member
+from comitia.system.ports import free_ports
 
 FOLDER = Path(__file__).parents[2] / "docs" / "monitoring"
 ALERTS, BOARD = FOLDER / "alerts.yml", FOLDER / "grafana.json"

@@ -13,11 +13,16 @@ from typing import Any, cast
 import pytest
 
 from comitia.kernel import replace
-from comitia.net.disk.pieces import PIECE_BYTES
-from comitia.net.disk.snapshots import Identification, SnapshotWriter, read_chunks, snapshot_path
-from comitia.net.peers import frames
-from comitia.net.peers.links import Links
-from comitia.net.peers.snapshot_transfer import Chunk, Offer, Transfers, _chunk, _encode
+from comitia.node.storage.merkle import PIECE_BYTES
+from comitia.node.storage.snapshots import (
+    Identification,
+    SnapshotWriter,
+    read_chunks,
+    snapshot_path,
+)
+from comitia.node.transport import frames
+from comitia.node.transport.links import Links
+from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _chunk, _encode
 
 
 class Wire:
@@ -166,7 +171,7 @@ def test_a_snapshot_that_could_not_be_read_is_sent_when_it_can(
     async def play() -> None:
         network = network_in(tmp_path, arrived)
         with monkeypatch.context() as patch:
-            patch.setattr("comitia.net.peers.snapshot_transfer._tree_of", fail)
+            patch.setattr("comitia.node.transport.snapshot_transfer._tree_of", fail)
             network.members[3].send(1, b"state", 7)
             await until(failed.is_set)
             await asyncio.sleep(0.05)

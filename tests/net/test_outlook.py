@@ -12,18 +12,18 @@ import google_crc32c
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.cli.doctor import electorate, machine
-from comitia.cli.status import _table
+from comitia.cli.commands.operate.doctor import electorate, machine
+from comitia.cli.commands.operate.status import _table
+from comitia.frontends.registry import served
 from comitia.kernel import replace
-from comitia.net.operators.metrics import Metrics
-from comitia.net.operators.operations import Refused
-from comitia.net.operators.outlook import Outlook, judge, slow_disks
-from comitia.net.operators.passwords import marks
-from comitia.net.operators.status import Status, status, unready
-from comitia.net.peers.book import Place
-from comitia.net.peers.report import Report
+from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.metrics import Metrics
+from comitia.node.admin.passwords import marks
+from comitia.node.admin.status import Status, status, unready
+from comitia.node.transport.address_book import Place
+from comitia.node.transport.peer_status import Report
+from comitia.ops.cluster_health import Outlook, judge, slow_disks
 from comitia.protocols import load
-from comitia.serve.fronts import served
 
 
 def seen(cluster: Cluster) -> dict[int, Status]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.disk.owners import check_owners
+from comitia.node.storage.file_ownership import check_owners
 
 SEGMENT = "wal/0000000000000001.wal"
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from comitia.net.disk import compaction
+from comitia.node.storage import compaction
 from comitia.protocols import load
 
 

@@ -11,9 +11,9 @@ import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.kernel.admission import Disk, Introduction
-from comitia.net.disk.papers import NAME, Gate, Outdated, read
-from comitia.net.disk.segment import Identity
-from comitia.net.disk.snapshots import SnapshotError
+from comitia.node.storage.identity import NAME, Gate, Outdated, read
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.storage.wal_segment import Identity
 from slowness import copy_in_use
 
 pytestmark = pytest.mark.usefixtures("quick_disk")

@@ -14,14 +14,14 @@ from net_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Propose
-from comitia.net import patience
-from comitia.net.host import Host
-from comitia.net.peers import frames
-from comitia.net.peers.book import Address
-from comitia.net.peers.connections import Outbound
+from comitia.node import timeout_extension
+from comitia.node.host import Host
+from comitia.node.transport import frames
+from comitia.node.transport.address_book import Address
+from comitia.node.transport.peer_connection import Outbound
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
-from comitia.torture.relay import Relay
+from comitia.torture.partition_proxy import Relay
 
 BYTES_A_S = 1 << 20
 VALUE = bytes(BYTES_A_S)
@@ -97,8 +97,8 @@ def test_no_slow_disk_costs_a_leader_its_office_while_it_goes_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, protocol: str
 ) -> None:
     """For one value it needs longer than anybody waits for a leader, or a leader for others."""
-    monkeypatch.setattr("comitia.net.disk.storage.HANGS_S", 0.5)
-    monkeypatch.setattr("comitia.net.disk.wal.PART_BYTES", BYTES_A_S // 8)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.5)
+    monkeypatch.setattr("comitia.node.storage.wal.PART_BYTES", BYTES_A_S // 8)
 
     def slowly(fd: int) -> None:
         time.sleep(0.1)
@@ -107,7 +107,7 @@ def test_no_slow_disk_costs_a_leader_its_office_while_it_goes_on(
         cluster = Cluster(tmp_path, protocol=load(protocol))
         await cluster.start_all()
         await cluster.propose([b"before"])
-        monkeypatch.setattr("comitia.net.disk.wal._sync", slowly)
+        monkeypatch.setattr("comitia.node.storage.wal._sync", slowly)
         for number in range(5):  # a busy machine may cost a leader its office, but not each time
             leader = await cluster.leader()
             before = {(host.view.leader, host.view.epoch) for host in cluster.hosts.values()}
@@ -137,9 +137,9 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
             storage=SimpleNamespace(works=False),
         ),
     )
-    assert patience.waits(host, "transfer", 1)
-    assert not patience.waits(host, "transfer", 4)
-    assert patience.waits(host, "silence", 4)
+    assert timeout_extension.waits(host, "transfer", 1)
+    assert not timeout_extension.waits(host, "transfer", 4)
+    assert timeout_extension.waits(host, "silence", 4)
 
 
 @pytest.mark.slow
@@ -162,8 +162,8 @@ def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path
 def test_a_peer_that_reads_for_long_is_not_dialled_anew(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.peers.connections.SILENCE_S", 0.5)
-    monkeypatch.setattr("comitia.net.peers.links.PING_S", 0.1)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.SILENCE_S", 0.5)
+    monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.1)
 
     async def scene(cluster: Cluster, relay: Relay) -> None:
         cluster.hosts[1].send_application(2, VALUE)  # else it is lost with the connection
@@ -239,20 +239,20 @@ def test_who_is_waited_for(
             view=PROTOCOL.view(node),
         ),
     )
-    assert patience.waits(host, "election") is waits
-    assert not patience.waits(host, "heartbeat")
+    assert timeout_extension.waits(host, "election") is waits
+    assert not timeout_extension.waits(host, "heartbeat")
     links.lies = True  # then nobody else is believed
-    assert not patience.waits(host, "election")
+    assert not timeout_extension.waits(host, "election")
     host.storage.works = True
-    assert patience.waits(host, "election")
+    assert timeout_extension.waits(host, "election")
 
 
 @pytest.mark.slow
 def test_a_peer_whose_loop_is_held_up_may_be_silent_until_it_goes_on_or_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.peers.links.LATELY_S", 0)
-    monkeypatch.setattr("comitia.net.peers.links.HELD_UP_S", 3600)
+    monkeypatch.setattr("comitia.node.transport.links.LATELY_S", 0)
+    monkeypatch.setattr("comitia.node.transport.links.HELD_UP_S", 3600)
 
     async def scene(cluster: Cluster, relay: Relay) -> None:
         await cluster.linked()

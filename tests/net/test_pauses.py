@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from comitia.net.pauses import pause
+from comitia.system.periodic import pause
 
 
 def test_who_began_to_look_at_other_moments_looks_together() -> None:

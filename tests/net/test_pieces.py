@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from comitia.net.disk import pieces
-from comitia.net.disk.pieces import Tree, belongs
+from comitia.node.storage import merkle
+from comitia.node.storage.merkle import Tree, belongs
 
 
 @pytest.mark.parametrize("size", [1, 4, 5, 8, 9, 12, 17, 28, 32, 33, 100])
 def test_every_piece_of_a_file_belongs_to_it_and_nothing_else_does(
     monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    monkeypatch.setattr(pieces, "PIECE_BYTES", 4)
+    monkeypatch.setattr(merkle, "PIECE_BYTES", 4)
     whole = bytes(range(size))
     tree = Tree()
     for at in range(0, size, 7):  # however it is cut while it is written

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net import ports
-from comitia.net.ports import free_block, free_ports
+from comitia.system import ports
+from comitia.system.ports import free_block, free_ports
 
-ASK = "from comitia.net.ports import free_ports; print(*free_ports(400))"
+ASK = "from comitia.system.ports import free_ports; print(*free_ports(400))"
 
 
 def test_nobody_else_is_given_them_and_no_connection_takes_them() -> None:

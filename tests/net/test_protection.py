@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from comitia.net.config import Config, ConfigError, load, password_in
-from comitia.net.operators.passwords import Passwords
-from comitia.net.protection import Unprotected, check_protected
+from comitia.node.admin.passwords import Passwords
+from comitia.node.config import Config, ConfigError, load, password_in
+from comitia.node.port_protection import Unprotected, check_protected
 
 OPEN = {"redis": "0.0.0.0:7001", "peer": "10.0.0.1:7101"}
 

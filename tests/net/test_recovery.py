@@ -13,11 +13,11 @@ import pytest
 from power_loss import BROKEN, NO_SPACE, Disk
 
 from comitia.kernel import Log, Node, Table
-from comitia.kernel.stable import StableCodec, Values
-from comitia.net.disk.rewriting import parts, read_state
-from comitia.net.disk.segment import FIRST, STOP, Identity
-from comitia.net.disk.storage import Storage
-from comitia.net.disk.wal import Wal
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.wal import Wal
+from comitia.node.storage.wal_rewrite import parts, read_state
+from comitia.node.storage.wal_segment import FIRST, STOP, Identity
 
 
 class Keeper(Node):
@@ -173,10 +173,10 @@ def changed(values: Values, rng: random.Random) -> Values:
 def test_wherever_the_node_or_the_machine_stops_the_last_durable_state_is_found(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.rewriting.PART_BYTES", 150)
-    monkeypatch.setattr("comitia.net.disk.storage.PART_PAUSE_S", 0)
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 10)  # all inline
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.wal_rewrite.PART_BYTES", 150)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)  # all inline
+    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
     machine = Machine(tmp_path, seed, monkeypatch)
     for _ in range(8):
         asyncio.run(machine.life())
@@ -186,7 +186,7 @@ def test_wherever_the_node_or_the_machine_stops_the_last_durable_state_is_found(
 def test_many_registers_are_written_again_in_small_parts_while_they_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.rewriting.PART_BYTES", 1000)
+    monkeypatch.setattr("comitia.node.storage.wal_rewrite.PART_BYTES", 1000)
     registers = Table({b"%d" % key: key for key in range(5000)})
     values: Values = (1, Log([b"x"]), registers, Log[int]())
     changes, pieces = [], []

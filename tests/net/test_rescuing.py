@@ -11,12 +11,12 @@ from click import ClickException
 from net_cluster import Cluster, eventually
 from replicated_logs import LOGS
 
-from comitia.cli._electorates import missing
-from comitia.cli._merging import merged, replaced
-from comitia.cli._rescuing import Remains
+from comitia.cli.support.surviving_data import Remains
 from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.net.peers.book import Place
+from comitia.node.transport.address_book import Place
+from comitia.ops.rescue.electorates import missing
+from comitia.ops.rescue.merge_logs import merged, replaced
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
 from comitia.protocols.raft import Entry

@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.net.peers import frames
+from comitia.node.transport import frames
 from comitia.protocols.raft.messages import AppendEntries
 
 
 def test_requests_that_wait_for_the_disk_cause_no_turns_until_it_has_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.WINDOW", 1)
-    monkeypatch.setattr("comitia.net.disk.storage.HANGS_S", 600)
+    monkeypatch.setattr("comitia.node.storage.durable_state.WINDOW", 1)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 600)
 
     async def scene() -> None:
         cluster, written = Cluster(tmp_path), threading.Event()

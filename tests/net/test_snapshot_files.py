@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from comitia.net.disk.snapshots import (
+from comitia.node.storage.snapshots import (
     SnapshotError,
     SnapshotWriter,
     forget_before,

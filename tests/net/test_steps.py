@@ -10,7 +10,7 @@ import pytest
 
 from comitia import protocols
 from comitia.kernel import Log, Node, Table
-from comitia.net.steps import Recorder, Recording, TraceError
+from comitia.node.step_trace import Recorder, Recording, TraceError
 from comitia.quorums import ReadWrite
 from comitia.quorums.expression import choose, members_of
 

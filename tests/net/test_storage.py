@@ -16,9 +16,9 @@ import pytest
 from net_cluster import eventually
 
 from comitia.kernel import Log, Node
-from comitia.kernel.stable import StableCodec, Values
-from comitia.net.disk.segment import Corrupt, Identity
-from comitia.net.disk.storage import WINDOW, Locked, Storage
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.storage.durable_state import WINDOW, Locked, Storage
+from comitia.node.storage.wal_segment import Corrupt, Identity
 
 
 class Keeper(Node):
@@ -152,10 +152,10 @@ def test_a_thread_syncs_while_the_disk_is_slow_and_the_loop_otherwise(
 def test_rewriting_the_state_frees_segments_and_survives_a_crash_at_any_moment(
     tmp_path: Path, crash_after: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.rewriting.PART_BYTES", 300)
-    monkeypatch.setattr("comitia.net.disk.storage.PART_PAUSE_S", 0)
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 10)  # all inline
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.wal_rewrite.PART_BYTES", 300)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)  # all inline
+    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
     values: Values = (1, Log([b"x" * 100] * 60))
 
     async def life() -> None:
@@ -189,9 +189,9 @@ def test_a_write_is_not_repeated_because_an_older_segment_could_not_be_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As Btrfs may say that it has no room to remove a file."""
-    monkeypatch.setattr("comitia.net.disk.storage.PART_PAUSE_S", 0)
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
     values: Values = (1, Log([b"x"] * 5))
 
     async def life() -> None:
@@ -217,8 +217,8 @@ def test_a_write_is_not_repeated_because_an_older_segment_could_not_be_removed(
 
 
 def test_a_missing_segment_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
+    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -237,7 +237,7 @@ def test_a_missing_segment_is_refused(tmp_path: Path, monkeypatch: pytest.Monkey
 def test_a_file_that_a_start_needs_is_missed_until_it_is_put_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.WATCH_S", 0.01)
+    monkeypatch.setattr("comitia.node.storage.durable_state.WATCH_S", 0.01)
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -279,7 +279,7 @@ def test_a_disk_too_full_to_begin_does_not_leave_the_folder_locked(
 
     async def life() -> None:
         with monkeypatch.context() as full:
-            full.setattr("comitia.net.disk.storage.os.pwrite", refused)
+            full.setattr("comitia.node.storage.durable_state.os.pwrite", refused)
             with pytest.raises(OSError, match="No space left"):
                 opened(tmp_path)
         opened(tmp_path).close()
@@ -291,7 +291,7 @@ def test_a_disk_too_full_to_begin_does_not_leave_the_folder_locked(
 def test_a_full_disk_holds_back_call_backs_and_goes_on_when_space_returns(
     tmp_path: Path, slow: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.RETRY_S", 0.01)
+    monkeypatch.setattr("comitia.node.storage.durable_state.RETRY_S", 0.01)
     space = 100_000
 
     def pwrite(write: Any, fd: int, data: bytes, offset: int) -> int:
@@ -340,7 +340,7 @@ def test_a_full_disk_holds_back_call_backs_and_goes_on_when_space_returns(
 def test_no_room_for_a_next_segment_is_told_while_this_one_still_takes_writes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: int
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.RETRY_S", 0.01)
+    monkeypatch.setattr("comitia.node.storage.durable_state.RETRY_S", 0.01)
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -368,7 +368,7 @@ def test_writes_wait_while_a_process_may_open_no_file_and_go_to_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Too many clients, for example: the log's next segment cannot be opened for some time."""
-    monkeypatch.setattr("comitia.net.disk.storage.RETRY_S", 0.01)
+    monkeypatch.setattr("comitia.node.storage.durable_state.RETRY_S", 0.01)
     values: Values = (1, Log([bytes(10_000)]))
     true_open, refused = os.open, 0
 
@@ -399,7 +399,9 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a failed sync the kernel may have dropped the pages: what they held is unknown."""
-    monkeypatch.setattr("comitia.net.disk.storage.PATIENCE_S", 60)  # the commit waits for the disk
+    monkeypatch.setattr(
+        "comitia.node.storage.durable_state.PATIENCE_S", 60
+    )  # the commit waits for the disk
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -410,7 +412,7 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
         def broken(fd: int) -> None:
             raise OSError(errno.EIO, "Input/output error")
 
-        monkeypatch.setattr("comitia.net.disk.wal._sync", broken)
+        monkeypatch.setattr("comitia.node.storage.wal._sync", broken)
         done: list[bool] = []
         storage.commit((1, Log[bytes]()), lambda: done.append(True))
         assert [error.errno for error in failed] == [errno.EIO]
@@ -423,8 +425,8 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
 def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.net.disk.storage.HANGS_S", 0.05)
-    monkeypatch.setattr("comitia.net.disk.storage.CLOSING_S", 0.05)
+    monkeypatch.setattr("comitia.node.storage.durable_state.HANGS_S", 0.05)
+    monkeypatch.setattr("comitia.node.storage.durable_state.CLOSING_S", 0.05)
     answers = threading.Event()
 
     def hanging(fd: int) -> None:
@@ -436,7 +438,7 @@ def test_a_disk_that_hangs_is_told_and_keeps_nobody_waiting(
         told: list[str | None] = []
         storage.on_space = lambda: told.append(storage.stuck)
         done: list[int] = []
-        monkeypatch.setattr("comitia.net.disk.wal._sync", hanging)
+        monkeypatch.setattr("comitia.node.storage.wal._sync", hanging)
         storage.commit((1, Log[bytes]()), lambda: done.append(1))
         await eventually(lambda: storage.stuck is not None)
         assert "a write has not ended" in str(storage.stuck)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.disk import syncing
+from comitia.system import fsync as syncing
 
 
 def test_macos_is_asked_to_empty_the_cache_of_the_disk(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.net.operators.systemd import Telling
+from comitia.system.systemd import Telling
 
 
 def test_a_node_that_waits_for_others_has_started_and_names_them(

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from comitia.net.timers import Timers
+from comitia.node.timers import Timers
 
 
 def with_timers(use: Callable[[Timers, list[str]], None], like_uvloop: bool) -> list[str]:

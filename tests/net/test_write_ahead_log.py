@@ -9,8 +9,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from comitia.net.disk.segment import CHANGE, FIRST, STOP, Corrupt, Identity, Item
-from comitia.net.disk.wal import Wal, identity_in
+from comitia.node.storage.wal import Wal, identity_in
+from comitia.node.storage.wal_segment import CHANGE, FIRST, STOP, Corrupt, Identity, Item
 
 WHO = Identity("demo", 1, "raft", 1)
 SMALL = FIRST + 512

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.sim.faults import ALL, NETWORK
+from comitia.sim.faults.kinds import ALL, NETWORK
 from comitia.sim.mutants import Mutant
 from comitia.sim.run import Failure, Settings
 

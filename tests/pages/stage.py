@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from comitia.history.trace import Header, TraceEvent
-from comitia.history.trace_pictures import to_mermaid
+from comitia.history.trace_export import to_mermaid
 from comitia.kernel import Ballot, Message, Micros, Node, NodeId, Out, Propose, Request
 
 MESSAGE_US = 1_000

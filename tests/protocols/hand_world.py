@@ -36,8 +36,8 @@ from comitia.kernel import (
     Request,
     Transfer,
 )
-from comitia.kernel.laws import DiskBeforeWire, ValuesLaw
-from comitia.kernel.stable import StableCodec, Values
+from comitia.kernel.node_contract import DiskBeforeWire, ValuesLaw
+from comitia.kernel.stable_state import StableCodec, Values
 
 Flying = tuple[NodeId, NodeId, Message]
 """Who sent what to whom; tests may make up their own."""

@@ -12,7 +12,7 @@ from comitia.check import Limits, Report, World, breadth_first
 from comitia.kernel import Model, Protocol
 from comitia.sim.mutants import Mutant
 from comitia.sim.run import Failure, Settings, simulate
-from comitia.tla.refinement import refining
+from comitia.tla.checking.refinement import refining
 
 REFINEMENT = "Refinement"
 

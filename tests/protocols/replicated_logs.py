@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from comitia import protocols
-from comitia.serve.fronts import REGISTERS, served
+from comitia.frontends.registry import REGISTERS, served
 
 LOGS = tuple(
     name for name in served() if name not in REGISTERS and protocols.load(name).keys is None

@@ -8,7 +8,7 @@ from itertools import combinations
 
 from comitia.protocols import load as protocol
 from comitia.tla import load
-from comitia.tla.refinement import path_of
+from comitia.tla.checking.refinement import path_of
 
 FIVE = {1, 2, 3, 4, 5}
 QUORUMS = {frozenset(three) for three in combinations(FIVE, 3)}

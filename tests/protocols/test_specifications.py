@@ -17,7 +17,7 @@ from comitia.protocols.multipaxos.specification import SPECIFICATION as MULTIPAX
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
-from comitia.tla.refinement import path_of, refining, told
+from comitia.tla.checking.refinement import path_of, refining, told
 
 SPECIFIED = {name: protocols.load(name) for name in protocols.names()} | {"fast_paxos": FAST_PAXOS}
 FILES = {

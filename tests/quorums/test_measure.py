@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from comitia.quorums import Majority, Member, any_of, deciding, members_of, parse
-from comitia.quorums.deciding import TooIntricate
+from comitia.quorums import Majority, Member, any_of, evaluation, members_of, parse
+from comitia.quorums.evaluation import TooIntricate
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, gate
-from comitia.quorums.measure import availability, cheapest_quorum, resilience
-from comitia.quorums.table import TooManyQuorums, minimal_quorums
+from comitia.quorums.metrics import availability, cheapest_quorum, resilience
+from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 from quorums.expressions import MEMBERS, expressions, minimal, satisfying, subsets
 
 chances = st.fractions(0, 1, max_denominator=7)
@@ -118,8 +118,8 @@ def test_no_set_is_left_when_more_fail_than_there_are() -> None:
 def test_what_is_too_intricate_is_refused(
     monkeypatch: pytest.MonkeyPatch, expression: Expression, why: str
 ) -> None:
-    monkeypatch.setattr(deciding, "MAX_REMAINDERS", 500)
-    monkeypatch.setattr(deciding, "MAX_SUMS", 5000)
+    monkeypatch.setattr(evaluation, "MAX_REMAINDERS", 500)
+    monkeypatch.setattr(evaluation, "MAX_SUMS", 5000)
     up = dict.fromkeys(expression.members, Fraction(1, 2))
     with pytest.raises(TooIntricate, match=why):
         availability(expression, up)

@@ -6,8 +6,8 @@ import pytest
 
 from comitia.quorums import ReadWrite, members_of, threshold, voting
 from comitia.quorums.expression import Expression
-from comitia.quorums.named import fano, grid, hierarchical, majority, tree, wall, weighted
-from comitia.quorums.table import equivalent, minimal_quorums
+from comitia.quorums.known_systems import fano, grid, hierarchical, majority, tree, wall, weighted
+from comitia.quorums.truth_table import equivalent, minimal_quorums
 from quorums.expressions import minimal, satisfying
 
 NINE = members_of(range(1, 10))

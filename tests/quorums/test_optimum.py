@@ -8,12 +8,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.quorums import ExpressedSystem, Majority, ReadWrite, members_of, parse
-from comitia.quorums.linear import Infeasible, Program, Row, Unproved, _prove, solve
-from comitia.quorums.measure import resilience
-from comitia.quorums.named import grid, hierarchical, majority
-from comitia.quorums.optimum import Goal, Objective, _grown, best_strategy
+from comitia.quorums.known_systems import grid, hierarchical, majority
+from comitia.quorums.linear_program import Infeasible, Program, Row, Unproved, _prove, solve
+from comitia.quorums.metrics import resilience
+from comitia.quorums.optimal_strategy import Goal, Objective, _grown, best_strategy
 from comitia.quorums.strategy import Profile, Strategy, Workload, uniform
-from comitia.quorums.table import TooManyQuorums, minimal_quorums
+from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 from quorums.expressions import systems
 
 HALF = Fraction(1, 2)

@@ -4,7 +4,7 @@ import pytest
 
 from comitia.quorums import ExpressionError, Member, choose, members_of, parse
 from comitia.quorums.expression import gate
-from comitia.quorums.named import grid, majority, tree, wall
+from comitia.quorums.known_systems import grid, majority, tree, wall
 from comitia.quorums.parse import names_in, number
 
 A, B, C, D, E, F = members_of(range(1, 7))

@@ -8,11 +8,11 @@ import pytest
 
 from comitia.quorums import Majority, parse
 from comitia.quorums.expression import Expression
-from comitia.quorums.measure import resilience
-from comitia.quorums.optimum import Goal
+from comitia.quorums.metrics import resilience
+from comitia.quorums.optimal_strategy import Goal
 from comitia.quorums.search import Found, kinds_of, search, systems
 from comitia.quorums.strategy import Profile, Workload
-from comitia.quorums.table import TruthTable, equivalent
+from comitia.quorums.truth_table import TruthTable, equivalent
 
 
 def meaning(expression: Expression, order: Sequence[int]) -> int:

@@ -26,7 +26,7 @@ from comitia.quorums.byzantine import (
     quorum_size,
 )
 from comitia.quorums.expression import Expression
-from comitia.quorums.overlap import TooLittleShared, least_overlap
+from comitia.quorums.intersection import TooLittleShared, least_overlap
 from quorums.expressions import MEMBERS, expressions, satisfying, subsets
 
 

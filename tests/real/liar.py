@@ -2,8 +2,8 @@
 
     python liar.py ATTACKS serve --protocol pbft ...
 
-Attacks are those of `comitia.protocols.pbft.liars`, `all` of them by turns, and one of its own:
-`replies` tells clients what is not true.
+Attacks are those of `comitia.protocols.pbft.byzantine_nodes`, `all` of them by turns, and one of
+its own: `replies` tells clients what is not true.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ import sys
 from dataclasses import replace
 from typing import Any
 
+from comitia.bft import Answering
+from comitia.bft.messages import Told, decode_told, digest, encode
 from comitia.cli import main
+from comitia.frontends import registry
+from comitia.frontends.redis import RedisFront
 from comitia.kernel import NodeId
 from comitia.machines.redis import Redis
 from comitia.machines.reply import pack_replies
 from comitia.protocols import pbft
-from comitia.protocols.pbft.liars import ATTACKS, make_liar
+from comitia.protocols.pbft.byzantine_nodes import ATTACKS, make_liar
 from comitia.protocols.pbft.options import Options
-from comitia.serve import fronts
-from comitia.serve.redis import RedisFront
-from comitia.serve.verified import Answering
-from comitia.serve.verified.words import Told, decode_told, digest, encode
 
 
 class Lying(Answering):
@@ -60,7 +60,7 @@ def liar(attacks: tuple[str, ...]) -> Any:
 
 if __name__ == "__main__":
     attacks = tuple(sys.argv.pop(1).split(","))
-    front_of = fronts.front_of
+    front_of = registry.front_of
 
     def lying(protocol: Any, *settings: Any) -> Any:
         told = tuple(ATTACKS) if "all" in attacks else tuple(set(attacks) & set(ATTACKS))
@@ -69,5 +69,5 @@ if __name__ == "__main__":
         service = Lying if {"all", "replies"} & set(attacks) else Answering
         return protocol, lambda: RedisFront(service(Redis()))
 
-    fronts.front_of = lying
+    registry.front_of = lying
     main()

@@ -9,12 +9,12 @@ import sys
 from typing import Any
 
 from comitia.cli import main
+from comitia.frontends.etcd.watch_events import Index
+from comitia.frontends.zookeeper.connection import Client
 from comitia.machines.etcd import transactions
 from comitia.machines.zookeeper.tree import Tree
 from comitia.protocols.raft.configuration import Configuration
-from comitia.serve.etcd.events import Index
-from comitia.serve.zookeeper.connection import Client
-from comitia.service.deadlines import Deadlines
+from comitia.service.lease_deadlines import Deadlines
 
 find, create = Index.find, Tree.create
 

@@ -15,10 +15,10 @@ from typing import Any
 
 import redis
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
-from comitia.net.operators.status import Status
-from comitia.net.ports import free_block
+from comitia.clients.admin import call
+from comitia.node.admin.status import Status
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 from slowness import wait
 
 ROOT = Path(__file__).parents[2]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from processes import running, wait
 
-from comitia.net.local import LocalCluster, Ports
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 pytestmark = pytest.mark.usefixtures("patience")
 

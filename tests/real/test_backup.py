@@ -17,8 +17,8 @@ import redis
 from processes import digests_of, wait
 from replicated_logs import LOGS
 
-from comitia.net.disk.wal import identity_in
-from comitia.net.local import LocalCluster, Ports
+from comitia.node.storage.wal import identity_in
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 pytestmark = pytest.mark.usefixtures("patience")
 

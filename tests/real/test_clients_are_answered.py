@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from comitia.net.local import LocalCluster
-from comitia.serve.redis.refusal import CODES
+from comitia.frontends.redis.pipeline_abort import CODES
+from comitia.ops.local_cluster import LocalCluster
 
 PAGE = Path(__file__).parents[2] / "docs" / "applications.md"
 

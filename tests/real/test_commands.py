@@ -22,9 +22,10 @@ import redis
 from processes import ENVIRONMENT, comitia, first_port, running, status_shows, wait
 from replicated_logs import every_log
 
-from comitia.cli import _nodes, doctor
-from comitia.net.local import Ports
-from comitia.net.ports import free_ports
+from comitia.cli.commands.operate import doctor
+from comitia.cli.support import node_options
+from comitia.ops.local_cluster import Ports
+from comitia.system.ports import free_ports
 from slowness import PATIENT
 
 pytestmark = pytest.mark.usefixtures("patience")
@@ -263,9 +264,9 @@ def test_who_needs_the_leader_waits_out_an_election_and_not_for_a_lost_majority(
         assert comitia("leader", "show", "--node", at).strip() in (f"n{one}", f"n{other}")
         cluster.signal(other, signal.SIGKILL)
         wait(lambda: (found := cluster.status(one)) and not found.leader, "the leader to step down")
-        monkeypatch.setattr(_nodes, "PAUSE_S", -1)  # to wait would be an error
-        with pytest.raises(_nodes.Unreachable, match=rf"no leader answers \(n{one} does, "):
-            _nodes.chief_of((at,))
+        monkeypatch.setattr(node_options, "PAUSE_S", -1)  # to wait would be an error
+        with pytest.raises(node_options.Unreachable, match=rf"no leader answers \(n{one} does, "):
+            node_options.chief_of((at,))
 
 
 def get(url: str, data: bytes | None = None, host: str | None = None) -> tuple[int, str]:

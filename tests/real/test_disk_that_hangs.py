@@ -9,7 +9,7 @@ import pytest
 from processes import Cluster, Load, running, status_shows, wait
 from replicated_logs import every_log
 
-from comitia.net.operators.remote import call
+from comitia.clients.admin import call
 
 SLOWED = """
 import os, pathlib, time

@@ -13,12 +13,12 @@ from click.testing import CliRunner
 from processes import wait
 
 from comitia.cli import main
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.peers.book import Address
-from comitia.net.ports import free_block, free_ports
+from comitia.node.transport.address_book import Address
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block, free_ports
 from comitia.torture.campaign import Audience, Plan
 from comitia.torture.faults import FAULTS, Faults, faketime
-from comitia.torture.relay import Relay
+from comitia.torture.partition_proxy import Relay
 
 DOORS = ("zookeeper", "etcd")
 

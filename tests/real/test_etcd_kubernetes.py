@@ -27,10 +27,10 @@ from typing import Any
 import pytest
 from processes import comitia
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import entry
-from comitia.net.peers.certificates import trusting
-from comitia.net.ports import free_block, free_ports
+from comitia.clients.admin import entry
+from comitia.node.tls.certificates import trusting
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block, free_ports
 
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 PATIENCE_S = 300

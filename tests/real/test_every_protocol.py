@@ -12,9 +12,9 @@ import redis
 from processes import status_shows
 from replicated_logs import on_a_cluster_of_every_log
 
-from comitia.cli import doctor
-from comitia.net.local import LocalCluster
-from comitia.serve.fronts import REGISTERS
+from comitia.cli.commands.operate import doctor
+from comitia.frontends.registry import REGISTERS
+from comitia.ops.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.usefixtures("patience")
 

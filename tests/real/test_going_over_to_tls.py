@@ -10,12 +10,12 @@ import pytest
 import redis
 from processes import wait
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.outlook import judge
-from comitia.net.operators.remote import entry
-from comitia.net.operators.survey import survey
-from comitia.net.peers.authority import Authority
-from comitia.net.peers.certificates import trusting
+from comitia.clients.admin import entry
+from comitia.node.tls.certificate_authority import Authority
+from comitia.node.tls.certificates import trusting
+from comitia.ops.cluster_health import judge
+from comitia.ops.cluster_status import survey
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 
 class Writer(threading.Thread):

@@ -13,8 +13,8 @@ import pytest
 import replicated_logs
 from kazoo.client import KazooClient
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 from slowness import wait
 
 TTL_S = 8

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli import main, up
-from comitia.net.local import LocalCluster, Ports
-from comitia.serve.local import fresh
+from comitia.cli import main
+from comitia.cli.commands.run import up
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.ops.temporary_cluster import fresh
 
 
 @pytest.mark.slow

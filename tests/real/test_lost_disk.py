@@ -11,7 +11,7 @@ import redis
 from processes import Cluster, Load, comitia, running, wait
 from replicated_logs import every_log
 
-from comitia.net.local import LocalCluster
+from comitia.ops.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.usefixtures("patience")
 

@@ -9,9 +9,9 @@ import pytest
 import redis
 from processes import comitia, running, wait
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
-from comitia.net.ports import free_ports
+from comitia.clients.admin import call
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
 
 pytestmark = pytest.mark.usefixtures("steady")
 

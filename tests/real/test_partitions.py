@@ -14,7 +14,7 @@ from processes import Cluster, serving
 from replicated_logs import every_log
 from test_linearizable import Clients
 
-from comitia.torture.relay import Relay
+from comitia.torture.partition_proxy import Relay
 
 
 class Links:

@@ -30,13 +30,13 @@ from processes import (
 from test_linearizable import Clients
 from test_redis_py import differences
 
-from comitia.cli.up import held_in
-from comitia.net.local import LocalGateway
-from comitia.net.peers.book import Address
-from comitia.net.peers.keyring import CLIENT, Keyring
-from comitia.net.ports import free_ports
-from comitia.serve.verified.client import Client, Refused
-from comitia.serve.verified.process import Settings
+from comitia.bft.client import Client, Refused
+from comitia.bft.gateway_process import Settings
+from comitia.cli.commands.run.up import held_in
+from comitia.node.tls.keyring import CLIENT, Keyring
+from comitia.node.transport.address_book import Address
+from comitia.ops.local_cluster import LocalGateway
+from comitia.system.ports import free_ports
 from slowness import PATIENT
 
 

@@ -10,7 +10,7 @@ import pytest
 from processes import Cluster, Load, comitia, running, status_shows, wait
 from replicated_logs import every_log
 
-from comitia.net.operators.remote import call
+from comitia.clients.admin import call
 
 pytestmark = pytest.mark.usefixtures("patience")
 

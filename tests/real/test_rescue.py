@@ -13,8 +13,8 @@ import redis
 from processes import Cluster, Load, comitia, status_shows, wait
 from replicated_logs import LOGS
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.serve.fronts import REGISTERS
+from comitia.frontends.registry import REGISTERS
+from comitia.ops.local_cluster import LocalCluster, Ports
 from slowness import copy_in_use
 
 pytestmark = pytest.mark.usefixtures("patience")

@@ -18,7 +18,7 @@ import pytest
 import redis
 from processes import ENVIRONMENT, ROOT, wait
 
-from comitia.net.ports import free_ports
+from comitia.system.ports import free_ports
 from slowness import steady_variables
 
 PAGE = ROOT / "docs" / "operations.md"

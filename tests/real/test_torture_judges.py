@@ -9,13 +9,21 @@ from pathlib import Path
 import pytest
 from lock_servers import Etcd, ZooKeeper
 
-from comitia.net.peers.book import Address
-from comitia.torture import tenures
-from comitia.torture.asking import Unknown
+from comitia.node.transport.address_book import Address
+from comitia.torture import lock_history
 from comitia.torture.campaign import Audience, Plan
-from comitia.torture.curtain import Curtain
-from comitia.torture.etcd.ledger import Compaction, Entry, Ledger, Read, Transaction, Watch, judge
-from comitia.torture.tenures import Tenure
+from comitia.torture.client_gate import Curtain
+from comitia.torture.etcd.history_check import (
+    Compaction,
+    Entry,
+    Ledger,
+    Read,
+    Transaction,
+    Watch,
+    judge,
+)
+from comitia.torture.lock_history import Tenure
+from comitia.torture.redis_client import Unknown
 
 
 @pytest.mark.parametrize(
@@ -32,14 +40,14 @@ from comitia.torture.tenures import Tenure
     ],
 )
 def test_a_higher_token_begins_after_every_lower_one(later: Tenure, wrong: str) -> None:
-    found = list(tenures.judge([later, Tenure("lock", "a", 7, 1.0, 2.0)]))
+    found = list(lock_history.judge([later, Tenure("lock", "a", 7, 1.0, 2.0)]))
     assert len(found) == bool(wrong)
     assert wrong in "".join(found)
 
 
 def test_a_long_holder_is_not_forgotten_behind_a_short_one() -> None:
     history = [Tenure("x", "a", 1, 0, 9), Tenure("x", "b", 2, 10, 0), Tenure("x", "c", 3, 5, 6)]
-    assert ["c had token 3" in line for line in tenures.judge(history)] == [True]
+    assert ["c had token 3" in line for line in lock_history.judge(history)] == [True]
 
 
 def right_ledger() -> Ledger:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from processes import Cluster, Load, comitia, serving
 
-from comitia.serve.fronts import served
+from comitia.frontends.registry import served
 
 
 @pytest.fixture

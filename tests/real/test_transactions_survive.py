@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from processes import ROOT, wait
 
-from comitia.net.ports import free_ports
+from comitia.system.ports import free_ports
 
 
 class Banks:

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from processes import comitia
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import entry
-from comitia.net.peers.certificates import trusting
-from comitia.net.ports import free_ports
-from comitia.torture.zookeeper.session import EXISTS, buffer, integer
+from comitia.clients.admin import entry
+from comitia.clients.zookeeper import EXISTS, buffer, integer
+from comitia.node.tls.certificates import trusting
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ import click
 
 import comitia
 from comitia.cli import main
-from comitia.net.operators.http import Api
+from comitia.node.admin.http_server import Api
 
 
 def of_command(command: click.Command, path: str) -> Iterator[str]:

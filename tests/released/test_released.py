@@ -17,7 +17,7 @@ import pytest
 import redis
 from surface import is_python_s, of_metrics, surface
 
-from comitia.net.local import LocalCluster, Ports
+from comitia.ops.local_cluster import LocalCluster, Ports
 
 pytestmark = pytest.mark.usefixtures("patience")
 
@@ -75,7 +75,7 @@ def serve(name: str, data: Path) -> set[str]:
 
 
 def cluster_of(data: Path) -> str:
-    from comitia.net.disk.wal import identity_in
+    from comitia.node.storage.wal import identity_in
 
     identity = identity_in(data / "n1" / "wal")
     assert identity is not None

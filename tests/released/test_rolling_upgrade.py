@@ -12,8 +12,8 @@ import pytest
 import redis
 from test_released import VERSIONS, extract
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
+from comitia.clients.admin import call
+from comitia.ops.local_cluster import LocalCluster, Ports
 from slowness import wait
 
 ROOT = Path(__file__).parents[2]

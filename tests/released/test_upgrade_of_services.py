@@ -12,9 +12,9 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from test_rolling_upgrade import program_of
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
-from comitia.net.ports import free_block
+from comitia.clients.admin import call
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 from slowness import wait
 
 RELEASES = ["1dfa304"]

@@ -11,8 +11,8 @@ import redis
 from test_rolling_upgrade import older
 
 from comitia import __version__
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.operators.remote import call
+from comitia.clients.admin import call
+from comitia.ops.local_cluster import LocalCluster, Ports
 from slowness import wait
 
 __all__ = ["older"]

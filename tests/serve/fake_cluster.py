@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, View
-from comitia.machines.machine import Machine
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import decode_batch
-from comitia.net.peers.book import Address
+from comitia.machines.state_machine import Machine
+from comitia.node.transport.address_book import Address
 from comitia.service.replicated import Service
 
 

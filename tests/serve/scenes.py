@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 

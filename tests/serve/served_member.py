@@ -10,8 +10,8 @@ from typing import Any
 
 from fake_cluster import Cluster
 
-from comitia.net.config import TIMEOUT_MS
-from comitia.serve.redis import RedisFront
+from comitia.frontends.redis import RedisFront
+from comitia.node.config import TIMEOUT_MS
 
 
 class Stage:

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from comitia.bench.load import Load, measure
 from comitia.cli import main
-from comitia.cli._load import Load, measure
 from comitia.history.formats.readers import read
-from comitia.net.peers.book import Address
-from comitia.net.ports import free_ports
+from comitia.node.transport.address_book import Address
+from comitia.system.ports import free_ports
 
 
 def bench(*options: str) -> str:
@@ -81,7 +81,7 @@ def test_a_recorded_history_is_judged_right_whatever_an_earlier_run_left(
 def test_a_server_that_only_refuses_is_not_judged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.cli._recorded.PATIENCE_S", 0.2)
+    monkeypatch.setattr("comitia.bench.recorded_load.PATIENCE_S", 0.2)
     with refusing() as port:
         result = CliRunner().invoke(
             main, ["bench", "--target", f"127.0.0.1:{port}", "--record", str(tmp_path / "x")]

@@ -15,9 +15,9 @@ from click.testing import CliRunner
 
 from comitia import protocols
 from comitia.cli import main
-from comitia.cli._comparison import draw, table
-from comitia.cli._protocols import Compared, Under, chosen
-from comitia.serve.local import options_of
+from comitia.cli.support.bench_charts import draw, table
+from comitia.cli.support.bench_protocols import Compared, Under, chosen
+from comitia.ops.temporary_cluster import options_of
 
 
 def bench(*options: str, code: int = 2) -> str:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.ports import free_ports
-from comitia.serve.transactions import RECORD_BYTES, Centre, NotBegun, NotCommitted
+from comitia.system.ports import free_ports
+from comitia.transactions import RECORD_BYTES, Centre, NotBegun, NotCommitted
 
 
 class Centres(dict[int, Centre]):

@@ -10,15 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from comitia.bft import gateway_process
+from comitia.bft.client import Client, Refused
+from comitia.bft.gateway_process import Places, Settings
 from comitia.kernel import NodeId
-from comitia.net.disk.segment import Identity
-from comitia.net.peers.book import Address
-from comitia.net.peers.keyring import CLIENT, Keyring, KeysError, generate
-from comitia.net.peers.links import Links
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.keyring import CLIENT, Keyring, KeysError, generate
+from comitia.node.transport.address_book import Address
+from comitia.node.transport.links import Links
 from comitia.protocols.pbft import PROTOCOL
-from comitia.serve.verified import process
-from comitia.serve.verified.client import Client, Refused
-from comitia.serve.verified.process import Places, Settings
 
 MEMBERS = (1, 2, 3, 4)
 
@@ -93,7 +93,7 @@ def test_a_program_hears_at_once_that_another_uses_its_key(
                 await asyncio.sleep(0.01)
             async with Client(Settings(Keyring(keys, CLIENT), at, timeout_ms=200)) as client:
                 assert str(keys / "c1.pem") in await told(client, "c1 runs already")
-            monkeypatch.setattr(process, "WHO_S", 0.1)
+            monkeypatch.setattr(gateway_process, "WHO_S", 0.1)
             patient = Settings(Keyring(keys, CLIENT), at, timeout_ms=10**9)
             async with Client(patient) as client:
                 for _ in range(2):  # while it waits, and afterwards

@@ -15,11 +15,11 @@ from redis.connection import DefaultParser
 from scenes import Scene
 from served_member import Stage
 
-from comitia.machines.coordination import Coordination
+from comitia.frontends.redis import client_cache
+from comitia.machines.locks import Coordination
+from comitia.machines.multiplexer import Together
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch, sealed
-from comitia.machines.together import Together
-from comitia.serve.redis import copies
 from redis_peer import Peer
 
 SCENES = {
@@ -169,8 +169,8 @@ def test_a_change_behind_another_machines_command_is_not_taken_for_ones_own() ->
 def test_who_keeps_copies_is_disconnected_when_its_member_may_be_behind(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(copies, "CHECK_S", 0.01)
-    monkeypatch.setattr(copies, "BEHIND_S", 0.1)
+    monkeypatch.setattr(client_cache, "CHECK_S", 0.01)
+    monkeypatch.setattr(client_cache, "BEHIND_S", 0.1)
     stage.open()
     reader = Peer(stage.port)
     reader.call(b"CLIENT TRACKING ON\r\n")

@@ -16,15 +16,15 @@ from typing import cast
 import pytest
 from served_member import Stage
 
+from comitia.frontends.redis import connection, pipeline_abort
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.net import config
-from comitia.serve.redis import connection, refusal
+from comitia.node import config
 from comitia.service import connection as service_connection
-from comitia.service import front
+from comitia.service import server
 from comitia.service.backend import NO_MEMBER
+from comitia.service.listener import address_of
 from comitia.service.outcome import Done, GivenUp
-from comitia.service.port import address_of
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 from slowness import wait
 
@@ -138,7 +138,7 @@ def test_a_node_that_is_no_member_yet_does_not_ask_without_a_pause(
         asked.append(done)
         done(refused)
 
-    monkeypatch.setattr(front, "CATCH_UP_S", 0.3)
+    monkeypatch.setattr(server, "CATCH_UP_S", 0.3)
     monkeypatch.setattr(stage.host.service, "sync", sync)
     stage.run(stage.front.wait(stage.listen))
     stage.open()
@@ -232,7 +232,7 @@ def test_a_client_that_is_never_silent_is_told_and_disconnected_and_nothing_more
     stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # With the time-out, less than StackExchange.Redis waits, which shares a connection.
-    assert config.TIMEOUT_MS / 1000 + refusal.PATIENCE_S < 5
+    assert config.TIMEOUT_MS / 1000 + pipeline_abort.PATIENCE_S < 5
     monkeypatch.setattr(connection, "PATIENCE_S", 0.5)
     monkeypatch.setattr(connection, "silence_s", lambda transport: 60)  # however slow this machine
     monkeypatch.setattr(service_connection, "LINGER_S", 60)
@@ -272,7 +272,7 @@ def test_a_client_far_away_may_be_silent_for_longer_before_it_has_sent_all() -> 
             assert (level, option) == (socket.IPPROTO_TCP, socket.TCP_INFO)
             return struct.pack("8xI", 800_000)[:size]
 
-    assert refusal.silence_s(cast(asyncio.Transport, Far())) == 1.0
+    assert pipeline_abort.silence_s(cast(asyncio.Transport, Far())) == 1.0
 
 
 @pytest.mark.slow

@@ -12,10 +12,10 @@ from typing import Any, cast
 import pytest
 
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.machine import Command
 from comitia.machines.redis import Redis
-from comitia.service.deadlines import GRACE_MS, Deadlines
-from comitia.service.leases import GAP_MS, MOST_ENDING, Leases
+from comitia.machines.state_machine import Command
+from comitia.service.lease_deadlines import GRACE_MS, Deadlines
+from comitia.service.lease_expiry import GAP_MS, MOST_ENDING, Leases
 from redis_peer import Peer
 
 
@@ -177,7 +177,7 @@ class Loop:
 def loop(monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
     """The running loop of this thread alone: other threads must not set timers in it."""
     made = Loop()
-    monkeypatch.setattr("comitia.service.leases.elapsed_ms", lambda: made.now_ms)
+    monkeypatch.setattr("comitia.service.lease_expiry.elapsed_ms", lambda: made.now_ms)
     asyncio._set_running_loop(cast(Any, made))
     yield made
     asyncio._set_running_loop(None)

@@ -11,8 +11,8 @@ import pytest
 from redis.sentinel import MasterNotFoundError, Sentinel
 from served_member import Stage
 
-from comitia.net.ports import free_ports
-from comitia.wire.resp import bulk_command
+from comitia.system.ports import free_ports
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 from slowness import wait_for_port
 

@@ -11,14 +11,8 @@ from unittest.mock import patch
 
 import pytest
 
-from comitia.kernel import BYTES_A_MS, NodeId, replace
-from comitia.machines.redis import Redis
-from comitia.machines.reply import Reply, pack_replies
-from comitia.machines.sessions import Sessions
-from comitia.serve.verified.gateway import Gateway
-from comitia.serve.verified.poll import Poll
-from comitia.serve.verified.roster import chosen
-from comitia.serve.verified.words import (
+from comitia.bft.gateway import Gateway
+from comitia.bft.messages import (
     LEVEL,
     Ask,
     Member,
@@ -30,6 +24,12 @@ from comitia.serve.verified.words import (
     encode,
     timestamp,
 )
+from comitia.bft.replica_set import chosen
+from comitia.bft.reply_quorum import Poll
+from comitia.kernel import BYTES_A_MS, NodeId, replace
+from comitia.machines.redis import Redis
+from comitia.machines.reply import Reply, pack_replies
+from comitia.machines.sessions import Sessions
 from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
 
 NOW_MS = 1_800_000_000_000
@@ -62,7 +62,7 @@ def run(play: Coroutine[Any, Any, None]) -> None:
     with asyncio.Runner(loop_factory=Unhurried) as runner:
         now_s = runner.get_loop().time
         clock = SimpleNamespace(monotonic=now_s, monotonic_ns=lambda: round(now_s() * 1e9))
-        with patch("comitia.serve.verified.gateway.time", clock):
+        with patch("comitia.bft.gateway.time", clock):
             runner.run(play)
 
 

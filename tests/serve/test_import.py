@@ -16,17 +16,18 @@ import pytest
 import redis
 from click.testing import CliRunner, Result
 
-from comitia.cli import _moving, main
+from comitia.cli import main
+from comitia.clients.redis import PortClient
 from comitia.machines.redis import Redis
-from comitia.machines.redis.building import last_step, steps
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.dumps import restored
-from comitia.machines.redis.files import Damaged, Entry, Saved
-from comitia.machines.redis.payloads import checksum, opened, sealed
-from comitia.machines.redis.values import Container
-from comitia.net.ports import free_ports
-from comitia.serve.port_client import PortClient
-from comitia.wire.resp import bulk_command
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.large_values import last_step, steps
+from comitia.machines.redis.rdb.encoding import checksum, opened, sealed
+from comitia.machines.redis.rdb.reader import Damaged, Entry, Saved
+from comitia.machines.redis.rdb.values import restored
+from comitia.machines.redis.types.container import Container
+from comitia.ops.migrate.redis import importer
+from comitia.system.ports import free_ports
+from comitia.wire.redis.encoder import bulk_command
 
 FILES = sorted((Path(__file__).parent / "redis_files").glob("*.rdb"))
 """Each was saved by the server whose name it has, with keys of every type."""
@@ -98,8 +99,8 @@ def test_a_second_run_changes_nothing_unless_it_is_told_to(port: int, client: re
 def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
     port: int, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_moving, "LARGE", 0)  # all containers are built step by step
-    monkeypatch.setattr(_moving, "AGAIN_S", 0.0)
+    monkeypatch.setattr(importer, "LARGE", 0)  # all containers are built step by step
+    monkeypatch.setattr(importer, "AGAIN_S", 0.0)
     ask, asked = PortClient.ask, 0
 
     async def broken(self: PortClient, *commands: Any) -> list[Any]:
@@ -276,7 +277,7 @@ def test_every_key_that_is_left_out_is_counted_and_each_command_is_listed_once(
 def test_a_large_stream_keeps_pending_entries_that_were_deleted(
     port: int, client: redis.Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_moving, "LARGE", 0)
+    monkeypatch.setattr(importer, "LARGE", 0)
     (file := tmp_path / "a.aof").write_bytes(
         commands(
             "XADD s 1 a 1", "XADD s 2 a 2", "XGROUP CREATE s g 0",

@@ -8,19 +8,19 @@ from typing import Any
 
 import pytest
 
+from comitia.frontends.redis.leaderless_commands import GRACE_MS, CasPaxosRegisters, redis_cell
+from comitia.frontends.redis.leaderless_scripts import ELSEWHERE
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.net.intake import Intake
-from comitia.net.pauses import Regularly
+from comitia.node.flow_control import Intake
 from comitia.protocols.caspaxos import PROTOCOL
 from comitia.protocols.caspaxos.messages import Change, Register, State
-from comitia.serve.redis.register_scripts import ELSEWHERE
-from comitia.serve.redis.registers import GRACE_MS, CasPaxosRegisters, redis_cell
 from comitia.service.backend import NO_MEMBER
-from comitia.service.leaderless import MAX_ASKED, NO_QUORUM, SHARE, UNKNOWN, Leaderless
+from comitia.service.leaderless_backend import MAX_ASKED, NO_QUORUM, SHARE, UNKNOWN, Leaderless
 from comitia.service.outcome import GivenUp, NotExecuted, Reason
+from comitia.system.periodic import Regularly
 
 
 class Registry:

@@ -1,4 +1,5 @@
-"""In an upgrade nobody is handed what it does not know: see `comitia.machines.redis.command`."""
+"""In an upgrade nobody is handed what it does not know: see
+`comitia.machines.redis.command_spec`."""
 
 from __future__ import annotations
 
@@ -9,9 +10,9 @@ from pathlib import Path
 import pytest
 from served_member import Stage
 
-from comitia.machines.redis import command, commands
-from comitia.machines.redis.command import TOO_NEW, CommandTable
-from comitia.serve import redis
+from comitia.frontends import redis
+from comitia.machines.redis import command_spec, commands
+from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 from redis_peer import Peer
 
 
@@ -71,5 +72,5 @@ def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
 
     now = levels()
     assert (now["GET"], now["RESTORE"], now["SUBSCRIBE"]) == (0, 1, 1)
-    monkeypatch.setattr(command, "LEVEL", command.LEVEL + 1)
+    monkeypatch.setattr(command_spec, "LEVEL", command_spec.LEVEL + 1)
     assert levels() == now

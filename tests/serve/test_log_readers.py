@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from comitia.cli._errors import WAITING_BYTES, Unawaited
-from comitia.net.local import Ports
+from comitia.ops.local_cluster import Ports
+from comitia.system.nonblocking_stderr import WAITING_BYTES, Unawaited
 
 PIPE_BYTES = 4096
 

@@ -10,9 +10,9 @@ import pytest
 import redis
 from served_member import Stage
 
+from comitia.frontends.redis.maxmemory import Bounds
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
-from comitia.serve.redis.bounds import Bounds
+from comitia.machines.redis.command_spec import LEVEL
 
 
 @pytest.fixture

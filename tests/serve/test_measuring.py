@@ -9,8 +9,8 @@ import pytest
 import redis
 from test_redis_door import calls_of
 
-from comitia.service.measures import Measures
-from comitia.wire.resp import bulk_command
+from comitia.service.command_stats import Measures
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 SCRIPTS = {
@@ -60,7 +60,7 @@ FIELDS = """
 @pytest.fixture(autouse=True)
 def undisturbed(monkeypatch: pytest.MonkeyPatch) -> None:
     """No command is slow because another process had the processor."""
-    monkeypatch.setattr("comitia.service.measures.perf_counter", time.thread_time)
+    monkeypatch.setattr("comitia.service.command_stats.perf_counter", time.thread_time)
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from served_member import Stage
 
-from comitia.net.ports import free_ports
-from comitia.serve.redis.connection import Connection
+from comitia.frontends.redis.connection import Connection
+from comitia.system.ports import free_ports
 from redis_peer import Peer
 
 
@@ -55,9 +55,9 @@ def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: 
 def test_a_process_of_a_node_never_collects_all_and_leaves_other_programs_alone() -> None:
     program = """
 import gc
-from comitia.net import collector
+from comitia.system import gc as collector
 before = gc.get_threshold(), gc.get_freeze_count()
-import comitia.net.host, comitia.serve.redis
+import comitia.node.host, comitia.frontends.redis
 assert (gc.get_threshold(), gc.get_freeze_count()) == before
 collector.begin()
 collector.put_aside()
@@ -72,9 +72,9 @@ assert gc.get_stats()[2]["collections"] == full
 AGAIN = """
 import asyncio, gc, os, signal, sys, weakref
 from comitia import protocols
-from comitia.service import process
-from comitia.net.config import Config
-from comitia.serve.fronts import front_of
+from comitia.service import member_process as process
+from comitia.node.config import Config
+from comitia.frontends.registry import front_of
 
 members = []
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from comitia.net.disk.segment import Corrupt
-from comitia.net.peers.book import BookError
-from comitia.net.ports import free_ports
-from comitia.serve.transactions import PART_BYTES, NotBegun, NotCommitted, Party
+from comitia.node.storage.wal_segment import Corrupt
+from comitia.node.transport.address_book import BookError
+from comitia.system.ports import free_ports
+from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Party
 
 
 class Slow:

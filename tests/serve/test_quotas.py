@@ -8,9 +8,9 @@ import pytest
 import redis
 from served_member import Stage
 
+from comitia.frontends.redis.commands import pubsub, transaction
 from comitia.machines.redis import Redis
-from comitia.serve.redis import pubsub, transaction
-from comitia.service import port
+from comitia.service import listener as port
 
 
 @pytest.fixture

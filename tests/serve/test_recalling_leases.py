@@ -11,8 +11,8 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.redis import Redis
-from comitia.service.deadlines import Deadlines
-from comitia.service.recall import Recall
+from comitia.service.lease_deadlines import Deadlines
+from comitia.service.lease_recovery import Recall
 
 OPEN, CLOSE = "COORDINATION.DO OPEN a 8000 -", "COORDINATION.DO CLOSE a"
 
@@ -94,7 +94,7 @@ def test_an_answer_does_not_hold_for_a_lease_that_began_after_the_question() -> 
 
 
 def test_a_member_asks_again_if_nobody_could_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.service.recall.AGAIN_S", 0)
+    monkeypatch.setattr("comitia.service.lease_recovery.AGAIN_S", 0)
 
     async def scene() -> None:
         members = Members()

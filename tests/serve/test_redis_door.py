@@ -22,13 +22,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from served_member import Stage
 
-from comitia.machines.machine import Command
+from comitia.frontends.redis.commands import transaction
+from comitia.frontends.redis.commands.table import TABLE
+from comitia.frontends.redis.pipeline_abort import Refusing
 from comitia.machines.reply import Reply
-from comitia.serve.redis import transaction
-from comitia.serve.redis.commands import TABLE
-from comitia.serve.redis.refusal import Refusing
+from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend, Done
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 SCRIPTS = {

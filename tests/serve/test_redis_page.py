@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from comitia.machines.redis.command import Command
-from comitia.serve.redis.commands import TABLE
+from comitia.frontends.redis.commands.table import TABLE
+from comitia.machines.redis.command_spec import Command
 
 PAGE = Path(__file__).parents[2] / "docs" / "redis-commands.md"
 

@@ -9,8 +9,8 @@ import pytest
 import redis
 from replicated_logs import on_a_cluster_of_every_log
 
-from comitia.net.local import LocalCluster
-from comitia.serve.redis.commands import TABLE
+from comitia.frontends.redis.commands.table import TABLE
+from comitia.ops.local_cluster import LocalCluster
 
 pytestmark = [
     pytest.mark.peer("redis-server"),

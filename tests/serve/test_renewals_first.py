@@ -7,11 +7,11 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.etcd.machine import Etcd
+from comitia.machines.multiplexer import Together
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import decode_batch
-from comitia.machines.together import Together
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.service.gathering import MAX_BATCH
+from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.outcome import Reason
 
 RENEW = "COORDINATION.DO RENEW a"

@@ -7,22 +7,14 @@ from typing import Any
 
 import pytest
 
+from comitia.bft import Answering, may_ask, messages
+from comitia.bft.messages import LEVEL, Ask, Told, decode_told, digest, encode, timestamp
 from comitia.kernel import NodeId, Propose, View
 from comitia.machines.redis import Redis
 from comitia.machines.reply import unpack_replies
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.protocols.pbft import PROTOCOL
 from comitia.protocols.pbft.messages import ReadOnly
-from comitia.serve.verified import Answering, may_ask, words
-from comitia.serve.verified.words import (
-    LEVEL,
-    Ask,
-    Told,
-    decode_told,
-    digest,
-    encode,
-    timestamp,
-)
 
 CLIENT = -1
 LONG = b"x" * 5000
@@ -89,18 +81,18 @@ def test_replies_that_fit_into_no_frame_are_refused_alike_and_stop_no_replica(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They are answered alike: each as long as there is room for it."""
-    monkeypatch.setattr(words, "LONGEST", 3 * len(LONG))
+    monkeypatch.setattr(messages, "LONGEST", 3 * len(LONG))
     get, get_thrice = [b"GET", b"k"], [b"MGET", b"k", b"k", b"k"]
     whole = []
     for host in hosts():
         host.apply(1, b"SET", b"k", LONG)
         told = host.ask(Ask(-1, [get, get_thrice, get, get]))
-        assert told.size < words.LONGEST
+        assert told.size < messages.LONGEST
         whole += [] if told.replies is None else unpack_replies(told.replies)
         host.apply(2, b"EVAL", b"return redis.call('MGET', 'k', 'k', 'k')", b"0")
         told = host.ask(Ask(timestamp(1, 2)))
-        assert told.replies is not None and unpack_replies(told.replies) == [words.TOO_LONG]
-    assert whole == [LONG, words.TOO_LONG, LONG, words.TOO_LONG]
+        assert told.replies is not None and unpack_replies(told.replies) == [messages.TOO_LONG]
+    assert whole == [LONG, messages.TOO_LONG, LONG, messages.TOO_LONG]
 
 
 def test_who_is_asked_again_sends_the_whole_reply() -> None:

@@ -9,12 +9,12 @@ from fake_cluster import Cluster
 from scenes import Scene
 from served_member import Stage
 
+from comitia.frontends.redis import subscriptions
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import Batch, Sessions, encode_batch, sealed
-from comitia.serve.redis import subscriptions
 from comitia.service import connection
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 SCENES = {

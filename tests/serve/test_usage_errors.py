@@ -15,11 +15,12 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli import backup, main
-from comitia.net.disk.segment import Identity
-from comitia.net.disk.wal import Wal
-from comitia.net.local import Ports
-from comitia.net.ports import free_block, free_ports
+from comitia.cli import main
+from comitia.cli.commands.operate import backup
+from comitia.node.storage.wal import Wal
+from comitia.node.storage.wal_segment import Identity
+from comitia.ops.local_cluster import Ports
+from comitia.system.ports import free_block, free_ports
 
 
 def comitia(*words: str, code: int) -> str:

@@ -13,11 +13,11 @@ from redis.exceptions import NoPermissionError
 from served_member import Stage
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import Command
-from comitia.machines.redis.users import User, categories_of, hashed, ruled
-from comitia.net.operators import guesses
-from comitia.net.operators.guesses import DIFFERENT, WITHIN_S, Guessing
-from comitia.wire.resp import bulk_command
+from comitia.machines.redis.acl import User, categories_of, hashed, ruled
+from comitia.machines.redis.command_spec import Command
+from comitia.node.admin import login_throttle
+from comitia.node.admin.login_throttle import DIFFERENT, WITHIN_S, Guessing
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 Connect = Callable[..., redis.Redis]
@@ -70,7 +70,7 @@ def test_who_guesses_passwords_waits_and_who_repeats_an_old_one_hinders_nobody(
         stage.front.admits("default", "secret", "127.0.0.1")
     assert stage.front.admits("default", "secret", "127.0.0.2")
     now_s = time.monotonic()
-    monkeypatch.setattr(guesses, "monotonic", lambda: now_s + WITHIN_S + 1)
+    monkeypatch.setattr(login_throttle, "monotonic", lambda: now_s + WITHIN_S + 1)
     assert client(password="secret").ping()
 
 

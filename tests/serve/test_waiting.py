@@ -12,11 +12,11 @@ import pytest
 from fake_cluster import Cluster
 from served_member import Stage
 
+from comitia.frontends.redis import blocked_clients
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import Batch, Sessions, encode_batch, sealed
-from comitia.serve.redis import waiting
-from comitia.wire.resp import bulk_command
+from comitia.wire.redis.encoder import bulk_command
 from redis_peer import Peer
 
 SCENES = {
@@ -319,7 +319,7 @@ def test_an_installed_snapshot_wakes_who_waits(stage: Stage, connect: Callable[[
 @pytest.fixture
 def hasty_stage(monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     """A member that gives up, and asks again, after a moment."""
-    monkeypatch.setattr(waiting, "CHECK_S", 0.05)
+    monkeypatch.setattr(blocked_clients, "CHECK_S", 0.05)
     stage = Stage(deadline_ms=60)
     stage.open()
     yield stage
@@ -378,7 +378,7 @@ def test_a_member_that_is_cut_off_disconnects_clients_that_would_wait_for_ever(
     ):
         one.socket.sendall(command + b"\r\n")
     waits(hasty(), 3)
-    monkeypatch.setattr(waiting, "CUT_OFF_S", 0.2)
+    monkeypatch.setattr(blocked_clients, "CUT_OFF_S", 0.2)
     hasty_stage.set(lambda cluster: setattr(cluster, "leader", None))
     assert [one.socket.recv(100) for one in some] == [b""] * 3
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.service.beside import Beside
-from comitia.service.changes import Changes
+from comitia.service.change_stream import Changes
 from comitia.service.connection import Connection
+from comitia.service.listener import Port
+from comitia.service.machine_backend import Beside
 from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
-from comitia.service.port import Port
 
 CODES = {reason: b"busy" if reason.passes else b"elsewhere" for reason in Reason}
 """What clients are told of a command that was not executed: the one table of this front door."""

@@ -7,15 +7,15 @@ import asyncio
 import pytest
 from fake_cluster import Cluster
 
-from comitia.machines.coordination import Coordination
+from comitia.machines.locks import Coordination
+from comitia.machines.multiplexer import Together
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command import LEVEL
+from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import decode_batch
-from comitia.machines.together import Together
-from comitia.net.intake import Intake
-from comitia.service.beside import OUTDATED, Beside
-from comitia.service.expiry import Expiry
-from comitia.service.front import Front
+from comitia.node.flow_control import Intake
+from comitia.service.key_expiry import Expiry
+from comitia.service.machine_backend import OUTDATED, Beside
+from comitia.service.server import Front
 
 OPEN = [b"OPEN", b"a", b"1000", b"-"]
 

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from comitia.net.intake import Intake
-from comitia.service import budget, files
-from comitia.service.budget import STALLED_S, STRANGERS, Budget
+from comitia.node.flow_control import Intake
+from comitia.service import client_budget, file_descriptors
+from comitia.service.client_budget import STALLED_S, STRANGERS, Budget
 from comitia.service.connection import Connection
-from comitia.service.port import Port
+from comitia.service.listener import Port
 
 MB = 1 << 20
 
@@ -30,9 +30,9 @@ def member(monkeypatch):
     """A budget with pools of 100 MB, whose time passes when the test says so."""
     clock, timers = SimpleNamespace(now_s=0.0), []
     loop = SimpleNamespace(call_later=lambda _, call: timers.append(call) or call)
-    monkeypatch.setattr(budget, "asyncio", SimpleNamespace(get_running_loop=lambda: loop))
-    monkeypatch.setattr(budget, "monotonic", lambda: clock.now_s)
-    monkeypatch.setattr(budget, "memory_limit", lambda: budget.SHARE * 100 * MB)
+    monkeypatch.setattr(client_budget, "asyncio", SimpleNamespace(get_running_loop=lambda: loop))
+    monkeypatch.setattr(client_budget, "monotonic", lambda: clock.now_s)
+    monkeypatch.setattr(client_budget, "memory_limit", lambda: client_budget.SHARE * 100 * MB)
 
     def wait(seconds):
         clock.now_s += seconds
@@ -136,7 +136,7 @@ def test_all_ports_together_leave_the_reserved_files_and_each_keeps_a_share(monk
     for port in flooded:
         connect(port, 1000)
     assert [len(port.connections) for port in flooded] == [520, 52, 52]
-    assert flooded[0].budget.files.used == 1024 - files.RESERVED
+    assert flooded[0].budget.files.used == 1024 - file_descriptors.RESERVED
 
 
 def test_a_client_takes_the_file_of_a_stranger_at_another_port(monkeypatch):
@@ -159,11 +159,11 @@ def test_a_system_that_grants_fewer_files_than_it_reports_gets_a_smaller_request
 
     monkeypatch.setattr(resource, "getrlimit", lambda _: tuple(limits))
     monkeypatch.setattr(resource, "setrlimit", setrlimit)
-    shared = files.Files()
+    shared = file_descriptors.Files()
     for port in Port(Intake()), Port(Intake()):
         shared.request(port, 10_000)
     assert limits == [soft, resource.RLIM_INFINITY]
-    assert shared.limit == soft - files.RESERVED
+    assert shared.limit == soft - file_descriptors.RESERVED
 
 
 def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():

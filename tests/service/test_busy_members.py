@@ -8,9 +8,10 @@ import math
 import pytest
 from fake_cluster import Cluster
 
-from comitia.service import outbox, pacing
+from comitia.service import proposals
 from comitia.service.backend import nobody
-from comitia.service.pacing import LONGEST_S, Pacing
+from comitia.service.batching import leader as pacing
+from comitia.service.batching.leader import LONGEST_S, Pacing
 
 CYCLE_S, ROUND_S = 0.002, 0.001
 
@@ -85,9 +86,9 @@ def test_the_leader_proposes_a_held_batch_when_another_comes_or_its_time_is_over
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now_s = [CYCLE_S]
-    monkeypatch.setattr(outbox, "time", type("Clock", (), {"monotonic": lambda: now_s[0]}))
-    monkeypatch.setattr("comitia.service.gathering.time", outbox.time)
-    monkeypatch.setattr(outbox, "SOON_S", 0.0)
+    monkeypatch.setattr(proposals, "time", type("Clock", (), {"monotonic": lambda: now_s[0]}))
+    monkeypatch.setattr("comitia.service.batching.pending.time", proposals.time)
+    monkeypatch.setattr(proposals, "SOON_S", 0.0)
 
     async def main() -> None:
         cluster = Cluster()

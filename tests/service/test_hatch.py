@@ -14,14 +14,14 @@ from click.testing import CliRunner
 from hatch import Hatch
 from pantry import Pantry
 
-from comitia.cli.up import command as up
-from comitia.cli.up import doors_of, usual_doors
-from comitia.machines.redis.command import LEVEL
-from comitia.net.config import Config, ConfigError
-from comitia.net.ports import free_block, free_ports
+from comitia.cli.commands.run.up import command as up
+from comitia.cli.commands.run.up import doors_of, usual_doors
+from comitia.frontends import registry
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.node.config import Config, ConfigError
 from comitia.protocols.raft import PROTOCOL
-from comitia.serve import fronts
-from comitia.service.process import Member
+from comitia.service.member_process import Member
+from comitia.system.ports import free_block, free_ports
 
 
 def test_the_front_door_imports_nothing_but_the_service_layer() -> None:
@@ -56,7 +56,7 @@ async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[Member]:
     redis, hatch, peer, http = (f"127.0.0.1:{port}" for port in ports)
     config = Config(data=str(data), redis=redis, doors={"hatch": hatch}, peer=peer, http=http)
     config.options["election_timeout_ms"] = 50
-    made = Member(config, *fronts.front_of(PROTOCOL, timeout_ms=20_000))
+    made = Member(config, *registry.front_of(PROTOCOL, timeout_ms=20_000))
     await made.open()
     try:
         yield made
@@ -66,7 +66,7 @@ async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[Member]:
 
 @pytest.fixture(autouse=True)
 def offered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(fronts.FURTHER, "hatch", fronts.Further(Pantry, Hatch, needs=LEVEL))
+    monkeypatch.setitem(registry.FURTHER, "hatch", registry.Further(Pantry, Hatch, needs=LEVEL))
 
 
 def test_two_front_doors_share_a_member_and_its_log(tmp_path: Path) -> None:
@@ -131,7 +131,7 @@ def test_comitia_up_refuses_a_door_that_it_cannot_open(
 def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
     config = Config(data=str(tmp_path), doors={"hach": "127.0.0.1:0"})
     with pytest.raises(ConfigError, match=r"'hach' here, only redis, .*hatch"):
-        Member(config, *fronts.front_of(PROTOCOL))
+        Member(config, *registry.front_of(PROTOCOL))
 
 
 def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:

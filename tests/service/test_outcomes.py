@@ -6,11 +6,11 @@ import pytest
 
 import comitia
 from comitia.embedded.member import told as told_to_a_caller
+from comitia.frontends.redis.pipeline_abort import CODES, error_of
 from comitia.machines.reply import Failure
 from comitia.machines.sessions import NOT_KEPT
-from comitia.serve.redis.refusal import CODES, error_of
 from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
-from comitia.wire.outcomes import Said, said
+from comitia.wire.redis.outcomes import Said, said
 
 BEHIND = NotExecuted(Reason.BEHIND, "why")
 

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from comitia.net.intake import LEAST_UNDER_WAY, MAX_COMMANDS, MAX_UNDER_WAY, WORK_S, Intake
-from comitia.service import scheduler
-from comitia.service.budget import Budget
+from comitia.node.flow_control import LEAST_UNDER_WAY, MAX_COMMANDS, MAX_UNDER_WAY, WORK_S, Intake
+from comitia.service import input_scheduler
+from comitia.service.client_budget import Budget
 from comitia.service.connection import Connection
-from comitia.service.port import Port
+from comitia.service.listener import Port
 
 LIMIT = 400_000
 
@@ -56,7 +56,7 @@ class Client(Connection):
 
 @pytest.fixture(autouse=True)
 def input_takes_no_time(monkeypatch):
-    monkeypatch.setattr(scheduler, "SLICE_S", 3600)
+    monkeypatch.setattr(input_scheduler, "SLICE_S", 3600)
 
 
 def flooded(clients=50):
@@ -83,10 +83,10 @@ def test_one_client_of_another_service_gets_as_many_turns_as_fifty_that_flood():
     async def scene():
         member, _ = flooded()
         other = member.connect(1)
-        other.data_received(bytes(scheduler.FIRST))
+        other.data_received(bytes(input_scheduler.FIRST))
         assert other.taken == b""
         await member.answer()
-        assert len(other.taken) == scheduler.FIRST
+        assert len(other.taken) == input_scheduler.FIRST
 
     asyncio.run(scene())
 
@@ -108,8 +108,8 @@ def test_every_flooding_client_gets_its_turns_and_all_its_bytes_are_taken_in_ord
 
 
 def test_input_that_needs_no_log_lets_the_loop_run_between_clients(monkeypatch):
-    monkeypatch.setattr(scheduler, "SLICE_S", 0.01)
-    monkeypatch.setattr(scheduler, "perf_counter", lambda: float("inf"))
+    monkeypatch.setattr(input_scheduler, "SLICE_S", 0.01)
+    monkeypatch.setattr(input_scheduler, "perf_counter", lambda: float("inf"))
 
     async def scene():
         member, taken = Member(), []

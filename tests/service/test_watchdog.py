@@ -9,8 +9,8 @@ from types import FunctionType
 
 import pytest
 
-from comitia.service import watchdog
-from comitia.service.watchdog import Watchdog
+from comitia.service import heartbeat_watchdog
+from comitia.service.heartbeat_watchdog import Watchdog
 
 
 def compute(seconds, inner=None):
@@ -25,7 +25,7 @@ def in_module(name):
     return FunctionType(compute.__code__, {"__name__": name, "time": time}, None, (None,))
 
 
-MACHINE, LINKS = in_module("comitia.machines.any"), in_module("comitia.net.peers.links")
+MACHINE, LINKS = in_module("comitia.machines.any"), in_module("comitia.node.transport.links")
 
 
 def signs_of_life(*turns):
@@ -48,7 +48,7 @@ def signs_of_life(*turns):
 
 
 def test_only_a_long_turn_makes_the_peers_wait(monkeypatch):
-    monkeypatch.setattr(watchdog, "LONG_S", 0.15)
+    monkeypatch.setattr(heartbeat_watchdog, "LONG_S", 0.15)
     *short, long = signs_of_life(*[lambda: MACHINE(0.01)] * 20, lambda: MACHINE(0.3))
     assert long and not any(short)
 
@@ -61,5 +61,5 @@ def test_nothing_is_sent_while_the_links_or_the_protocol_are_in_use(outer, inner
 
 
 def test_a_member_that_hangs_falls_silent(monkeypatch):
-    monkeypatch.setattr(watchdog, "HUNG_S", 0.08)
-    assert signs_of_life(lambda: MACHINE(0.3))[0] <= 0.08 / watchdog.TICK_S
+    monkeypatch.setattr(heartbeat_watchdog, "HUNG_S", 0.08)
+    assert signs_of_life(lambda: MACHINE(0.3))[0] <= 0.08 / heartbeat_watchdog.TICK_S

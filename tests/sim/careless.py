@@ -5,7 +5,7 @@ from __future__ import annotations
 from comitia.kernel import NodeId, replace
 from comitia.kernel.admission import Admission, Introduction, Refusal
 from comitia.sim.events import CHAOS
-from comitia.sim.losses import Losses
+from comitia.sim.faults.lost_disks import Losses
 from comitia.sim.mutants import Mutant
 
 refuses, meets = Admission.refusal, Admission.met

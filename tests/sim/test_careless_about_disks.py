@@ -8,7 +8,7 @@ import pytest
 from careless import MUTANTS
 
 from comitia import protocols
-from comitia.sim.losses import Losses
+from comitia.sim.faults.lost_disks import Losses
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings
 from pages.deaths import known, tell

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.sim.dice import ALWAYS, Dice, threshold
+from comitia.sim.rng import ALWAYS, Dice, threshold
 
 RECORDED = [1503032367, 1221877869, 2706284094, 474135470, 2502192616]
 

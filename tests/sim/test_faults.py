@@ -10,12 +10,12 @@ import pytest
 from primary import DURABLE
 
 from comitia.protocols.raft import PROTOCOL as RAFT
-from comitia.sim import disk
-from comitia.sim.dice import Dice
+from comitia.sim.faults import disk_damage
 from comitia.sim.host import Host
+from comitia.sim.replay.counterexample import record
+from comitia.sim.rng import Dice
 from comitia.sim.run import Settings, build, simulate
 from comitia.sim.simulation import Simulation
-from comitia.sim.story import record
 
 
 def writing(count: int) -> Host:
@@ -32,7 +32,7 @@ def writing(count: int) -> Host:
 @pytest.mark.parametrize("count", [1, 2, 5])
 def test_a_record_on_another_ones_place_is_noticed_when_it_is_read_back(count: int) -> None:
     host = writing(count)
-    assert all(disk.misdirects(host, count, Dice(seed, "test")) for seed in range(100))
+    assert all(disk_damage.misdirects(host, count, Dice(seed, "test")) for seed in range(100))
 
 
 def test_a_checksum_that_does_not_cover_the_place_would_miss_it(
@@ -43,9 +43,9 @@ def test_a_checksum_that_does_not_cover_the_place_would_miss_it(
         def crc32(payload: bytes, place: int) -> int:
             return zlib.crc32(payload)
 
-    monkeypatch.setattr(disk, "zlib", Placeless)
+    monkeypatch.setattr(disk_damage, "zlib", Placeless)
     host = writing(5)
-    assert not all(disk.misdirects(host, 5, Dice(seed, "test")) for seed in range(100))
+    assert not all(disk_damage.misdirects(host, 5, Dice(seed, "test")) for seed in range(100))
 
 
 @pytest.mark.slow

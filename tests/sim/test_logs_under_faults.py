@@ -6,7 +6,7 @@ import pytest
 from replicated_logs import LOGS, every_log
 
 from comitia import protocols
-from comitia.kernel.laggards import Laggards
+from comitia.kernel.lagging_members import Laggards
 from comitia.sim.host import Host
 from comitia.sim.run import Settings, simulate
 from comitia.sim.simulation import Simulation

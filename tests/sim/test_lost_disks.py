@@ -9,9 +9,9 @@ import pytest
 
 from comitia import protocols
 from comitia.sim.events import FORWARD, MESSAGE, SNAPSHOT
-from comitia.sim.faults import IDENTITY
+from comitia.sim.faults.kinds import IDENTITY
+from comitia.sim.faults.lost_disks import Losses
 from comitia.sim.host import Host
-from comitia.sim.losses import Losses
 from comitia.sim.run import Settings, build, conduct
 
 NAMES = ("raft", "multipaxos", "viewstamped", "zab", "caspaxos", "abd")

@@ -17,11 +17,11 @@ from comitia.history.trace import (
     read_trace,
     write_trace,
 )
-from comitia.history.trace_pictures import SHIVIZ_PARSER, to_mermaid, to_shiviz
+from comitia.history.trace_export import SHIVIZ_PARSER, to_mermaid, to_shiviz
 from comitia.kernel import Ballot, Log
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
+from comitia.sim.replay.counterexample import record
 from comitia.sim.run import Settings
-from comitia.sim.story import record
 
 HEADER, EVENTS = record(
     FORGETFUL, 0, Settings(faults=parse_faults("all,-minority,-rot,-misdirected,-membership"))

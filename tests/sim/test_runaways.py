@@ -13,12 +13,12 @@ import pytest
 from click.testing import CliRunner
 from primary import DURABLE, Durable, tutorial_code
 
-from comitia.cli.check import command as check
-from comitia.cli.sim import command
+from comitia.cli.commands.test.check import command as check
+from comitia.cli.commands.test.sim import command
 from comitia.kernel import Protocol
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
+from comitia.sim.replay.counterexample import story
 from comitia.sim.run import Settings, simulate
-from comitia.sim.story import story
 
 
 class Exits(Durable):  # type: ignore[misc]
@@ -52,7 +52,9 @@ def test_a_node_that_exits_is_a_finding() -> None:
 
 
 def test_ctrl_c_names_the_step_that_never_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.cli.sim.protocol_named", lambda name: with_nodes(Spins))
+    monkeypatch.setattr(
+        "comitia.cli.commands.test.sim.protocol_named", lambda name: with_nodes(Spins)
+    )
     result = CliRunner().invoke(command, ["mine", "--seed", "0"])
     assert result.exit_code == 130
     assert "in the middle of a step: Spins.on_message raised KeyboardInterrupt" in result.output

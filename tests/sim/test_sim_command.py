@@ -12,11 +12,11 @@ from click.testing import CliRunner
 from primary import tutorial_code
 
 from comitia.campaigns.results import Line
-from comitia.cli.sim import _option, command
+from comitia.cli.commands.test.sim import _option, command
 from comitia.history.trace import read_trace
 from comitia.protocols import raft
-from comitia.sim.campaign import Tally
 from comitia.sim.run import Failure, Outcome, Settings
+from comitia.sim.seed_summary import Tally
 
 
 def outcome(seed: int, promise: str = "") -> Outcome:
@@ -32,7 +32,7 @@ def test_ctrl_c_says_how_far_it_came_and_how_to_go_on(monkeypatch: pytest.Monkey
             yield line
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("comitia.campaigns.simulating._Dealer.run", interrupted)
+    monkeypatch.setattr("comitia.campaigns.seed_campaign._Dealer.run", interrupted)
     arguments = ["raft", "--first", "100", "--seeds", "50", "--faults", "crash"]
     result = CliRunner().invoke(command, arguments)
     assert "interrupted after 4 of 50 seeds" in result.output
@@ -54,7 +54,7 @@ def test_a_failure_prints_its_promise_a_story_a_line_that_replays_it_and_a_trace
             raise AssertionError("nobody may propose")
 
     broken = replace(raft.PROTOCOL, make=refuse_to_propose)
-    monkeypatch.setattr("comitia.cli.sim.protocol_named", lambda name: broken)
+    monkeypatch.setattr("comitia.cli.commands.test.sim.protocol_named", lambda name: broken)
     arguments = ["raft", "--seed", "0", "--steps", "200", "--trace", str(tmp_path)]
     result = CliRunner().invoke(command, arguments)
     assert result.exit_code == 1

@@ -14,11 +14,11 @@ from primary import DURABLE, FORGETFUL, Append, Durable
 
 from comitia.history.trace import write_trace
 from comitia.kernel import Broken, Invariant
-from comitia.sim.adversary import Adversary
-from comitia.sim.faults import ALL, EXTREME, draw_plan, parse_faults
+from comitia.sim.faults.byzantine import Adversary
+from comitia.sim.faults.kinds import ALL, EXTREME, draw_plan, parse_faults
 from comitia.sim.mutants import Survived, kill, replaced
+from comitia.sim.replay.counterexample import record, story
 from comitia.sim.run import Settings, build, conduct, simulate
-from comitia.sim.story import record, story
 
 CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
 
@@ -47,7 +47,7 @@ def test_neither_pythons_hash_seed_nor_its_memory_changes_a_trace(protocol: str)
     command = (
         "import hashlib; from comitia.history.trace import write_trace;"
         "from comitia.protocols import load; from comitia.sim.run import Settings;"
-        "from comitia.sim.story import record;"
+        "from comitia.sim.replay.counterexample import record;"
         "lines = [line for seed in range(2) for line in write_trace("
         f"*record(load('{protocol}'), seed, Settings(steps=200)))];"
         "print(hashlib.sha256(b''.join(lines)).hexdigest(), len(lines))"
@@ -218,7 +218,7 @@ def test_a_seed_at_which_the_protocol_itself_fails_kills_no_mutant() -> None:
 
 
 def test_allowing_one_fault_more_shifts_no_other_draw() -> None:
-    from comitia.sim.dice import Dice
+    from comitia.sim.rng import Dice
 
     def plan(faults: tuple[str, ...], seed: int) -> Any:
         drawn = draw_plan(Dice(seed, "plan"), faults, (3, 5), None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from timekeeper import PROTOCOL, Timekeeper
 
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill, replaced
 from comitia.sim.run import Settings, simulate
 

@@ -10,10 +10,10 @@ import pytest
 from primary import DURABLE, FORGETFUL, Ask, Durable, tutorial_code
 
 from comitia.kernel import Invariant
-from comitia.sim.faults import parse_faults
+from comitia.sim.determinism import certain
+from comitia.sim.faults.kinds import parse_faults
+from comitia.sim.replay.counterexample import story
 from comitia.sim.run import Settings
-from comitia.sim.story import story
-from comitia.sim.twice import certain
 
 CALM = Settings(faults=parse_faults("all,-minority,-rot,-misdirected,-membership"))
 

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli.sim import command
+from comitia.cli.commands.test.sim import command
 from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Out, Protocol, View
 from comitia.protocols import load
-from comitia.sim.faults import ALL, parse_faults
+from comitia.sim.faults.kinds import ALL, parse_faults
+from comitia.sim.replay.counterexample import story
 from comitia.sim.run import Settings, simulate
-from comitia.sim.story import story
 
 
 class Token(Message):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Protocol, View
-from comitia.kernel.clock import LOOK_MS, Clock
+from comitia.kernel.cluster_time import LOOK_MS, Clock
 
 BIRTH_MS = 1_700_000_000_000
 """What a right clock shows when the simulation begins."""
@@ -114,7 +114,7 @@ class TimeToLiveIsElapsedTime(Invariant):
 
 PROTOCOL = Protocol(
     name="timekeeper",
-    source="comitia.kernel.clock",
+    source="comitia.kernel.cluster_time",
     codec=Codec("timekeeper", 1, [Shows]),
     make=Timekeeper,
     promises=(TimeToLiveIsElapsedTime,),

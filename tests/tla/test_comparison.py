@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from comitia.tla import Function, ModelValue, SpecError
-from comitia.tla.comparison import member, same
+from comitia.tla.strict_equality import member, same
 from comitia.tla.values import TRUE, EvalError
 
 

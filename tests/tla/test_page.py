@@ -6,7 +6,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from comitia.cli import main
-from comitia.cli._traces import traces_folder
+from comitia.cli.support.trace_directory import traces_folder
 
 PAGE = (Path(__file__).parents[2] / "docs/tla.md").read_text()
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from comitia.check import Limits
-from comitia.tla.checking import check
+from comitia.tla.checking.state_space import check
 from comitia.tla.spec import load
 
 FOLDER = Path(os.environ.get("COMITIA_TLA_MODELS", "tla")).resolve()

@@ -16,7 +16,7 @@ from comitia.kernel.specification import Specification
 from comitia.protocols import raft
 from comitia.protocols.paxos import PROTOCOL
 from comitia.protocols.raft.messages import RequestVote
-from comitia.tla.refinement import path_of, refining
+from comitia.tla.checking.refinement import path_of, refining
 
 PAXOS = path_of(PROTOCOL.specifications[0]).read_text()
 

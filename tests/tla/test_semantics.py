@@ -3,7 +3,7 @@
 import pytest
 
 from comitia.tla import SpecError, load
-from comitia.tla.occurring import Occurring
+from comitia.tla.compiler.infinite_sets import Occurring
 
 COUNTER = """VARIABLE x
 Init == x = 0

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from comitia.check import Limits
-from comitia.tla import tableau as t
-from comitia.tla.lassos import lasso, stuttering
+from comitia.tla.checking import tableau as t
+from comitia.tla.checking.lassos import lasso, stuttering
 
 STATES = range(3)
 LONGEST = 5

@@ -8,8 +8,8 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.tla import SpecError, load
-from comitia.tla.config import read_config
-from comitia.tla.tlc import Findings, findings
+from comitia.tla.checking.tlc import Findings, findings
+from comitia.tla.syntax.config import read_config
 
 BODY = """
 CONSTANTS N, Names

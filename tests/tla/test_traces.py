@@ -12,9 +12,9 @@ from click.testing import CliRunner
 
 from comitia import tla
 from comitia.cli import main
-from comitia.tla.reasons import Reasons
-from comitia.tla.recorded import equals
-from comitia.tla.traces import Followed, follow, read_trace
+from comitia.tla.compiler.explanations import Reasons
+from comitia.tla.trace_validation.json_values import equals
+from comitia.tla.trace_validation.program_traces import Followed, follow, read_trace
 from comitia.tla.values import Function, ModelValue, value_of
 
 PAGE = (Path(__file__).parents[2] / "docs/tla.md").read_text()

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from comitia.wire import hpack
+from comitia.wire.http2 import hpack
 
 NAMES = st.sampled_from([b":path", b":status", b"token", b"accept-encoding"]) | st.binary(
     max_size=8

@@ -11,8 +11,8 @@ from h2.settings import SettingCodes
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from comitia.wire import hpack, http2
-from comitia.wire.http2 import PREFACE, Session, Stream, Violation, frame
+from comitia.wire.http2 import connection, hpack
+from comitia.wire.http2.connection import PREFACE, Session, Stream, Violation, frame
 
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":authority", "x"), (":path", "/")]
 
@@ -136,7 +136,7 @@ def test_an_urgent_stream_goes_before_the_queues_of_others():
 
 
 def test_the_windows_for_the_client_are_given_back(monkeypatch):
-    monkeypatch.setattr(http2, "WINDOW", 100_000)
+    monkeypatch.setattr(connection, "WINDOW", 100_000)
     pair = Pair()
     id = pair.ask(bytes(300_000))
     pair.settle()
@@ -161,26 +161,26 @@ def test_a_server_that_leaves_names_the_last_stream_and_refuses_later_ones():
     pair.server.leave()
     pair.ask(b"")
     pair.server.feed(pair.client.data_to_send())
-    assert pair.server.output() == frame(http2.GOAWAY, 0, 0, id.to_bytes(4) + bytes(4)) + frame(
-        http2.RST_STREAM, 0, id + 2, http2.REFUSED_STREAM.to_bytes(4)
-    )
+    assert pair.server.output() == frame(
+        connection.GOAWAY, 0, 0, id.to_bytes(4) + bytes(4)
+    ) + frame(connection.RST_STREAM, 0, id + 2, connection.REFUSED_STREAM.to_bytes(4))
 
 
 @pytest.mark.parametrize(
     "data",
     [
-        frame(http2.DATA, 0, 1, b"x"),
-        frame(http2.DATA, 0, 0),
-        frame(http2.HEADERS, http2.END_HEADERS, 2, b"\x82"),
-        frame(http2.HEADERS, http2.END_HEADERS, 1, b"\x80"),
-        frame(http2.HEADERS, http2.END_HEADERS | http2.PADDED, 1, b"\x05\x82"),
-        frame(http2.HEADERS, 0, 1, b"\x82") + frame(http2.PING, 0, 0, bytes(8)),
-        frame(http2.HEADERS, 0, 1) + frame(http2.CONTINUATION, 0, 1, bytes(16_000)) * 66,
-        frame(http2.CONTINUATION, http2.END_HEADERS, 1),
-        frame(http2.PING, 0, 0, b"short"),
-        frame(http2.SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff"),
-        frame(http2.WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff"),
-        frame(http2.PUSH_PROMISE, 0, 1, bytes(4)),
+        frame(connection.DATA, 0, 1, b"x"),
+        frame(connection.DATA, 0, 0),
+        frame(connection.HEADERS, connection.END_HEADERS, 2, b"\x82"),
+        frame(connection.HEADERS, connection.END_HEADERS, 1, b"\x80"),
+        frame(connection.HEADERS, connection.END_HEADERS | connection.PADDED, 1, b"\x05\x82"),
+        frame(connection.HEADERS, 0, 1, b"\x82") + frame(connection.PING, 0, 0, bytes(8)),
+        frame(connection.HEADERS, 0, 1) + frame(connection.CONTINUATION, 0, 1, bytes(16_000)) * 66,
+        frame(connection.CONTINUATION, connection.END_HEADERS, 1),
+        frame(connection.PING, 0, 0, b"short"),
+        frame(connection.SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff"),
+        frame(connection.WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff"),
+        frame(connection.PUSH_PROMISE, 0, 1, bytes(4)),
         b"\x01\0\0\0\0\0\0\0\1",
     ],
     ids=range(13),
@@ -205,7 +205,7 @@ FRAMES = st.builds(
 def test_any_frames_are_handled_or_are_a_violation(frames):
     pair = type("Pair", (), {"resets": []})()
     pair.server = Session(lambda headers: Echo(pair))
-    pair.server.feed(PREFACE + frame(http2.HEADERS, http2.END_HEADERS, 1, b"\x82"))
+    pair.server.feed(PREFACE + frame(connection.HEADERS, connection.END_HEADERS, 1, b"\x82"))
     try:
         for each in frames:
             pair.server.feed(each)

@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.machines.varints import delimited
-from comitia.wire.etcd import MESSAGES
-from comitia.wire.protobuf import Malformed
+from comitia.wire.etcd.messages import MESSAGES
+from comitia.wire.etcd.protobuf import Malformed
 
 Described = descriptor_pb2.FieldDescriptorProto
 SAMPLES = {

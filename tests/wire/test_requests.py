@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from comitia.wire.requests import (
+from comitia.wire.redis.encoder import bulk_command
+from comitia.wire.redis.parser import (
     MANY,
     MAX_ANNOUNCED,
     MAX_BULK,
@@ -21,7 +22,6 @@ from comitia.wire.requests import (
     TooLong,
     split_inline,
 )
-from comitia.wire.resp import bulk_command
 
 COMMANDS = st.lists(st.lists(st.binary(max_size=12), min_size=1, max_size=4), max_size=6)
 

@@ -16,7 +16,7 @@ from comitia.machines.reply import (
     Reply,
     Verbatim,
 )
-from comitia.wire.resp import ENCODERS, join
+from comitia.wire.redis.encoder import ENCODERS, join
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,7 @@ from zookeeper_raw import (
     until,
 )
 
-from comitia.net.ports import free_ports
+from comitia.system.ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
 JAR = Path("/usr/share/java/zookeeper.jar")

@@ -32,7 +32,7 @@ from zookeeper_raw import (
     until,
 )
 
-from comitia.machines.slices import Sliced
+from comitia.machines.sliced_work import Sliced
 from comitia.machines.zookeeper import machine, reads
 from comitia.machines.zookeeper.machine import ZooKeeper
 
@@ -135,7 +135,7 @@ def test_a_session_is_renewed_while_its_pings_wait_behind_a_long_read(
     name = client.session.to_bytes(8)
     client.send(children("/many"))
     until(lambda: brake.reached)
-    monkeypatch.setattr("comitia.serve.zookeeper.renewals.GATHER", 0)
+    monkeypatch.setattr("comitia.frontends.zookeeper.session_renewal.GATHER", 0)
     alone.door._attached[name]._renew_s = 0  # as if the last renewal were old
     client.send(PING)
     until(lambda: alone.door.machine.sessions[name].renewal > 1)

@@ -7,13 +7,13 @@ import struct
 import msgspec
 import pytest
 
-from comitia.machines.zookeeper import access, loading, records
-from comitia.machines.zookeeper.loading import VERDICT, Znode, load, read_nodes, verify
+from comitia.machines.zookeeper import acl, bulk_import, records
+from comitia.machines.zookeeper.bulk_import import VERDICT, Znode, load, read_nodes, verify
 from comitia.machines.zookeeper.records import STAT, Refused, string
 from comitia.machines.zookeeper.tree import CONTAINER, NO_OWNER, Tree, stat_of
 
-PRIVATE = access.encoded([(access.ALL, *access.digest_of(b"app:secret"))])
-ADMINISTERED = access.encoded([(access.ADMIN, *access.ANYONE)])
+PRIVATE = acl.encoded([(acl.ALL, *acl.digest_of(b"app:secret"))])
+ADMINISTERED = acl.encoded([(acl.ADMIN, *acl.ANYONE)])
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def loaded(tree: Tree, *nodes: Znode) -> tuple[int, ...]:
 
 
 def next_child(tree: Tree, parent: bytes) -> bytes:
-    return tree.create(parent + b"/", string(b""), access.OPEN, True, NO_OWNER, 0)
+    return tree.create(parent + b"/", string(b""), acl.OPEN, True, NO_OWNER, 0)
 
 
 @pytest.mark.parametrize("counter", [2, 700, 2**31 - 1, -(2**31) + 5])
@@ -48,7 +48,7 @@ def test_no_zxid_gets_ahead_of_the_tree(tree: Tree) -> None:
 
 
 def test_a_node_that_breaks_a_rule_is_refused_alone(tree: Tree) -> None:
-    tree.create(b"/lock", string(b""), access.OPEN, False, b"session1", 0)
+    tree.create(b"/lock", string(b""), acl.OPEN, False, b"session1", 0)
     loaded(tree, Znode(b"/p", acl=ADMINISTERED))
     tree.put(b"/p/kept", tree.get(b"/p"))
     refused = {
@@ -60,7 +60,7 @@ def test_a_node_that_breaks_a_rule_is_refused_alone(tree: Tree) -> None:
     for error, paths in refused.items():
         assert loaded(tree, *map(Znode, paths), Znode(b"/fine")) == (*[error] * len(paths), 0)
     assert loaded(tree, Znode(b"/p/kept", life=CONTAINER)) == (records.NO_AUTH,)
-    assert loaded(tree, Znode(b"/a", acl=access.encoded([]))) == (records.INVALID_ACL,)
+    assert loaded(tree, Znode(b"/a", acl=acl.encoded([]))) == (records.INVALID_ACL,)
 
 
 def test_a_closed_node_can_be_repeated_and_verified_but_neither_changed_nor_read(tree) -> None:
@@ -68,7 +68,7 @@ def test_a_closed_node_can_be_repeated_and_verified_but_neither_changed_nor_read
     others = Znode(b"/a", b"other", PRIVATE), Znode(b"/a", b"secret")
     assert loaded(tree, node, node, *others) == (0, 0, records.NO_AUTH, records.NO_AUTH)
     verdicts = VERDICT.iter_unpack(verify(tree, request(node, *others), b""))
-    assert [flags for flags, *_ in verdicts] == [0, loading.CLOSED, loading.CLOSED]
+    assert [flags for flags, *_ in verdicts] == [0, bulk_import.CLOSED, bulk_import.CLOSED]
 
 
 @pytest.mark.parametrize(

@@ -37,9 +37,9 @@ from zookeeper_raw import (
 )
 
 from comitia.cli import main
-from comitia.net.local import LocalCluster, Ports
-from comitia.net.ports import free_block
-from comitia.serve.zookeeper.connection import LEADERLESS_S
+from comitia.frontends.zookeeper.connection import LEADERLESS_S
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_block
 
 pytestmark = pytest.mark.slow
 CONFIG = "/zookeeper/config"

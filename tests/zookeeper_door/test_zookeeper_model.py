@@ -12,10 +12,10 @@ import pytest
 from zookeeper_raw import SEQUENTIAL, create, fields
 
 from comitia.check import System, SystemSpace, breadth_first
+from comitia.frontends.zookeeper.session_renewal import renew_after_s, speak_for_s
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
-from comitia.serve.zookeeper.renewals import renew_after_s, speak_for_s
-from comitia.service.deadlines import spare_ms
+from comitia.service.lease_deadlines import spare_ms
 
 pytestmark = pytest.mark.slow
 
@@ -41,7 +41,7 @@ class Times(NamedTuple):
 
 
 def times(mutant: str = "") -> System:
-    """The rules of `comitia.serve.zookeeper.renewals`, with its constants."""
+    """The rules of `comitia.frontends.zookeeper.session_renewal`, with its constants."""
     old = round(speak_for_s(T))  # greater ages make no difference
 
     def steps(s: Times) -> Iterator[tuple[str, Times]]:

@@ -41,9 +41,9 @@ from zookeeper_raw import (
 )
 
 import comitia
-from comitia.net.config import ConfigError, load
-from comitia.net.peers.authority import Authority
-from comitia.serve.zookeeper.connection import PIECE, Client
+from comitia.frontends.zookeeper.connection import PIECE, Client
+from comitia.node.config import ConfigError, load
+from comitia.node.tls.certificate_authority import Authority
 from comitia.service.backend import nobody
 from comitia.service.outcome import GivenUp
 from comitia.service.replicated import BEHIND, NO_LEADER, UNKNOWN

@@ -41,13 +41,13 @@ from zookeeper_raw import (
 )
 
 from comitia import extension
-from comitia.machines.zookeeper.access import ADMIN, ALL, CREATE, DELETE, READ, WRITE, digest_of
-from comitia.machines.zookeeper.loading import LIMIT, LOAD, VERIFY, Znode
+from comitia.frontends.zookeeper.local_requests import LOCAL
+from comitia.machines.zookeeper.acl import ADMIN, ALL, CREATE, DELETE, READ, WRITE, digest_of
+from comitia.machines.zookeeper.bulk_import import LIMIT, LOAD, VERIFY, Znode
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.writes import WORDS
-from comitia.net.operators.guesses import DIFFERENT
-from comitia.serve.zookeeper.requests import LOCAL
-from comitia.service.beside import Beside
+from comitia.node.admin.login_throttle import DIFFERENT
+from comitia.service.machine_backend import Beside
 
 NO_AUTH, AUTH_FAILED, AUTH_REQUIRED = -102, -115, -124
 CREATOR = [(ALL, "auth", "")]
@@ -226,7 +226,11 @@ def test_the_table_has_every_operation() -> None:
 def test_every_operation_needs_its_right(
     guarded: Guarded, right: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("machines.zookeeper.machine", "machines.zookeeper.tree", "service.beside"):
+    for module in (
+        "machines.zookeeper.machine",
+        "machines.zookeeper.tree",
+        "service.machine_backend",
+    ):
         monkeypatch.setattr(f"comitia.{module}.USED", extension.USED and path == "fast")
     secrets, acl, allowed = RIGHTS[right]
     supreme, client = guarded.client("super:sesame"), guarded.client(*secrets)

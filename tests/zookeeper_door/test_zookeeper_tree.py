@@ -23,7 +23,7 @@ from zookeeper_raw import (
 )
 
 from comitia.kernel import DecodeError
-from comitia.machines.zookeeper.access import joined
+from comitia.machines.zookeeper.acl import joined
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.machines.zookeeper.tree import CHUNK, CONTAINER_MS

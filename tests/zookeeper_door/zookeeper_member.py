@@ -9,11 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from comitia.net.config import Config
-from comitia.net.ports import free_ports
+from comitia.frontends.registry import front_of
+from comitia.node.config import Config
 from comitia.protocols.raft import PROTOCOL
-from comitia.serve.fronts import front_of
-from comitia.service.process import Member
+from comitia.service.member_process import Member
+from comitia.system.ports import free_ports
 
 
 class Alone:

@@ -8,8 +8,8 @@
 
 A campaign has one *driver*, which hands out *tasks* and keeps the results.  An *engine* is any
 `concurrent.futures.Executor` that brings a task to a *worker* (`engines.py`).  The worker runs the
-task in a *child* process that it can watch and end (`child.py`).  Tasks write only whole files, and
-the driver counts each piece of work once, so an engine may run any task twice.
+task in a *child* process that it can watch and end (`child_process.py`).  Tasks write only whole
+files, and the driver counts each piece of work once, so an engine may run any task twice.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from comitia.campaigns.bundle import Bundle
+    from comitia.campaigns.code_bundle import Bundle
+    from comitia.campaigns.disk_search import search
     from comitia.campaigns.engines import SparkJobs
     from comitia.campaigns.errors import CampaignError
-    from comitia.campaigns.judging import SplitVerdict, histories
+    from comitia.campaigns.history_buckets import Unsplittable
+    from comitia.campaigns.history_check import SplitVerdict, histories
     from comitia.campaigns.results import Results
-    from comitia.campaigns.searching import search
-    from comitia.campaigns.simulating import seeds
-    from comitia.campaigns.splitting import Unsplittable
+    from comitia.campaigns.seed_campaign import seeds
 
 __all__ = [
     "Bundle",
@@ -44,11 +44,11 @@ _MODULES = {
     "CampaignError": "errors",
     "Results": "results",
     "SparkJobs": "engines",
-    "SplitVerdict": "judging",
-    "Unsplittable": "splitting",
-    "histories": "judging",
-    "search": "searching",
-    "seeds": "simulating",
+    "SplitVerdict": "history_check",
+    "Unsplittable": "history_buckets",
+    "histories": "history_check",
+    "search": "disk_search",
+    "seeds": "seed_campaign",
 }
 
 

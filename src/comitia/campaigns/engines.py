@@ -18,7 +18,7 @@ from importlib import import_module
 from typing import Any
 
 from comitia.campaigns.errors import CampaignError
-from comitia.check.parallel import cores
+from comitia.check.search.parallel import cores
 
 PROCESSES = "processes"
 CONNECTING_S = 30

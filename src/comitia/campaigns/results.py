@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.ranges import Ranges
-from comitia.net.disk.syncing import sync
-from comitia.sim.campaign import Tally
+from comitia.campaigns.seed_ranges import Ranges
+from comitia.sim.seed_summary import Tally
+from comitia.system.fsync import sync
 
 LINE_S = 10.0
 """The longest time between two lines, and so the most work that a killed driver loses."""

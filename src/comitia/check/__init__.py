@@ -13,15 +13,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from comitia.check.breadth import BreadthFirst, breadth_first
-from comitia.check.parallel import ParallelBreadthFirst, on_all_cores
+from comitia.check.counterexample import Beat, Story
+from comitia.check.nodes.world import World
+from comitia.check.reductions.sleep_sets import SleepSets, with_sleep_sets
 from comitia.check.report import Limits, OnProgress, Outcome, Progress, Report
-from comitia.check.sleep import SleepSets, with_sleep_sets
-from comitia.check.space import Space, Violation, WrongModel
-from comitia.check.story import Beat, Story
-from comitia.check.system import System, SystemSpace
-from comitia.check.walk import DepthFirst, RandomWalks, depth_first, random_walks
-from comitia.check.world import World
+from comitia.check.search.breadth_first import BreadthFirst, breadth_first
+from comitia.check.search.depth_and_random import DepthFirst, RandomWalks, depth_first, random_walks
+from comitia.check.search.parallel import ParallelBreadthFirst, on_all_cores
+from comitia.check.state_space import Space, Violation, WrongModel
+from comitia.check.transition_system import System, SystemSpace
 from comitia.kernel import Codec, Invariant, Model
 
 __all__ = [

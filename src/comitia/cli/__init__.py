@@ -1,6 +1,6 @@
 """The `comitia` command: one file per verb.
 
-Every module of this package is a verb and declares its click command as `command`.  A verb is
+Every module below `commands` is a verb and declares its click command as `command`.  A verb is
 imported only when it is called or listed, and imports large libraries only when it runs.
 """
 
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import importlib
 import os
-import pkgutil
 import signal
 import sys
 from types import FrameType
@@ -17,7 +16,7 @@ from typing import Any
 import click
 
 from comitia import __version__
-from comitia.net import collector
+from comitia.system import gc as collector
 
 SUMMARY = 63
 """The most characters of a verb's summary: this many fit beside its name on a terminal of 80."""
@@ -47,20 +46,23 @@ TASKS = {
 }
 """The commands for each task, the most used first, as `comitia --help` shows them."""
 
+_PACKAGES = {name: task.lower() for task, names in TASKS.items() for name in names}
+
 
 class Verbs(click.Group):
-    """A click group that finds its commands among the modules of this package."""
+    """A click group that finds its commands in the packages below `commands`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        names = (module.name for module in pkgutil.iter_modules(__path__))
-        return sorted(name for name in names if not name.startswith("_"))
+        return sorted(_PACKAGES)
 
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
-        if name not in self.list_commands(ctx):
+        if name not in _PACKAGES:
             return None
         with collector.resting():
-            command = importlib.import_module(f"{__name__}.{name}").command
-        assert isinstance(command, click.Command), f"comitia.cli.{name} declares no command"
+            command = importlib.import_module(
+                f"{__name__}.commands.{_PACKAGES[name]}.{name}"
+            ).command
+        assert isinstance(command, click.Command), f"the module {name} declares no command"
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -14,11 +14,11 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from comitia.coordination.backend import Backend
-from comitia.coordination.ending import WITHIN_S, end_with_process, forget
+from comitia.coordination.backends.interface import Backend
 from comitia.coordination.errors import Unreachable
-from comitia.coordination.home import Home
 from comitia.coordination.lease import limited
+from comitia.coordination.loop_thread import Home
+from comitia.coordination.shutdown import WITHIN_S, end_with_process, forget
 
 R = TypeVar("R")
 

@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, NoReturn, TypeVar
 
-from comitia.coordination.backend import Backend, Holder, Kind, Place
-from comitia.coordination.calls import Twofold, both, refuse_to_stop_a_loop
-from comitia.coordination.claims import Block, OnLost, Wish, seconds
-from comitia.coordination.ending import heed_signals
+from comitia.coordination.backends.interface import Backend, Holder, Kind, Place
 from comitia.coordination.errors import NotAcquired
 from comitia.coordination.lease import limited
+from comitia.coordination.locks import Block, OnLost, Wish, seconds
 from comitia.coordination.runtime import Runtime
+from comitia.coordination.shutdown import heed_signals
+from comitia.coordination.sync_async import Twofold, both, refuse_to_stop_a_loop
 
 R = TypeVar("R")
 

@@ -1,4 +1,4 @@
-"""A Python object as a machine: see `comitia.machines.machine.Machine`.
+"""A Python object as a machine: see `comitia.machines.state_machine.Machine`.
 
 A command is the name of a method behind a dot, its arguments, and the time until which it may be
 executed, so that an abandoned call ends for good.  Its reply is `=` and the method's result, or `!`
@@ -7,7 +7,7 @@ and its exception: an exception is an answer like any other, and all members go 
     .take ARGS KWARGS UNTIL SIGN  a method, and the code that it is where it was called
     LEVEL 2 2 OBJECT         from here on methods of version 2 may be called; the first one brings
                              the object to begin with, so that members need not make equal ones
-    DO word [argument ...]   for `comitia.machines.coordination`, which stands beside the object
+    DO word [argument ...]   for `comitia.machines.locks`, which stands beside the object
     ASK word [argument ...]  the same, only reading
 
 Members must end up equal.  So an error that may affect only one of them, such as a lack of memory,
@@ -30,22 +30,22 @@ from typing import Any
 
 import msgspec
 
-from comitia.embedded.code import differ, sign
-from comitia.embedded.comparing import COMPARE, OBJECT, Moment, take_part
-from comitia.embedded.copying import copied
+from comitia.embedded.code_digest import differ, sign
+from comitia.embedded.decorators import Command, Mark, marks
+from comitia.embedded.determinism import executing
+from comitia.embedded.divergence import COMPARE, OBJECT, Moment, take_part
 from comitia.embedded.errors import NotExecuted
-from comitia.embedded.guard import Guard
-from comitia.embedded.inside import executing
-from comitia.embedded.marks import Command, Mark, marks
-from comitia.embedded.values import UNREADABLE, Field, Large, Look, Unkept, Values
+from comitia.embedded.fork_snapshot import copied
+from comitia.embedded.mutation_check import Guard
+from comitia.embedded.serialization import UNREADABLE, Field, Large, Look, Unkept, Values
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
-from comitia.machines.coordination import Coordination
-from comitia.machines.machine import Command as Words
-from comitia.machines.machine import OnReplies
+from comitia.machines.locks import Coordination
 from comitia.machines.reply import Reply
-from comitia.net import collector
-from comitia.net.journal import Journal
+from comitia.machines.state_machine import Command as Words
+from comitia.machines.state_machine import OnReplies
+from comitia.system import gc as collector
+from comitia.system.logging import Journal
 
 log = Journal("comitia.embedded")
 
@@ -188,7 +188,7 @@ class ObjectMachine:
         return self._call(mark, lambda: given, self.time_ms)
 
     def _compare_here(self) -> None:
-        """Save the object as it is at this moment: see `comparing.py`."""
+        """Save the object as it is at this moment: see `divergence.py`."""
         pieces: Iterator[bytes] = iter(())
         if self.compares:
             pack = partial(self.values.pack, self.object, by_value=True)

@@ -2,7 +2,7 @@
 
 The thread has an event loop of its own, so callers may be threads, coroutines or a notebook, and
 none of them blocks the node.  The rest of the process is left alone; for a process that only runs a
-node see `comitia.service.process`.
+node see `comitia.service.member_process`.
 """
 
 from __future__ import annotations
@@ -23,35 +23,36 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from comitia.embedded import copying, door
-from comitia.embedded.agreement import Agreement
-from comitia.embedded.asking import Ask
+from comitia.embedded import fork_snapshot
+from comitia.embedded.applied_index import Executed
+from comitia.embedded.call import Ask
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
-from comitia.embedded.executed import Executed
-from comitia.embedded.guard import Guard
+from comitia.embedded.ipc import server
 from comitia.embedded.machine import NOT, NOTHING, ObjectMachine
+from comitia.embedded.mutation_check import Guard
 from comitia.embedded.rounds import Gathering, Rounds
-from comitia.embedded.stalls import Stalls
-from comitia.embedded.values import Look
+from comitia.embedded.schema_check import Agreement
+from comitia.embedded.serialization import Look
+from comitia.embedded.stall_detection import Stalls
 from comitia.errors import Error
 from comitia.kernel import Slot
-from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import NOT_KEPT
-from comitia.net.config import Config
-from comitia.net.host import Host
-from comitia.net.journal import Journal
-from comitia.net.listening import listening
+from comitia.machines.state_machine import Command
+from comitia.node.config import Config
+from comitia.node.host import Host
+from comitia.node.listen_addresses import listening
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
-from comitia.service.leases import Leases
-from comitia.service.node import host_of
-from comitia.service.recall import Recall
+from comitia.service.lease_expiry import Leases
+from comitia.service.lease_recovery import Recall
+from comitia.service.member import host_of
 from comitia.service.replicated import Service
+from comitia.system.logging import Journal
 
 if TYPE_CHECKING:
-    from comitia.net.operators.http import HttpServer
+    from comitia.node.admin.http_server import HttpServer
 
 SEGMENT_BYTES = 1 << 20
 """The size of each of the log's files, of which there are at least two: most objects are small."""
@@ -121,7 +122,7 @@ class Member:
         """
         Journal.to_logging = True
         self.machine = machine
-        machine.copies = copying.POSSIBLE
+        machine.copies = fork_snapshot.POSSIBLE
         machine.alone = not config.members
         machine.guard = Guard(machine)
         self._service = ObjectService(machine)
@@ -135,7 +136,7 @@ class Member:
         self._open: dict[Ask, None] = {}  # the calls without an answer
         self._look_s = math.inf  # when the first of them is late
         self._door: asyncio.Server | None = None
-        self._visitors: set[door.Visitor] = set()
+        self._visitors: set[server.Visitor] = set()
         self._waking = False
         self._host: Host | None = None
         self._serving = False
@@ -166,7 +167,7 @@ class Member:
                 self._waking = True
                 self._loop.call_soon_threadsafe(self._take)
             except RuntimeError:  # it has just been closed
-                ask.end(door.Closed("it was closed"))
+                ask.end(server.Closed("it was closed"))
             except BaseException:  # of a signal handler: other callers count on being accepted, too
                 self._loop.call_soon_threadsafe(self._take)
                 raise
@@ -354,12 +355,12 @@ class Member:
         Stalls(self.machine)
         self.machine.compares = True
         try:
-            sock = door.listening(Path(self._config.data))
+            sock = server.listening(Path(self._config.data))
         except OSError as error:  # a file system without sockets
             log.warning("other processes cannot use this folder", reason=str(error))
         else:
             self._door = await self._loop.create_server(
-                lambda: door.Visitor(self._take_all, self._visitors), sock=sock
+                lambda: server.Visitor(self._take_all, self._visitors), sock=sock
             )
         self._ready.set_result(None)
 
@@ -485,7 +486,7 @@ class Member:
     async def _part(self) -> None:
         """End the service: every waiting caller gets the outcome of its call."""
         why = self._failure
-        kind = door.Closed if why is None else NotExecuted
+        kind = server.Closed if why is None else NotExecuted
         told = "it was closed"
         if why is not None:
             told = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
@@ -507,10 +508,7 @@ def _number(file: Any) -> int:
 
 def _serve_operators(host: Host, listen: socket.socket) -> HttpServer:
     """Let operators' commands such as `comitia status` and `comitia members` reach this member."""
-    from comitia.net.operators.http import (  # its libraries take long to import
-        Api,
-        HttpServer,
-    )
+    from comitia.node.admin.http_server import Api, HttpServer  # its libraries import slowly
 
     tls = None if host.certificates is None else host.certificates.clients
     return HttpServer(Api(host, {}), listen, tls)

@@ -18,7 +18,7 @@ from collections.abc import Callable
 
 from comitia.kernel import Propose
 from comitia.machines.sessions import Batch, Sessions
-from comitia.service.outbox import STUCK_S, Outbox
+from comitia.service.proposals import STUCK_S, Outbox
 
 SHARE = 4
 """Callers that got an answer have this part of a round to call again."""

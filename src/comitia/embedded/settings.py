@@ -6,10 +6,10 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from comitia.net.config import Config, ConfigError, load, pairs
-from comitia.net.disk.papers import read
-from comitia.net.disk.wal import identity_in
-from comitia.net.protection import check_protected
+from comitia.node.config import Config, ConfigError, load, pairs
+from comitia.node.port_protection import check_protected
+from comitia.node.storage.identity import read
+from comitia.node.storage.wal import identity_in
 
 Members = str | Mapping[int, str]
 NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")

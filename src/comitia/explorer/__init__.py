@@ -5,8 +5,8 @@
     run = play("raft", seed=7, actions="40 crash 1", moments=200)
     assert run.broken is None
 
-`stage.py` is the simulator, one event at a time and under manual control; `session.py` goes back
-and tries alternatives; `server.py` serves the page, which is in `web/`.
+`manual_simulation.py` is the simulator, one event at a time and under manual control; `session.py`
+goes back and tries alternatives; `server.py` serves the page, which is in `web/`.
 """
 
 from comitia.explorer.session import Scenario, Session, play

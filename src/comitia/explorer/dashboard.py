@@ -19,12 +19,12 @@ from starlette.responses import HTMLResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from comitia import __version__, protocols
-from comitia.explorer.contents import contents, excerpts
+from comitia.clients.admin import entry
+from comitia.explorer.cluster_contents import contents, excerpts
+from comitia.explorer.cluster_monitor import WATCHED_S, Watch, http_of, redis_of
 from comitia.explorer.page import described, page
 from comitia.explorer.server import LOOPBACK, body, server
-from comitia.explorer.watch import WATCHED_S, Watch, http_of, redis_of
-from comitia.net.operators.answers import answer, deny
-from comitia.net.operators.remote import entry
+from comitia.node.admin.json_http import answer, deny
 
 Act = Callable[[int], None]
 """Breaks a node, or mends it.  Raises LookupError if it cannot."""

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
-from comitia.explorer.scene import Scene
+from comitia.explorer.cluster_state import Scene
 from comitia.explorer.session import Action, Scenario, Session, act
 from comitia.history.trace import TraceEvent
 

@@ -20,13 +20,13 @@ from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 
 from comitia.explorer import lessons
-from comitia.explorer.following import follow
+from comitia.explorer.manual_simulation import Stage
 from comitia.explorer.page import page
+from comitia.explorer.recording_replay import follow
 from comitia.explorer.session import MOMENTS, Action, Scenario, Session
-from comitia.explorer.stage import Stage
 from comitia.kernel import Protocol
-from comitia.net.operators.answers import answer, deny, foreign, sent
-from comitia.tla.refinement import Refinement
+from comitia.node.admin.json_http import answer, deny, foreign, sent
+from comitia.tla.checking.refinement import Refinement
 
 SESSIONS: Final = 8
 BODY_BYTES: Final = 1 << 20

@@ -27,7 +27,7 @@ static Reader reader_of(PyObject *bytes)
     return (Reader){at, at + PyBytes_GET_SIZE(bytes)};
 }
 
-/* Does `plain` (see serve/redis/access.py) allow this command?  Notes whether it writes. */
+/* Does `plain` (see frontends/redis/permissions.py) allow this command?  Notes whether it writes. */
 static bool is_allowed(PyObject *plain, int name, size_t words, bool *writes)
 {
     PyObject *rule = PyDict_GetItemWithError(plain, NAMES[name]);
@@ -155,7 +155,7 @@ static void put_line(Output *out, char sign, int64_t number)
     put(out, "\r\n", 2);
 }
 
-/* Encodes a list of replies, as wire/resp.py does; returns false if one of them is unusual. */
+/* Encodes a list of replies, as wire/redis/encoder.py does; returns false if one of them is unusual. */
 static bool put_replies(Output *out, PyObject *replies, bool nested)
 {
     for (Py_ssize_t place = 0; place < PyList_GET_SIZE(replies); place++) {

@@ -31,7 +31,7 @@ from comitia.history.operation import UNKNOWN, Event, HistoryError, Operation, o
 from comitia.history.recorder import Recorder, appending
 from comitia.history.transactions.isolation import isolation
 from comitia.history.verdict import Contradiction, Part, Verdict
-from comitia.history.weaker import sequential, sessions
+from comitia.history.weak_consistency import sequential, sessions
 from comitia.history.witness import witnessed
 
 __all__ = [

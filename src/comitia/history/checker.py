@@ -19,9 +19,12 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
-from comitia.history import window
-from comitia.history.answers import understood
-from comitia.history.containers.items import (
+from comitia.history import minimal_counterexample
+from comitia.history.completions import understood
+from comitia.history.containers.linearizations import priority_order, queue_order, unordered_order
+from comitia.history.containers.repeated_items import PATIENT, repeats
+from comitia.history.containers.stacks import stack, stack_order
+from comitia.history.containers.unique_items import (
     Contents,
     Rule,
     contents,
@@ -30,12 +33,9 @@ from comitia.history.containers.items import (
     queue,
     unordered_queue,
 )
-from comitia.history.containers.orders import priority_order, queue_order, unordered_order
-from comitia.history.containers.repeats import PATIENT, repeats
-from comitia.history.containers.stacks import stack, stack_order
-from comitia.history.counting.growing import growing
-from comitia.history.counting.sums import Sums, adds_nothing, one_way
-from comitia.history.counting.tallies import balances, elements
+from comitia.history.counting.counters import Sums, adds_nothing, one_way
+from comitia.history.counting.grow_only_sets import growing
+from comitia.history.counting.totals import balances, elements
 from comitia.history.model import Model
 from comitia.history.models import (
     AppendLog,
@@ -51,10 +51,10 @@ from comitia.history.models import (
     UnorderedQueue,
 )
 from comitia.history.operation import Operation
-from comitia.history.registers import appends, moves
-from comitia.history.registers.beam import decide
-from comitia.history.registers.listed import listed
-from comitia.history.registers.moves import Answer, Moves, Order
+from comitia.history.registers import appends, operation_kinds
+from comitia.history.registers.beam_search import decide
+from comitia.history.registers.operation_kinds import Answer, Moves, Order
+from comitia.history.registers.repeated_appends import listed
 from comitia.history.registers.zones import zones
 from comitia.history.search import Search
 from comitia.history.verdict import Contradiction, Expired, GaveUp, Part, Verdict, given, never
@@ -104,7 +104,7 @@ def check_part(key: Any, operations: Sequence[Operation], model: Model, expired:
 def _by_search(operations: Sequence[Operation], model: Model, key: Any, expired: Expired) -> Judged:
     order = Search(operations, model, expired).explain(model.initial(key))
     if order is None:
-        return "search", partial(window.of_search, operations, model, key, expired)
+        return "search", partial(minimal_counterexample.of_search, operations, model, key, expired)
     return "search", order
 
 
@@ -115,19 +115,19 @@ def _by_moves(found: Moves | Contradiction | None, key: Any, expired: Expired) -
         return "zones", found
     answer = zones(found, key)
     if isinstance(answer, Contradiction):
-        return "zones", partial(window.tightened, found, answer, expired)
+        return "zones", partial(minimal_counterexample.tightened, found, answer, expired)
     if answer is not None:
         return "zones", answer
     order = decide(found, expired)
     if isinstance(order, tuple):
-        return "sweep", partial(window.of_register, found, order, key, expired)
+        return "sweep", partial(minimal_counterexample.of_register, found, order, key, expired)
     return "sweep", order
 
 
 def _register(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
 ) -> Judged | None:
-    return _by_moves(moves.register(operations, model.initial(key)), key, expired)
+    return _by_moves(operation_kinds.register(operations, model.initial(key)), key, expired)
 
 
 def _store(
@@ -153,7 +153,9 @@ def _log(
     def possible(history: Sequence[Operation], expired: Expired) -> bool:
         return isinstance(listed(history, key, expired), list)
 
-    return "lists", partial(window.of_search, operations, model, key, expired, possible)
+    return "lists", partial(
+        minimal_counterexample.of_search, operations, model, key, expired, possible
+    )
 
 
 def _counter(
@@ -172,7 +174,9 @@ def _counter(
 def _impossible_sum(sums: Sums, place: int, key: Any) -> Contradiction:
     core = tuple(sorted(sums.cause(place), key=lambda o: o.call))
     why = "additions that had returned, and others that were open, never make up the sums seen"
-    return Contradiction(key, core, f"{why}; {window.why(core)}" if len(core) > 1 else why)
+    return Contradiction(
+        key, core, f"{why}; {minimal_counterexample.why(core)}" if len(core) > 1 else why
+    )
 
 
 def _set(
@@ -189,7 +193,7 @@ def _set(
         members.setdefault(operation.value, []).append(operation)
     orders: list[Order] = []
     for part in members.values():
-        judged = _by_moves(moves.member(part), key, expired)
+        judged = _by_moves(operation_kinds.member(part), key, expired)
         if judged is None or not isinstance(judged[1], list):
             return judged
         orders.append(judged[1])
@@ -224,7 +228,9 @@ def _queue(
     def possible(history: Sequence[Operation], expired: Expired) -> bool:
         return repeats(history, expired) is not None
 
-    return "pairs", partial(window.of_search, operations, model, key, expired, possible)
+    return "pairs", partial(
+        minimal_counterexample.of_search, operations, model, key, expired, possible
+    )
 
 
 def _unordered(
@@ -238,7 +244,9 @@ def _unordered(
 
     answer = judged(operations)
     if isinstance(answer, Contradiction) and isinstance(contents(operations, key), Contents):
-        return "items", partial(window.of_search, operations, model, key, expired, possible)
+        return "items", partial(
+            minimal_counterexample.of_search, operations, model, key, expired, possible
+        )
     return None if answer is None else ("items", answer)
 
 

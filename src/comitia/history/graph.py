@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from comitia.kernel.components import components
+from comitia.kernel.strong_components import components
 
 Edge = tuple[int, int, Any]
 """(from, to, reason)."""

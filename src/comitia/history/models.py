@@ -12,7 +12,7 @@ from typing import Any
 
 from comitia.history.model import IMPOSSIBLE, Model, Nondeterministic
 from comitia.history.operation import UNKNOWN, HistoryError, Operation
-from comitia.history.truths import told_apart
+from comitia.history.strict_equality import told_apart
 
 READS = frozenset({"read", "get"})
 WRITES = frozenset({"write", "put", "set"})

@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.history.answers import understood
+from comitia.history.completions import understood
+from comitia.history.minimal_counterexample import minimal, relaxed, why
 from comitia.history.model import Model
 from comitia.history.operation import (
     Event,
@@ -23,7 +24,6 @@ from comitia.history.operation import (
 )
 from comitia.history.search import Search
 from comitia.history.verdict import Contradiction, Expired, GaveUp, Part, Verdict, given, never
-from comitia.history.window import minimal, relaxed, why
 
 State = tuple[Any, frozenset[Operation]]
 """(state, operations of unknown outcome that took effect on the way)."""

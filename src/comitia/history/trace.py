@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from comitia.errors import Error
-from comitia.kernel.log import Log
-from comitia.kernel.table import Table
+from comitia.kernel.persistent_log import Log
+from comitia.kernel.persistent_map import Table
 
 VERSION: Final = 1
 

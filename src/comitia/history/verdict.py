@@ -130,7 +130,7 @@ class Verdict:
         """Show the picture in a notebook."""
         from html import escape
 
-        from comitia.history.picture import page
+        from comitia.history.html_report import page
 
         return f'<iframe srcdoc="{escape(page(self))}" style="width:100%;height:480px"></iframe>'
 

@@ -3,10 +3,11 @@
 from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
 from comitia.kernel.invariant import Broken, Invariant, Promise
-from comitia.kernel.log import Log
 from comitia.kernel.message import Message, Record, replace
 from comitia.kernel.model import Fate, Model, Network, Symmetry
 from comitia.kernel.node import Micros, Node, NodeId, Out, Slot, Timer
+from comitia.kernel.persistent_log import Log
+from comitia.kernel.persistent_map import Table
 from comitia.kernel.protocol import Lies, Protocol
 from comitia.kernel.replica import (
     BYTES_A_MS,
@@ -19,7 +20,6 @@ from comitia.kernel.replica import (
 )
 from comitia.kernel.request import Clients, Compact, Propose, Read, Reconfigure, Request, Transfer
 from comitia.kernel.sections import Sections, fired, received
-from comitia.kernel.table import Table
 from comitia.kernel.view import Look, View
 
 __all__ = [

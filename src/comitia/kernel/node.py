@@ -12,7 +12,7 @@ class run in the simulator, in the model checker, on the network and on a web pa
    middle of a step looks like a crash before it, and there is no `persist()` call that a protocol
    could forget.
 
-`comitia.kernel.laws` checks both, in every test run.
+`comitia.kernel.node_contract` checks both, in every test run.
 """
 
 from __future__ import annotations

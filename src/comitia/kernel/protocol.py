@@ -78,7 +78,7 @@ class Protocol:
     """The appearance of the protocol's nodes in pictures."""
     lies: Lies | None = None
     patient: frozenset[Timer] = frozenset()
-    """Timers after which a node gives up on another node: see `comitia.net.patience`."""
+    """Timers after which a node gives up on another node: see `comitia.node.timeout_extension`."""
     keys: Callable[[bytes, Mapping[NodeId, bytes]], Any] | None = None
     """For protocols whose members sign messages: keys(seed, public) returns the `keys` argument of
     `make`, built from this node's private key `seed` and all members' `public` keys.

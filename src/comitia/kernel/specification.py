@@ -7,7 +7,7 @@ The mapping is a function of one node.  It returns the node's own entries in the
     def variables(acceptor, former):
         return {"maxBal": number(acceptor.max_bal), "votes": former["votes"] | votes(acceptor)}
 
-`comitia.tla.refinement` compares every step of the class with the specification.
+`comitia.tla.checking.refinement` compares every step of the class with the specification.
 """
 
 from __future__ import annotations

@@ -1,1 +1,2 @@
-"""State machines: the pure, deterministic part that is replicated.  Read `machine.py` first."""
+"""State machines: the pure, deterministic part that is replicated.  Read `state_machine.py`
+first."""

@@ -24,8 +24,8 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
-from comitia.machines.machine import Machine, OnReplies
 from comitia.machines.reply import Failure, Reply, Shaped, pack_replies, unpack_replies
+from comitia.machines.state_machine import Machine, OnReplies
 
 _Command = Annotated[Sequence[bytes], msgspec.Meta(min_length=1)]
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from comitia.quorums.measure import resilience
-from comitia.quorums.overlap import check_overlap
+from comitia.quorums.intersection import check_overlap
+from comitia.quorums.metrics import resilience
 from comitia.quorums.readwrite import ReadWrite, threshold
 from comitia.quorums.system import ExpressedSystem
 

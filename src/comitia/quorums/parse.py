@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple, NoReturn, TypeAlias
 
-from comitia.quorums import named
+from comitia.quorums import known_systems
 from comitia.quorums.expression import Expression, Member, all_of, any_of, choose
 
 MAX_DEPTH: Final = 50
@@ -206,14 +206,22 @@ class _Parser:
 
     def body(self, name: str) -> Expression:
         if name == "weighted":
-            return named.weighted(self.count(), self.votes())
+            return known_systems.weighted(self.count(), self.votes())
         if name == "choose":
             need = self.count()
             return choose(need, self.terms())
         if name in ("grid", "hierarchical", "wall"):
-            build = {"grid": named.grid, "hierarchical": named.hierarchical, "wall": named.wall}
+            build = {
+                "grid": known_systems.grid,
+                "hierarchical": known_systems.hierarchical,
+                "wall": known_systems.wall,
+            }
             return build[name](self.groups())
-        plain = {"majority": named.majority, "tree": named.tree, "fano": named.fano}
+        plain = {
+            "majority": known_systems.majority,
+            "tree": known_systems.tree,
+            "fano": known_systems.fano,
+        }
         return plain[name](self.terms())
 
     def count(self) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 
 from comitia.quorums.expression import Expression, Member, choose, gate, members_of
-from comitia.quorums.overlap import check_overlap
+from comitia.quorums.intersection import check_overlap
 
 
 class ReadWrite:

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from comitia.quorums.expression import Expression
-from comitia.quorums.measure import Number, availability, cheapest_quorum, resilience
-from comitia.quorums.optimum import Goal, best_strategy
+from comitia.quorums.metrics import Number, availability, cheapest_quorum, resilience
+from comitia.quorums.optimal_strategy import Goal, best_strategy
 from comitia.quorums.strategy import Strategy, Workload
 from comitia.quorums.system import ExpressedSystem
-from comitia.quorums.table import TooManyQuorums, minimal_quorums
+from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 
 
 @dataclass(frozen=True)

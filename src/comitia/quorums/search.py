@@ -17,12 +17,12 @@ from itertools import combinations_with_replacement, groupby, product
 from typing import TypeAlias
 
 from comitia.quorums.expression import Expression, Member, choose
-from comitia.quorums.linear import Infeasible
-from comitia.quorums.measure import Number, resilience
-from comitia.quorums.optimum import Goal, best_strategy
+from comitia.quorums.linear_program import Infeasible
+from comitia.quorums.metrics import Number, resilience
+from comitia.quorums.optimal_strategy import Goal, best_strategy
 from comitia.quorums.readwrite import ReadWrite
 from comitia.quorums.strategy import Strategy, Workload
-from comitia.quorums.table import TooManyQuorums
+from comitia.quorums.truth_table import TooManyQuorums
 
 Counts: TypeAlias = tuple[int, ...]
 """The number of members of each kind."""

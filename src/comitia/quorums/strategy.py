@@ -13,7 +13,7 @@ from fractions import Fraction
 from typing import Final, TypeAlias
 
 from comitia.quorums.expression import Expression
-from comitia.quorums.measure import Number
+from comitia.quorums.metrics import Number
 
 Choices: TypeAlias = tuple[tuple[frozenset[int], Number], ...]
 

@@ -1,7 +1,7 @@
 """The whole interface between a front door and its backend, kept small on purpose.
 
 The backend may be a replicated log (`comitia.service.replicated`), a protocol without a leader
-(`comitia.service.leaderless`), or replicas of which some may lie (`comitia.serve.verified`).
+(`comitia.service.leaderless_backend`), or replicas of which some may lie (`comitia.bft`).
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
-from comitia.machines.machine import Command
 from comitia.machines.reply import Reply
-from comitia.net.application import Application, Hosting
-from comitia.net.config import TIMEOUT_MS, Config
-from comitia.net.intake import Intake
-from comitia.service.measures import Measures
+from comitia.machines.state_machine import Command
+from comitia.node.application import Application, Hosting
+from comitia.node.config import TIMEOUT_MS, Config
+from comitia.node.flow_control import Intake
+from comitia.service.command_stats import Measures
 from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
 
 

@@ -16,9 +16,9 @@ import time
 from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
-from comitia.net.intake import Intake
-from comitia.service.budget import Budget
-from comitia.service.scheduler import BULK
+from comitia.node.flow_control import Intake
+from comitia.service.client_budget import Budget
+from comitia.service.input_scheduler import BULK
 
 BACKLOG = 256 << 10
 """The bytes that a client may send ahead of its replies before the port stops reading; but see
@@ -33,7 +33,7 @@ LINGER_S = 1.0
 
 
 class Port(Protocol):
-    """The interface of a port for its connections: see `comitia.service.port`."""
+    """The interface of a port for its connections: see `comitia.service.listener`."""
 
     @property
     def intake(self) -> Intake:
@@ -72,7 +72,8 @@ class Connection(asyncio.Protocol):
         self.port = port
         self.id = 0
         self.intake: Intake = port.intake
-        """While it is `full`, the client waits for its turn: see `comitia.service.scheduler`."""
+        """While it is `full`, the client waits for its turn: see
+        `comitia.service.input_scheduler`."""
         self.address = self.local_address = ""
         self.since_s = self.last_s = 0.0
         """The time when the client connected, and when it last sent data."""

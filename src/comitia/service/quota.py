@@ -7,7 +7,7 @@ is reached still take effect.
 A quota is the least that any member has set.  Without a setting, the services in use get equal
 shares of what the member with the least memory can hold.  That default is at least `GROWTH` times
 what the service held when all members first knew of quotas, which the log records once
-(`comitia.machines.inherited`); until then there is no default.
+(`comitia.machines.quota_baseline`); until then there is no default.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from comitia.machines import inherited
-from comitia.machines.inherited import Inherited
-from comitia.machines.machine import Sized
+from comitia.machines import quota_baseline
+from comitia.machines.multiplexer import Together, part_of
+from comitia.machines.quota_baseline import Inherited
 from comitia.machines.reply import Reply
-from comitia.machines.together import Together, part_of
-from comitia.net.journal import Journal
-from comitia.net.memory import capacity, memory_left, memory_limit
-from comitia.net.pauses import Regularly
-from comitia.net.peers.report import Memory
+from comitia.machines.state_machine import Sized
+from comitia.node.transport.peer_status import Memory
 from comitia.service.outcome import GivenUp
 from comitia.service.replicated import Service
+from comitia.system.logging import Journal
+from comitia.system.memory import capacity, memory_left, memory_limit
+from comitia.system.periodic import Regularly
 
 GROWTH: Final = 2
 LOOK_S: Final = 1.0
@@ -171,7 +171,7 @@ class Quotas:
     def _begin_record(self, quota: Quota) -> None:
         """Let the log record what a service holds, once all members can."""
         service = self._service
-        if service.leads and service.level >= inherited.NEEDS and not self._recording:
+        if service.leads and service.level >= quota_baseline.NEEDS and not self._recording:
             self._recording = True
             service.sync(partial(self._record_size, quota))  # a new leader may be behind
 
@@ -179,7 +179,7 @@ class Quotas:
         if type(synced) is GivenUp:
             self._recorded(synced)
         else:
-            command = [inherited.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
+            command = [quota_baseline.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
             self._service.write([command], 64, self._recorded)
 
     def _recorded(self, replies: Sequence[Reply] | GivenUp) -> None:

@@ -5,9 +5,9 @@ log; all reads of a turn share one question to the protocol.  A batch goes to th
 the leader's service if that is another member, and the member that sent it answers its own clients
 when it applies the batch itself.
 
-A batch without an answer is sent again (`comitia.service.outbox`).  A command that cannot be served
-in `deadline_ms` is given up with an error that distinguishes two cases: certainly not executed, or
-outcome unknown.
+A batch without an answer is sent again (`comitia.service.proposals`).  A command that cannot be
+served in `deadline_ms` is given up with an error that distinguishes two cases: certainly not
+executed, or outcome unknown.
 
 Renewals of sessions and leases go ahead of the writes that wait for room, and go on while the disk
 takes no other writes.
@@ -20,19 +20,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
-from comitia.machines.machine import Command, Machine, OnReplies, Renewing
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch
-from comitia.net.application import Hosting
-from comitia.net.config import TIMEOUT_MS
-from comitia.net.intake import FIRST_UNDER_WAY
+from comitia.machines.state_machine import Command, Machine, OnReplies, Renewing
+from comitia.node.application import Hosting
+from comitia.node.config import TIMEOUT_MS
+from comitia.node.flow_control import FIRST_UNDER_WAY
 from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
-from comitia.service.expiry import Expiry
-from comitia.service.gathering import MAX_BATCH, RESEND_MS, Gathered
-from comitia.service.inquiries import Inquiries
-from comitia.service.measures import Timed
-from comitia.service.outbox import Outbox
+from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, Gathered
+from comitia.service.command_stats import Timed
+from comitia.service.key_expiry import Expiry
 from comitia.service.outcome import Done, NotExecuted, Reason, Unknown
+from comitia.service.peer_queries import Inquiries
+from comitia.service.proposals import Outbox
 
 MAX_MOVES = 8
 """The most batches under way that only move the time."""
@@ -47,7 +47,7 @@ UNKNOWN = Unknown(
 
 
 class Remaining(Protocol):
-    """Times the leases: see `comitia.service.leases`."""
+    """Times the leases: see `comitia.service.lease_expiry`."""
 
     def changed(self) -> None:
         """The machine may have new renewals."""
@@ -89,7 +89,7 @@ class Service(Served):
         self.inquiries = Inquiries(b"Q", b"A")
         """Questions between members about their clients."""
         self.recalls = Inquiries(b"L", b"T")
-        """Questions about the time that leases have left: see `comitia.service.recall`."""
+        """Questions about the time that leases have left: see `comitia.service.lease_recovery`."""
         self.leases: Remaining | None = None
         """Times the leases of the machine, if it keeps any."""
         self.on_change: Callable[[], None] = lambda: None

@@ -26,9 +26,9 @@ from comitia.kernel import (
     Slot,
     Timer,
 )
-from comitia.kernel.blame import culprit
-from comitia.kernel.laws import LawBroken, ValuesLaw, crosses
-from comitia.kernel.stable import Values
+from comitia.kernel.error_origin import culprit
+from comitia.kernel.node_contract import LawBroken, ValuesLaw, crosses
+from comitia.kernel.stable_state import Values
 from comitia.sim.host import (
     ANSWER,
     DELIVER,
@@ -44,8 +44,8 @@ from comitia.sim.host import (
     Received,
     Words,
 )
-from comitia.sim.ledger import Ledger, Violation
-from comitia.sim.watch import Watch
+from comitia.sim.invariants import Watch
+from comitia.sim.log_invariants import Ledger, Violation
 from comitia.sim.workload import Op, Workload
 
 Make = Callable[[NodeId, Mapping[str, Any]], Node]

@@ -7,10 +7,10 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, Node, NodeId, Out, Replica, Request, Slot, Timer
-from comitia.kernel.laws import ValuesLaw, admit, must_be_a_span, must_be_options
 from comitia.kernel.node import T
-from comitia.kernel.stable import StableCodec, Values
-from comitia.sim.watch import tuple_of
+from comitia.kernel.node_contract import ValuesLaw, admit, must_be_a_span, must_be_options
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.sim.invariants import tuple_of
 from comitia.sim.workload import Machine, Op
 
 if TYPE_CHECKING:

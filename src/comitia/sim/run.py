@@ -8,13 +8,13 @@ from functools import partial
 from typing import Any
 
 from comitia.kernel import Lies, Node, NodeId, Protocol, View
-from comitia.kernel.blame import RAISED
-from comitia.kernel.laws import glance
-from comitia.sim.adversary import Adversary, draw_liars
-from comitia.sim.dice import Dice
-from comitia.sim.faults import ALL, CHANGES, OPERATOR, draw_plan
-from comitia.sim.ledger import Violation
-from comitia.sim.recovery import recover
+from comitia.kernel.error_origin import RAISED
+from comitia.kernel.node_contract import glance
+from comitia.sim.faults.byzantine import Adversary, draw_liars
+from comitia.sim.faults.kinds import ALL, CHANGES, OPERATOR, draw_plan
+from comitia.sim.liveness_check import recover
+from comitia.sim.log_invariants import Violation
+from comitia.sim.rng import Dice
 from comitia.sim.simulation import Simulation
 from comitia.sim.workload import Nothing, Registers, Requests, Workload
 
@@ -26,7 +26,7 @@ class Settings:
     """The settings that all seeds of a campaign share."""
 
     faults: tuple[str, ...] = ALL
-    """The faults that a seed may draw; see `faults.py`."""
+    """The faults that a seed may draw; see `faults/kinds.py`."""
     nodes: int | None = None
     """The number of voters at the start; None: drawn."""
     clients: int | None = None

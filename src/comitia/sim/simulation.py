@@ -5,7 +5,8 @@ consequences.  An event is a tuple (time, number, kind, host, ...) and nothing m
 makes the order of events total.  Nothing is recorded unless asked: a failing seed is simply run
 again.
 
-After `steps` steps the chaos ends, everything heals, and the cluster must recover: `recovery.py`.
+After `steps` steps the chaos ends, everything heals, and the cluster must recover:
+`liveness_check.py`.
 """
 
 from __future__ import annotations
@@ -17,12 +18,10 @@ from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
 from comitia.kernel import Invariant, Lies, NodeId, Propose, Request, Slot, Timer, View
-from comitia.kernel.stable import Values
-from comitia.sim.adversary import Adversary
-from comitia.sim.chaos import Chaos
+from comitia.kernel.stable_state import Values
+from comitia.sim.admission import Meetings
 from comitia.sim.client import Client
 from comitia.sim.cluster import Cluster, Make
-from comitia.sim.dice import Dice
 from comitia.sim.events import (
     CALL,
     CHAOS,
@@ -35,10 +34,12 @@ from comitia.sim.events import (
     TIMER,
     TURN,
 )
-from comitia.sim.faults import IDENTITY, Plan
+from comitia.sim.faults.byzantine import Adversary
+from comitia.sim.faults.injector import Chaos
+from comitia.sim.faults.kinds import IDENTITY, Plan
+from comitia.sim.faults.lost_disks import Losses
 from comitia.sim.host import Host, Received
-from comitia.sim.losses import Losses
-from comitia.sim.meetings import Meetings
+from comitia.sim.rng import Dice
 from comitia.sim.workload import Op, Workload
 
 FALLBACK_PATIENCE_MS: Final = 300

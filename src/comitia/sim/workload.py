@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from comitia.kernel import Request, Slot
-from comitia.sim.dice import Dice
+from comitia.sim.rng import Dice
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ Values of TLA+ are Python's own: numbers, `str`, `bool`, `frozenset`, `tuple` fo
 from __future__ import annotations
 
 from comitia.tla.errors import Place, SpecError
+from comitia.tla.named_steps import Step
 from comitia.tla.spec import Spec, load
-from comitia.tla.steps import Step
 from comitia.tla.values import Function, ModelValue
 
 __all__ = ["Function", "ModelValue", "Place", "Spec", "SpecError", "Step", "load"]

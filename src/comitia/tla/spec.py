@@ -15,13 +15,24 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from comitia.tla import syntax as s
-from comitia.tla.actions import Actions
-from comitia.tla.config import Config, read_config
+from comitia.tla.compiler.actions import Actions
+from comitia.tla.compiler.expressions import (
+    ACTION,
+    IMPURE,
+    NOW,
+    STATE,
+    TEMPORAL,
+    THEN,
+    Around,
+    Compiler,
+)
 from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.expressions import ACTION, IMPURE, NOW, STATE, TEMPORAL, THEN, Around, Compiler
-from comitia.tla.parser import parse
-from comitia.tla.scopes import (
+from comitia.tla.named_steps import Named, Step, by_variables
+from comitia.tla.stdlib.standard import Running
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.config import Config, read_config
+from comitia.tla.syntax.parser import parse
+from comitia.tla.syntax.scopes import (
     Assembly,
     ByName,
     Library,
@@ -33,9 +44,7 @@ from comitia.tla.scopes import (
     read,
     source_in,
 )
-from comitia.tla.semantics import Level, Semantics
-from comitia.tla.standard import Running
-from comitia.tla.steps import Named, Step, by_variables
+from comitia.tla.syntax.semantics import Level, Semantics
 from comitia.tla.values import (
     FAILS,
     LIMITS,
@@ -404,7 +413,7 @@ class Spec:
         `jobs`: processes; None for one on each core.  `report.outcome` is "holds", "broken" or
         "cut"; `report.story` is the shortest run to what is broken.
         """
-        from comitia.tla.checking import check
+        from comitia.tla.checking.state_space import check
 
         return check(self, limits, on_progress, jobs)
 
@@ -413,7 +422,7 @@ class Spec:
     ) -> Report:
         """Judge random runs of at most `limits.depth` states, by default 100, until `limits.states`
         or `limits.seconds` is reached.  `report.outcome` is "broken" or "cut"."""
-        from comitia.tla.simulation import simulate
+        from comitia.tla.checking.simulation import simulate
 
         return simulate(self, limits, on_progress, seed)
 

@@ -14,21 +14,21 @@ from typing import Any
 
 import msgspec
 
+from comitia.clients.admin import call
 from comitia.history import Register, check, operations, to_json_lines
-from comitia.net.local import LocalCluster
-from comitia.net.operators.remote import call
-from comitia.net.peers.book import Address
-from comitia.net.ports import free_block
-from comitia.serve.local import fresh
-from comitia.torture import tenures
-from comitia.torture.asking import Asking, Refused, Unexpected, Unknown
+from comitia.node.transport.address_book import Address
+from comitia.ops.local_cluster import LocalCluster
+from comitia.ops.temporary_cluster import fresh
+from comitia.system.ports import free_block
+from comitia.torture import lock_history
+from comitia.torture.client_gate import Curtain
 from comitia.torture.clients import Bulk, Cast, Client, Counter, Findings, Locker, Locks, Registers
-from comitia.torture.curtain import Curtain
 from comitia.torture.etcd import clients as etcd
-from comitia.torture.etcd import ledger
+from comitia.torture.etcd import history_check
 from comitia.torture.faults import FAULTS, WITHIN_S, Faults, Stuck
-from comitia.torture.guest import Guest
-from comitia.torture.relay import Relay
+from comitia.torture.partition_proxy import Relay
+from comitia.torture.redis_client import Asking, Refused, Unexpected, Unknown
+from comitia.torture.user_program import Guest
 from comitia.torture.zookeeper import clients as zookeeper
 
 JUDGING_S = 120.0
@@ -128,11 +128,11 @@ class Audience:
             findings.wrong.append(str(verdict))
         if findings.tenures:
             (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
-            findings.wrong += islice(tenures.judge(findings.tenures), SHOWN)
+            findings.wrong += islice(lock_history.judge(findings.tenures), SHOWN)
         for act, each in self._ledgers.items():
             each.restored_s = [*self.curtain.closed_s, inf][act]
             (data / f"ledger-{act}.json").write_bytes(msgspec.json.encode(each))
-            findings.wrong += islice(ledger.judge(each), SHOWN)
+            findings.wrong += islice(history_check.judge(each), SHOWN)
 
 
 async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:

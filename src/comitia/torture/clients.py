@@ -10,9 +10,9 @@ from random import Random
 from typing import Any, Generic, Protocol, TypeVar
 
 from comitia.history import Recorder
-from comitia.kernel.clock import FASTER_MS, LOOK_MS
-from comitia.torture.asking import Asking, Refused, Unexpected, Unknown
-from comitia.torture.tenures import Tenure
+from comitia.kernel.cluster_time import FASTER_MS, LOOK_MS
+from comitia.torture.lock_history import Tenure
+from comitia.torture.redis_client import Asking, Refused, Unexpected, Unknown
 
 KEYS = 4
 GENERATION_S = 20.0

@@ -16,9 +16,9 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from random import Random
 
-from comitia.net.local import LocalCluster, Ports
-from comitia.torture.curtain import Curtain
-from comitia.torture.relay import Relay
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.torture.client_gate import Curtain
+from comitia.torture.partition_proxy import Relay
 
 WITHIN_S = 90.0
 """The time within which a cluster must be whole again."""

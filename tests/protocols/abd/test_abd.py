@@ -12,7 +12,7 @@ from comitia.kernel import NodeId
 from comitia.protocols.abd import PROTOCOL, models
 from comitia.protocols.abd.node import Abd
 from comitia.quorums.expression import choose, members_of
-from comitia.quorums.named import grid
+from comitia.quorums.known_systems import grid
 from comitia.quorums.readwrite import ReadWrite, threshold
 from comitia.sim.run import Settings, simulate
 

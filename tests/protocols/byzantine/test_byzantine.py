@@ -22,7 +22,7 @@ from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral, majority
 from comitia.protocols.byzantine.signed import SignedGeneral, choice
 from comitia.sim.run import Settings, build
-from comitia.tla.refinement import refining
+from comitia.tla.checking.refinement import refining
 
 ORDERS = (ATTACK, RETREAT)
 

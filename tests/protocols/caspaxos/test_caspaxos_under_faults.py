@@ -12,9 +12,9 @@ from comitia.kernel import Invariant, NodeId, Reconfigure, Request
 from comitia.protocols.caspaxos import PROTOCOL, models
 from comitia.protocols.caspaxos.node import CasPaxos
 from comitia.quorums.expression import choose, members_of
-from comitia.quorums.named import grid
+from comitia.quorums.known_systems import grid
 from comitia.quorums.readwrite import ReadWrite, threshold
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, simulate
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from comitia.kernel import Message, Node, NodeId, Out, Request
-from comitia.kernel.laws import ValuesLaw
+from comitia.kernel.node_contract import ValuesLaw
 from comitia.protocols.commit import ending
 from comitia.protocols.commit.messages import (
     ABORTED,

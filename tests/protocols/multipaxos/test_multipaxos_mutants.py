@@ -18,7 +18,7 @@ from comitia.protocols.multipaxos.models import (
     reconfiguration,
     window_not_kept,
 )
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings, simulate
 from pages.deaths import known, tell

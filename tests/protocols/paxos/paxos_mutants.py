@@ -9,8 +9,8 @@ from comitia.kernel import ZERO, Ballot, Message, NodeId, Out
 from comitia.protocols.paxos.acceptor import Acceptor
 from comitia.protocols.paxos.fast import FastPaxos
 from comitia.protocols.paxos.messages import Accept, Accepted, Phase2a, Prepare, Promise, Proposal
-from comitia.protocols.paxos.picking import favourite
 from comitia.protocols.paxos.proposer import Proposer
+from comitia.protocols.paxos.value_selection import favourite
 
 
 class AcceptDoesNotPromise(Acceptor):

@@ -11,7 +11,7 @@ from paxos_mutants import FAST_MUTANTS
 from comitia.check import Limits, Outcome, breadth_first, space_of
 from comitia.protocols.paxos import FAST_PAXOS, PROTOCOL, models
 from comitia.protocols.paxos.messages import NO_ROUND, Round
-from comitia.protocols.paxos.picking import chosen, fast_majority, pick
+from comitia.protocols.paxos.value_selection import chosen, fast_majority, pick
 from comitia.quorums.expression import choose, members_of
 from comitia.quorums.readwrite import ReadWrite
 from comitia.sim.run import Failure, Settings, simulate

@@ -10,11 +10,11 @@ import pytest
 
 from comitia.kernel import Broken, Invariant, NodeId, Protocol
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
+from comitia.protocols.pbft.byzantine_nodes import ATTACKS
 from comitia.protocols.pbft.invariants import ExecutedAgree
-from comitia.protocols.pbft.liars import ATTACKS
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
+from comitia.sim.replay.counterexample import story
 from comitia.sim.run import Failure, Settings, build, conduct, simulate
-from comitia.sim.story import story
 
 SIZES = (4, 7, 4, 5, 6)
 

@@ -12,7 +12,7 @@ from hand_world import HandWorld
 from comitia.kernel import NodeId
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, rejoining
 from comitia.protocols.pbft.messages import Commit, Prepare, Proposal, ViewChange
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, build, conduct
 from comitia.sim.simulation import Simulation
 

@@ -14,7 +14,7 @@ from test_pbft_attacks import EACH_NUMBER, clean
 
 from comitia.kernel import NodeId, Replica, replace
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, make
-from comitia.protocols.pbft.liars import ATTACKS
+from comitia.protocols.pbft.byzantine_nodes import ATTACKS
 from comitia.protocols.pbft.messages import (
     Batch,
     CatchUp,

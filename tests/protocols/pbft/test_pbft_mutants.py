@@ -19,7 +19,7 @@ from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.catching_up import CatchingUp
 from comitia.protocols.pbft.messages import Commit, Prepare, S
 from comitia.sim.cluster import Cluster
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.host import Host
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings

@@ -14,7 +14,7 @@ from mutants_by_rule import dies_by
 from comitia.kernel import Broken, Invariant, NodeId, Reconfigure
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, read_only
 from comitia.protocols.pbft.messages import Commit, ReadOnly
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import kill, replaced
 from comitia.sim.run import Settings, simulate
 

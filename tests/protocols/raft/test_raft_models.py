@@ -13,8 +13,8 @@ import pytest
 import raft_mutants as m
 
 from comitia.check import Limits, breadth_first, on_all_cores, space_of
-from comitia.check.prologue import NoSuchStep
-from comitia.check.recorder import Recorder
+from comitia.check.nodes.output_recorder import Recorder
+from comitia.check.nodes.run_prefix import NoSuchStep
 from comitia.check.report import Report
 from comitia.kernel import Model, Network, NodeId, Out, Propose, Reconfigure
 from comitia.kernel import replace as replace_record

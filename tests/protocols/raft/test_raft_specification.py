@@ -23,7 +23,7 @@ from comitia.kernel import Network
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.models import elections, figure_8, members, replication, snapshots
 from comitia.sim.mutants import Mutant
-from comitia.tla.refinement import refining
+from comitia.tla.checking.refinement import refining
 
 slow = pytest.mark.slow
 CASES = [

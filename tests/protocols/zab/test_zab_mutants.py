@@ -16,7 +16,7 @@ from mutants_by_rule import dies_by
 
 from comitia.kernel import Out, Propose
 from comitia.protocols.zab import PROTOCOL, ZabServer
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings
 from pages.deaths import known, tell

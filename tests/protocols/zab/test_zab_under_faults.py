@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from comitia.protocols.zab import PROTOCOL
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, simulate
 
 OPERATED = parse_faults("membership,crash,network,compact,sync,transfer")

@@ -24,7 +24,7 @@ from comitia.protocols.zab.messages import (
     NewLeader,
     Proposal,
 )
-from comitia.sim.faults import parse_faults
+from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings, simulate
 from pages.deaths import known, tell

@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 from hand_world import Flying, HandWorld
 
 from comitia.kernel import Message, NodeId
-from comitia.kernel.stable import StableCodec
+from comitia.kernel.stable_state import StableCodec
 from comitia.protocols.zab import PROTOCOL, Options, ZabServer
 from comitia.protocols.zab.messages import counter_of, epoch_of
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from comitia.explorer.cluster_state import Scene
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import broken
-from comitia.explorer.scene import Scene
 from comitia.explorer.session import Scenario
 
 

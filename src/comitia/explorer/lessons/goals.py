@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.explorer.scene import Scene
+from comitia.explorer.cluster_state import Scene
 
 
 def now(scene: Scene) -> bool:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from comitia.explorer.cluster_state import Scene
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
-from comitia.explorer.scene import Scene
 from comitia.explorer.session import Scenario
 
 HOLDS = "client, holding"

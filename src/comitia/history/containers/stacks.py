@@ -13,10 +13,10 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.history.containers.items import Contents, Item, full
-from comitia.history.containers.orders import empty_moments
+from comitia.history.containers.linearizations import empty_moments
+from comitia.history.containers.unique_items import Contents, Item, full
 from comitia.history.operation import Operation
-from comitia.history.registers.moves import Order
+from comitia.history.registers.operation_kinds import Order
 
 
 def stack(found: Contents) -> tuple[Any, ...] | None:

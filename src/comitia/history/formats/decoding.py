@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 
 from comitia.history.operation import HistoryError
-from comitia.text import TextError, decode
+from comitia.text_files import TextError, decode
 
 _GZIP = b"\x1f\x8b"
 _UNREADABLE = {

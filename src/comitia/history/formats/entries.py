@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
+from comitia.history.formats.client_merge import goes_back, joined, namesake
 from comitia.history.formats.edn import CutError, line_of
-from comitia.history.formats.merging import goes_back, joined, namesake
 from comitia.history.models import INSERTS, WRITES
 from comitia.history.operation import Event, EventError, HistoryError, freeze
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
-from comitia.history.answers import as_jepsen_means
-from comitia.history.formats import edn, jepsen_lines, tables
+from comitia.history.completions import as_jepsen_means
+from comitia.history.formats import edn, jepsen_lines, spreadsheets
 from comitia.history.formats.entries import Recorded, gathered, json_values
 from comitia.history.models import READS
 from comitia.history.operation import Event, HistoryError, Operation, Pairs, operations
@@ -41,7 +41,7 @@ def recorded(text: str) -> Recorded:
     start = text.lstrip("\ufeff \t\r\n")[:100]
     if _JSON.match(start):
         return gathered(text, json_values(text), echoes=False)
-    cells = tables.rows(text)
+    cells = spreadsheets.rows(text)
     if cells is not None:
         return gathered(text, cells, echoes=False)
     if _EDN.match(start):

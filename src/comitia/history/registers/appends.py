@@ -18,7 +18,7 @@ from typing import Any
 from comitia.history.model import IMPOSSIBLE
 from comitia.history.models import READS, WRITES, Store
 from comitia.history.operation import UNKNOWN, Operation, in_words
-from comitia.history.registers.moves import READ, SWAP, WRITE, Moves
+from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Moves
 from comitia.history.verdict import Contradiction
 
 

@@ -15,9 +15,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from comitia.history.registers.future import Future
-from comitia.history.registers.opened import Opened
-from comitia.history.registers.trail import Trail
+from comitia.history.registers.linearization import Trail
+from comitia.history.registers.lookahead import Future
+from comitia.history.registers.open_operations import Opened
 from comitia.history.timeline import NEVER
 
 UNSEEN = object()

@@ -25,10 +25,10 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from comitia.history.registers.dominance import UNSEEN, Configuration, Spare, forgetful, undominated
-from comitia.history.registers.future import Future
-from comitia.history.registers.moves import OTHER, READ, SWAP, WRITE, Moves, Order
-from comitia.history.registers.opened import Opened
-from comitia.history.registers.trail import unroll
+from comitia.history.registers.linearization import unroll
+from comitia.history.registers.lookahead import Future
+from comitia.history.registers.open_operations import Opened
+from comitia.history.registers.operation_kinds import OTHER, READ, SWAP, WRITE, Moves, Order
 from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, GaveUp, never
 

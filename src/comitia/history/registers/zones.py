@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import Any
 
 from comitia.history.operation import Operation, in_words
-from comitia.history.registers.moves import OTHER, READ, SWAP, WRITE, Moves, Order
+from comitia.history.registers.operation_kinds import OTHER, READ, SWAP, WRITE, Moves, Order
 from comitia.history.timeline import NEVER
 from comitia.history.verdict import Contradiction
 

@@ -26,7 +26,8 @@ from typing import Any, Final, NamedTuple
 
 from comitia.history.graph import Graph
 from comitia.history.operation import Event, in_words
-from comitia.history.transactions.circles import LEVELS, SILENT, circles
+from comitia.history.strict_equality import told_apart
+from comitia.history.transactions.cycles import LEVELS, SILENT, circles
 from comitia.history.transactions.registers import Registers, unordered
 from comitia.history.transactions.transaction import (
     READS,
@@ -35,8 +36,7 @@ from comitia.history.transactions.transaction import (
     transactions,
     wrong,
 )
-from comitia.history.transactions.versions import Arrow, Versions
-from comitia.history.truths import told_apart
+from comitia.history.transactions.version_order import Arrow, Versions
 from comitia.history.verdict import (
     Contradiction,
     Expired,

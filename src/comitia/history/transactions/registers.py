@@ -12,9 +12,9 @@ from typing import Any
 
 from comitia.history.graph import Graph
 from comitia.history.operation import HistoryError, Operation, in_words
-from comitia.history.transactions.circles import circles
+from comitia.history.transactions.cycles import circles
 from comitia.history.transactions.transaction import READS, Transaction, of_circle, wrong
-from comitia.history.transactions.versions import Arrow, Ordering, Versions
+from comitia.history.transactions.version_order import Arrow, Ordering, Versions
 from comitia.history.verdict import Contradiction, Expired
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from comitia.history.graph import Edge
 from comitia.history.operation import Event, EventError, HistoryError, Operation, in_words
-from comitia.history.truths import mixed, told_apart
+from comitia.history.strict_equality import mixed, told_apart
 from comitia.history.verdict import Contradiction
 from comitia.kernel.message import replace
 

@@ -1,4 +1,5 @@
-"""The leases.  The machine only numbers their renewals; `comitia.service.leases` times them."""
+"""The leases.  The machine only numbers their renewals; `comitia.service.lease_expiry` times
+them."""
 
 from __future__ import annotations
 

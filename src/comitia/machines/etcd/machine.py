@@ -3,7 +3,7 @@
 A command has three words: its name, the client's credentials (`users.py`), and the request as a
 MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
 its header.  The reply to a long RANGE also has its first records and the number of missing ones;
-the door serves such reads in slices (`reads.py`).
+the door serves such reads in slices (`long_reads.py`).
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
-from comitia.machines.chunks import as_chunk
-from comitia.machines.etcd import errors, ranges, reads, requests, transactions
+from comitia.machines.etcd import errors, long_reads, range_query, requests, transactions
+from comitia.machines.etcd.auto_compaction import Retention
+from comitia.machines.etcd.bulk_import import NOT_EMPTY, Loading
 from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.key_value import Record, listed
 from comitia.machines.etcd.leases import Lease, Leases
-from comitia.machines.etcd.loading import NOT_EMPTY, Loading
-from comitia.machines.etcd.records import Record, listed
-from comitia.machines.etcd.retention import Retention
-from comitia.machines.etcd.store import PAGE, Event, Store
+from comitia.machines.etcd.mvcc_store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
-from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
-from comitia.machines.slices import finish, sorted_in_runs
+from comitia.machines.sliced_work import finish, sorted_in_runs
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.machines.varints import number, varint
 
 FORMAT = "etcd 1"
@@ -75,7 +75,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 class Etcd:
-    """Keys, leases and users; see `comitia.machines.machine` for each call."""
+    """Keys, leases and users; see `comitia.machines.state_machine` for each call."""
 
     knows = level = 0
 
@@ -181,14 +181,14 @@ class Etcd:
     def _range(self, credentials: bytes, request: requests.Range) -> Any:
         key, store = request.key, self.store
         if not (usual := key and not request.range_end and request == requests.Range(key)):
-            ranges.validate(request)
+            range_query.validate(request)
         if rights := self.rights(credentials):
             rights.require(READ, key, request.range_end)
         if not usual:
             store.check(request.revision)
         elif len(found := store.live.get(key, b"")) < LONG:
             return found and b"\x12%b%b\x20\x01" % (varint(len(found)), found)  # kvs and count
-        records, missing, last = finish(ranges.select(store, request, store.revision, PAGE))
+        records, missing, last = finish(range_query.select(store, request, store.revision, PAGE))
         if missing or sum(map(len, records)) > LONG:
             return last, records, missing
         return listed(2, records) + last
@@ -295,10 +295,10 @@ class Etcd:
         return self._revoke(credentials, request) if unrenewed else b""
 
     def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
-        return finish(reads.time_to_live(self, credentials, request))[1:]
+        return finish(long_reads.time_to_live(self, credentials, request))[1:]
 
     def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
-        return finish(reads.leases(self, credentials))[1]
+        return finish(long_reads.leases(self, credentials))[1]
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
         """Return each lease that began or was renewed since the last call."""

@@ -138,7 +138,7 @@ class KeyValue(Request):
 
 
 class Load(Request):
-    """One part of an import: see `comitia.machines.etcd.loading`."""
+    """One part of an import: see `comitia.machines.etcd.bulk_import`."""
 
     ID: Int = 0
     kvs: list[KeyValue] = []

@@ -6,12 +6,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterator
 from itertools import accumulate, groupby, repeat
 
-from comitia.machines.etcd import errors, ranges
+from comitia.machines.etcd import errors, range_query
 from comitia.machines.etcd.errors import Refused
-from comitia.machines.etcd.records import Record, lease_of, listed, mod_of, numbers_of, value_of
+from comitia.machines.etcd.key_value import Record, lease_of, listed, mod_of, numbers_of, value_of
+from comitia.machines.etcd.mvcc_store import Store, within
 from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
-from comitia.machines.etcd.store import Store, within
-from comitia.machines.slices import Sliced, finish
+from comitia.machines.sliced_work import Sliced, finish
 from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128
@@ -54,7 +54,7 @@ def _validate(request: Txn, most: int) -> None:
             raise Refused(errors.EMPTY_KEY)
     for operation in request.success + request.failure:
         if operation.request_range:
-            ranges.validate(operation.request_range)
+            range_query.validate(operation.request_range)
         elif operation.request_put:
             validate_put(operation.request_put)
         elif operation.request_delete_range:
@@ -228,7 +228,7 @@ def execute(store: Store, made: Plan) -> bytes:
         if isinstance(step, Put):
             field, body = 2, put(store, step)
         elif isinstance(step, Range):
-            records, _, last = finish(ranges.select(store, step, store.shown))
+            records, _, last = finish(range_query.select(store, step, store.shown))
             field, body = 1, listed(2, records) + last
         elif isinstance(step, Delete):
             field, body = 3, delete(store, step)

@@ -16,8 +16,8 @@ import msgspec
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.requests import Auth
-from comitia.machines.etcd.store import EVERYTHING
 from comitia.machines.varints import delimited, number
 
 ROOT = "root"

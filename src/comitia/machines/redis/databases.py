@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from comitia.kernel import DecodeError
-from comitia.machines.chunks import as_chunk
-from comitia.machines.coordination import Coordination
-from comitia.machines.redis import chunks, graves
-from comitia.machines.redis.command import LEVEL
-from comitia.machines.redis.dice import Dice
+from comitia.machines.locks import Coordination
+from comitia.machines.redis import lazy_free, snapshot_chunks
+from comitia.machines.redis.acl import User, Users
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.key_listeners import Changes, Ears, News, Published, session_key
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.notices import Notices
-from comitia.machines.redis.scripts.texts import Texts
-from comitia.machines.redis.touches import Changes, Ears, News, Published, session_key
-from comitia.machines.redis.users import User, Users
-from comitia.machines.redis.uses import Uses
-from comitia.machines.redis.watches import Row, Watches
+from comitia.machines.redis.keyspace_events import Notices
+from comitia.machines.redis.lru import Uses
+from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.scripts.script_cache import Texts
+from comitia.machines.redis.watched_keys import Row, Watches
+from comitia.machines.snapshot_chunks import as_chunk
 
 COUNT = 16
 if TYPE_CHECKING:
-    from comitia.machines.redis.scripts.calls import Calls
+    from comitia.machines.redis.scripts.call_stats import Calls
     from comitia.machines.redis.scripts.engine import Engine
 
 _NUMBERS = {b"%d" % number: number for number in range(1, COUNT)}
@@ -96,7 +96,7 @@ class Databases:
         self.uses: Uses | None = None
         """The recently used keys, if the policy depends on them."""
         self.most_elements = 0
-        """The limit on a value's elements, 0 for none: see `quota.py`."""
+        """The limit on a value's elements, 0 for none: see `element_limit.py`."""
         self.notices: Notices | None = None
         """Publishes key changes, if any client of this member subscribes."""
         self.dice = self._dice = Dice()
@@ -152,7 +152,7 @@ class Databases:
             most -= db.advance(self.time_ms, most)
         if self.notices is not None:
             self.notices.expired()
-        graves.free()
+        lazy_free.free()
 
     def count_from(self, now_ms: int) -> None:
         """Set the time from which reads count down the remaining time to live."""
@@ -244,7 +244,7 @@ class Databases:
             made.limit, made.most_elements = head.limit, head.most_elements
             made.note_uses()
             for chunk in rest:
-                part = chunks.decode(chunk)
+                part = snapshot_chunks.decode(chunk)
                 if part.number < COUNT:
                     made[part.number].restore(part)
                 elif part.number == _COORDINATION:

@@ -11,10 +11,10 @@ from itertools import islice
 from typing import Final
 
 from comitia.machines.redis.arguments import integer
-from comitia.machines.redis.command import text_of
+from comitia.machines.redis.command_spec import text_of
 from comitia.machines.redis.databases import addressing
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
-from comitia.machines.redis.uses import LEAST
+from comitia.machines.redis.lru import LEAST
 from comitia.machines.reply import OK, Failure, Reply
 
 Args = Sequence[bytes]

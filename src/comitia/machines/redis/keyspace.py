@@ -27,11 +27,11 @@ from zlib import crc32
 
 from sortedcontainers import SortedList
 
-from comitia.machines.chunks import as_chunk
-from comitia.machines.redis import chunks, graves
+from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, Refusal
-from comitia.machines.redis.chunks import Deadlines, Part, Values
-from comitia.machines.redis.values import Container, Value
+from comitia.machines.redis.snapshot_chunks import Deadlines, Part, Values
+from comitia.machines.redis.types.container import Container, Value
+from comitia.machines.snapshot_chunks import as_chunk
 
 if TYPE_CHECKING:
     from comitia.extension import Packed
@@ -279,7 +279,7 @@ class Keyspace:
         """Remove every key."""
         for ear in self._ears:
             ear.on_replace(self.number, lambda key: self.value(key) is not None)
-        graves.bury(self._shards)
+        lazy_free.bury(self._shards)
         self._empty()
 
     def swap(self, other: Keyspace) -> None:
@@ -363,7 +363,9 @@ class Keyspace:
     ) -> Iterator[bytes]:
         try:
             for index in range(SHARDS):
-                yield from chunks.cut(frozen[index], deadlines.get(index, _NONE), self.number)
+                yield from snapshot_chunks.cut(
+                    frozen[index], deadlines.get(index, _NONE), self.number
+                )
                 del frozen[index]
         finally:
             frozen.clear()  # an abandoned snapshot keeps no memory alive
@@ -371,7 +373,7 @@ class Keyspace:
     def restore(self, part: Part) -> None:
         """Add the keys of one chunk; raises the errors of `chunks.restored`."""
         for key, held in part.values.items():
-            chunks.restored(self._shards[crc32(key) & _MASK], key, held)
+            snapshot_chunks.restored(self._shards[crc32(key) & _MASK], key, held)
         for key, deadline_ms in part.deadlines.items():
             self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
 
@@ -391,7 +393,7 @@ class Keyspace:
             return self._first_digest()
         digest = blake2b(digest_size=32)
         for index, shard in enumerate(self._shards):
-            for chunk in chunks.cut(shard, self._deadlines.get(index, _NONE), self.number):
+            for chunk in snapshot_chunks.cut(shard, self._deadlines.get(index, _NONE), self.number):
                 digest.update(chunk)
         return digest.digest()
 

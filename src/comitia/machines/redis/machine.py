@@ -7,19 +7,19 @@ from functools import partial
 from operator import itemgetter
 
 from comitia.extension import Packed
-from comitia.machines.coordination import Coordination
-from comitia.machines.machine import OnReplies
+from comitia.machines.locks import Coordination
+from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import LEVEL, Command, Function
+from comitia.machines.redis.command_spec import LEVEL, Command, Function
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.commands.strings import ALIKE
 from comitia.machines.redis.databases import Databases, addressed, addressing, bare
-from comitia.machines.redis.scripts.calls import Calls
-from comitia.machines.redis.touches import Changes, News, Place, Published
+from comitia.machines.redis.key_listeners import Changes, News, Place, Published
+from comitia.machines.redis.scripts.call_stats import Calls
 from comitia.machines.redis.transactions import INTERNAL, MANY, limited, unpacked
-from comitia.machines.redis.users import Users
-from comitia.machines.redis.values import Container
+from comitia.machines.redis.types.container import Container
 from comitia.machines.reply import Reply
+from comitia.machines.state_machine import OnReplies
 
 PIECE = 8
 """The commands executed before their clients get the replies; an eighth of a large batch."""
@@ -56,15 +56,15 @@ def only_reads(args: Sequence[bytes]) -> bool:
 
 
 class Redis:
-    """16 databases.  See `comitia.machines.machine.Machine` for the meaning of each call."""
+    """16 databases.  See `comitia.machines.state_machine.Machine` for the meaning of each call."""
 
     knows = LEVEL
-    """The newest feature level of this version: see `comitia.machines.redis.command`."""
+    """The newest feature level of this version: see `comitia.machines.redis.command_spec`."""
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:
         """All members that replicate this machine know the features of `level`.
 
-        `timed`: does an observer end expired sessions of `comitia.machines.coordination`?
+        `timed`: does an observer end expired sessions of `comitia.machines.locks`?
         """
         self._timed = timed
         self._databases = Databases(level)
@@ -244,7 +244,7 @@ class Redis:
             if len(db)
         }
 
-    # -- sessions of `comitia.machines.coordination`: see `Leasing` --
+    # -- sessions of `comitia.machines.locks`: see `Leasing` --
 
     @property
     def coordination(self) -> Coordination:
@@ -264,10 +264,10 @@ class Redis:
         words = self._databases.coordination.expire(name, renewal)
         return words and [b"COORDINATION.DO", *words]
 
-    # -- listening: see `touches.py` --
+    # -- listening: see `key_listeners.py` --
 
     def listen(self, hear: Callable[[News], None] | None) -> None:
-        """Call `hear` after each batch with its effects: see `touches.py`."""
+        """Call `hear` after each batch with its effects: see `key_listeners.py`."""
         databases, self._hear = self._databases, hear
         if databases.news is not None:
             databases.ears.remove(databases.news)

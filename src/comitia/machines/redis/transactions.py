@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from comitia.machines.redis.acl import DEFAULT, EVERYBODY, User, ruled
 from comitia.machines.redis.arguments import Refusal, integer
 from comitia.machines.redis.commands import DATA, run
+from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.lists import List
-from comitia.machines.redis.notices import flags_of
-from comitia.machines.redis.quota import quota
-from comitia.machines.redis.users import DEFAULT, EVERYBODY, User, ruled
+from comitia.machines.redis.keyspace_events import flags_of
+from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 Args = Sequence[bytes]

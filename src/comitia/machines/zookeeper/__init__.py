@@ -7,11 +7,11 @@ Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet
 |---|---|
 | `records.py` | the numbers of operations and errors, and the fields of requests |
 | `tree.py` | the nodes, and the rules for creating, changing and deleting them |
-| `access.py` | identities and access control lists |
+| `acl.py` | identities and access control lists |
 | `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
 | `sessions.py` | a session |
-| `legacy.py` | the stored replies that logs of feature level 2 need |
-| `loading.py` | the requests with which an import stores and checks many nodes |
+| `legacy_replies.py` | the stored replies that logs of feature level 2 need |
+| `bulk_import.py` | the requests with which an import stores and checks many nodes |
 | `machine.py` | the commands of the log, and snapshots |
 
 **Left out**: quotas of subtrees of subtrees, and `reconfig`.

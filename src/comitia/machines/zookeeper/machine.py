@@ -34,12 +34,12 @@ import msgspec
 
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
-from comitia.machines.chunks import as_chunk
-from comitia.machines.machine import Command, Millis, OnReplies
 from comitia.machines.reply import Reply
-from comitia.machines.slices import finish
-from comitia.machines.zookeeper import legacy
-from comitia.machines.zookeeper.access import SUPER, joined
+from comitia.machines.sliced_work import finish
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.state_machine import Command, Millis, OnReplies
+from comitia.machines.zookeeper import legacy_replies
+from comitia.machines.zookeeper.acl import SUPER, joined
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import (
     CONNECTION_LOSS,
@@ -69,7 +69,7 @@ from comitia.machines.zookeeper.writes import WRITES
 
 SENDER: Final = struct.Struct(">8sqq??")
 """The session, its attachment, the number of the write on this connection, a flag that only old
-logs set (see `comitia.machines.zookeeper.legacy`), and whether the write is prompt.
+logs set (see `comitia.machines.zookeeper.legacy_replies`), and whether the write is prompt.
 """
 ATTACHED: Final = struct.Struct(">8sq?")
 """The session, the number of its attachment, and a flag that only old logs set."""
@@ -96,7 +96,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 class ZooKeeper:
-    """A `Machine` that is also `Changing` and `Leasing`: see `comitia.machines.machine`."""
+    """A `Machine` that is also `Changing` and `Leasing`: see `comitia.machines.state_machine`."""
 
     knows = level = 0  # the first machine of the log keeps the level
 
@@ -216,14 +216,17 @@ class ZooKeeper:
     ) -> bytes:
         tree = self.tree
         if session.seen:
-            if may_repeat and (reply := legacy.repeated(session, tree, word, request)) is not None:
+            if (
+                may_repeat
+                and (reply := legacy_replies.repeated(session, tree, word, request)) is not None
+            ):
                 return reply
             session.seen = 0
         zxid, first = self._next_zxid(), len(tree.changes)
         decode, execute = WRITES[word]
         reply = RESULT.pack(zxid, 0) + execute(tree, name, decode(request, 0))
         if not tree.upgraded and (changes := tree.changes[first:]):
-            legacy.remember(session, zxid, word, request, reply, changes)
+            legacy_replies.remember(session, zxid, word, request, reply, changes)
         return reply
 
     def _config(self, version: bytes, servers: bytes) -> bytes:
@@ -261,7 +264,7 @@ class ZooKeeper:
         zxid = self._next_zxid()
         (timeout_ms,), (seen_zxid,) = INT.unpack(timeout), LONG.unpack(seen)
         session.attachment, session.timeout_ms, session.serial = zxid, timeout_ms, 0
-        legacy.reopen(session, seen_zxid)
+        legacy_replies.reopen(session, seen_zxid)
         self._alive(name)
         self.tree.changes.append((zxid, DETACHED, name, b""))
         return ATTACHED.pack(name, zxid, bool(session.seen))

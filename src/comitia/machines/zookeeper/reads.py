@@ -11,8 +11,8 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from comitia.machines.slices import Sliced, finish
-from comitia.machines.zookeeper import access
+from comitia.machines.sliced_work import Sliced, finish
+from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.records import (
     BAD_ARGUMENTS,
     CHILDREN,
@@ -52,7 +52,7 @@ def _exists(tree: Tree, path: bytes, client: bytes) -> bytes:
 
 
 def _data(tree: Tree, path: bytes, client: bytes) -> bytes:
-    node = tree.find(path, client, access.READ)
+    node = tree.find(path, client, acl.READ)
     return node if isinstance(node, bytes) else node.data + node.stat
 
 
@@ -63,14 +63,14 @@ def _count(tree: Tree, path: bytes) -> int:
 
 
 def _children(tree: Tree, path: bytes, client: bytes, with_stat: bool = False) -> Answer:
-    node = tree.find(path, client, access.READ)
+    node = tree.find(path, client, acl.READ)
     if STAT.unpack(stat_of(node))[CHILDREN] > PAGE:
         return _many_children(tree, path, client, with_stat)
     return strings(tree.children(path)) + stat_of(node) * with_stat
 
 
 def _many_children(tree: Tree, path: bytes, client: bytes, with_stat: bool) -> Sliced[bytes]:
-    stat = stat_of(tree.find(path, client, access.READ))
+    stat = stat_of(tree.find(path, client, acl.READ))
     pages = yield from encoded([*tree.children(path)])
     return b"".join([*pages, stat * with_stat])
 
@@ -85,12 +85,12 @@ def encoded(names: list[bytes]) -> Sliced[list[bytes]]:
 
 
 def _acl(tree: Tree, path: bytes, client: bytes) -> bytes:
-    node = tree.find(path, client, access.READ | access.ADMIN)
-    return access.shown(acl_of(node), client) + stat_of(node)
+    node = tree.find(path, client, acl.READ | acl.ADMIN)
+    return acl.shown(acl_of(node), client) + stat_of(node)
 
 
 def _descendants(tree: Tree, path: bytes, client: bytes) -> Answer:
-    tree.find(path, client, access.READ)
+    tree.find(path, client, acl.READ)
     if path == b"/":
         return INT.pack(len(tree) - 1)
     count = len([*islice(tree.below(path), PAGE)])
@@ -153,7 +153,7 @@ def _multi_read(tree: Tree, request: bytes, client: bytes) -> Sliced[bytes]:
             if operation == GET_DATA:
                 found.append(STEP.pack(operation, False, 0) + _data(tree, path, client))
             else:
-                tree.find(path, client, access.READ)
+                tree.find(path, client, acl.READ)
                 found += STEP.pack(operation, False, 0), [*tree.children(path)]
         except Refused as refused:
             found.append(failed_step(refused.code))

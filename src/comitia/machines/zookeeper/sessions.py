@@ -16,7 +16,7 @@ class Session(msgspec.Struct, array_like=True, gc=False):
     serial: int = 0
     """The number of writes of the present connection: a write after a lost one is refused."""
 
-    # Only `comitia.machines.zookeeper.legacy` uses the rest.
+    # Only `comitia.machines.zookeeper.legacy_replies` uses the rest.
     seen: int = 0
     writes: list[bytes] = []
     size: int = 0

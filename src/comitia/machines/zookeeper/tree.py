@@ -23,9 +23,9 @@ import msgspec
 from sortedcontainers import SortedList
 
 from comitia.extension import USED, native
-from comitia.machines.chunks import as_chunk
-from comitia.machines.zookeeper import access
-from comitia.machines.zookeeper.access import OPEN, permissions
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.zookeeper import acl as access
+from comitia.machines.zookeeper.acl import OPEN, permissions
 from comitia.machines.zookeeper.records import (
     AVERSION,
     BAD_ARGUMENTS,

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from comitia.machines.zookeeper.access import read_acl
-from comitia.machines.zookeeper.loading import LOAD, load, read_nodes
+from comitia.machines.zookeeper.acl import read_acl
+from comitia.machines.zookeeper.bulk_import import LOAD, load, read_nodes
 from comitia.machines.zookeeper.records import (
     BAD_ARGUMENTS,
     CHECK,

@@ -8,7 +8,7 @@ from typing import Any
 from comitia.kernel.specification import Specification, one_by_one, text
 from comitia.protocols.abd.messages import Key, Tagged
 from comitia.protocols.abd.node import Abd
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, Abd]) -> dict[str, Any]:

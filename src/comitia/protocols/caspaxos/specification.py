@@ -9,7 +9,7 @@ from comitia.kernel import ZERO
 from comitia.kernel.specification import NOTHING, Specification, number, one_by_one, text
 from comitia.protocols.caspaxos.node import CasPaxos
 from comitia.protocols.caspaxos.operation import ACCEPTING
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, CasPaxos]) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from comitia.protocols.commit.messages import PREPARED
 from comitia.protocols.commit.paxos_commit import Acceptor, Leader
 from comitia.protocols.commit.three_phase import ThreePhaseManager
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def two_phase(nodes: Mapping[int, Node]) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from comitia.kernel import Message, Node, NodeId, Out, Request, Timer
+from comitia.protocols.paxos.backoff import patience
 from comitia.protocols.paxos.messages import (
     NO_ROUND,
     Chosen,
@@ -23,8 +24,7 @@ from comitia.protocols.paxos.messages import (
     Round,
     Value,
 )
-from comitia.protocols.paxos.patience import patience
-from comitia.protocols.paxos.picking import (
+from comitia.protocols.paxos.value_selection import (
     Vote,
     chosen,
     fast_majority,

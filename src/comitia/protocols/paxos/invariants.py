@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 
 from comitia.kernel import ZERO, Broken, Invariant, NodeId, Request, Slot
 from comitia.protocols.paxos.messages import NO_ROUND, Decide, Value
-from comitia.protocols.paxos.picking import Vote, chosen, fast_majority
+from comitia.protocols.paxos.value_selection import Vote, chosen, fast_majority
 from comitia.quorums import QuorumSystem
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from comitia.kernel import ZERO, Ballot, Message, Node, NodeId, Out, Request, Timer
+from comitia.protocols.paxos.backoff import patience
 from comitia.protocols.paxos.messages import (
     Accept,
     Accepted,
@@ -15,7 +16,6 @@ from comitia.protocols.paxos.messages import (
     Rejected,
     Value,
 )
-from comitia.protocols.paxos.patience import patience
 from comitia.quorums import QuorumSystem
 
 Report = tuple[NodeId, Ballot, Value | None]

@@ -10,7 +10,7 @@ from comitia.protocols.paxos.acceptor import Acceptor
 from comitia.protocols.paxos.fast import FastPaxos
 from comitia.protocols.paxos.messages import Round
 from comitia.protocols.paxos.proposer import Proposer
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, Any]) -> dict[str, Any]:

@@ -14,14 +14,14 @@ Read `messages.py`, `keys.py`, `state.py`, `proofs.py` and `pbft.py`, then the s
 `requests.py`, `normal.py`, `read_only.py`, `tentative.py`, `checkpoints.py`, `view_change.py`,
 `moments.py`, `state_transfer.py`, `catching_up.py`, `rejoining.py`, `membership.py`,
 `succession.py`; then `authenticators.py` and `acknowledged.py`, which make all of this work without
-signatures.  `section.py` lists the methods by which sections call each other.  `liars.py` has the
-lying replicas for simulations.
+signatures.  `section.py` lists the methods by which sections call each other.  `byzantine_nodes.py`
+has the lying replicas for simulations.
 
 Readers who know Raft will notice that no replica trusts another.  A leader's word does not suffice
 to order a request, so there are two rounds of votes.  Votes are signed, so that replicas can show
 them to others.  And a new leader has to prove that it begins with the right log.
 
-Clients that check f + 1 equal replies are in `comitia.serve.verified`.
+Clients that check f + 1 equal replies are in `comitia.bft`.
 
 **Left out**: COMMITs that travel with later messages instead of their own (TOCS).
 
@@ -36,9 +36,9 @@ next checkpoint.
 from __future__ import annotations
 
 from comitia.kernel import Codec, Lies, NodeId, Protocol
+from comitia.protocols.pbft.byzantine_nodes import ATTACKS, Liar, make_liar
 from comitia.protocols.pbft.invariants import PROMISES
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
-from comitia.protocols.pbft.liars import ATTACKS, Liar, make_liar
 from comitia.protocols.pbft.messages import MESSAGES
 from comitia.protocols.pbft.models import normal, succession, view_change
 from comitia.protocols.pbft.options import Options
@@ -75,7 +75,7 @@ def lie(
     keys: Keys | None = None,
     **options: object,
 ) -> Liar:
-    """Return one of the `liars`; see `liars.py`."""
+    """Return one of the `liars`; see `byzantine_nodes.py`."""
     chosen = Options(**options)  # type: ignore[arg-type]
     return make_liar(id, voters, keys or Symbolic(id), chosen, liars, seed, attacks)
 

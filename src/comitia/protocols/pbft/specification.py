@@ -8,7 +8,7 @@ from typing import Any
 
 from comitia.kernel import Node
 from comitia.kernel.specification import Specification, one_by_one
-from comitia.protocols.pbft.liars import Liar
+from comitia.protocols.pbft.byzantine_nodes import Liar
 from comitia.protocols.pbft.messages import Batch, Commit, PrePrepare, digest
 from comitia.protocols.pbft.models import Traitor
 from comitia.protocols.pbft.pbft import PbftReplica

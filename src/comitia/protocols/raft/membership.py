@@ -13,7 +13,7 @@ from comitia.protocols.raft.messages import Entry, TimeoutNow
 from comitia.protocols.raft.progress import Progress
 from comitia.protocols.raft.section import Section
 from comitia.protocols.raft.state import LEADER
-from comitia.quorums.changes import Changes, changes_in, configuration_at, may_be_needed
+from comitia.quorums.reconfiguration import Changes, changes_in, configuration_at, may_be_needed
 
 
 class Membership(Section):

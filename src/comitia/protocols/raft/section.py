@@ -9,7 +9,7 @@ from comitia.protocols.raft.configuration import Configuration
 from comitia.protocols.raft.messages import Entry
 from comitia.protocols.raft.progress import Progress
 from comitia.protocols.raft.state import State
-from comitia.quorums.changes import Changes
+from comitia.quorums.reconfiguration import Changes
 
 
 class Section(State, ABC):

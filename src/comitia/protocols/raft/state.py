@@ -21,7 +21,7 @@ from comitia.protocols.raft.configuration import Configuration
 from comitia.protocols.raft.messages import Entry, Snapshot
 from comitia.protocols.raft.options import Options
 from comitia.protocols.raft.progress import Progress
-from comitia.quorums.changes import Changes
+from comitia.quorums.reconfiguration import Changes
 
 FOLLOWER: Final = "follower"
 PRE_CANDIDATE: Final = "pre-candidate"

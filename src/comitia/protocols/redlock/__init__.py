@@ -6,8 +6,8 @@ time.  The models here make no assumption about time, which may pass or stand st
 for a paused program or a jumping clock.  The guarantees that remain are those of tokens
 (`models.py`).
 
-`comitia.coordination.redlock` speaks this protocol with real masters: `master.py` shows what
-its scripts do there, `client.py` what the program itself does, and `resource.py` is whatever
+`comitia.coordination.backends.redlock` speaks this protocol with real masters: `master.py` shows
+what its scripts do there, `client.py` what the program itself does, and `resource.py` is whatever
 the lock guards.
 
 **Left out**: extending a lock; the drift of clocks, since no clock is trusted here.

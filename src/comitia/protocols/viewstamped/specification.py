@@ -10,7 +10,7 @@ from comitia.kernel.specification import Specification, Through, one_by_one
 from comitia.protocols.viewstamped.messages import Op
 from comitia.protocols.viewstamped.state import VIEW_CHANGE
 from comitia.protocols.viewstamped.viewstamped import ViewstampedReplica
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, ViewstampedReplica]) -> dict[str, Any]:

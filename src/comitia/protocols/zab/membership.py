@@ -16,7 +16,7 @@ from comitia.protocols.zab.configuration import Configuration
 from comitia.protocols.zab.messages import Commit
 from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import LEADING
-from comitia.quorums.changes import changes_in, configuration_at, may_be_needed
+from comitia.quorums.reconfiguration import changes_in, configuration_at, may_be_needed
 
 
 class Membership(Section):

@@ -11,7 +11,7 @@ from comitia.protocols.zab.messages import Txn, counter_of, epoch_of
 from comitia.protocols.zab.models import past
 from comitia.protocols.zab.zab import ZabServer
 from comitia.quorums import Majority
-from comitia.quorums.table import minimal_quorums
+from comitia.quorums.truth_table import minimal_quorums
 
 
 def constants(nodes: Mapping[int, ZabServer]) -> dict[str, Any]:

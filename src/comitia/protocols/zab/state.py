@@ -20,7 +20,7 @@ from comitia.kernel import (
 from comitia.protocols.zab.configuration import Configuration
 from comitia.protocols.zab.messages import Snapshot, Sync, Txn, Vote, Zxid
 from comitia.protocols.zab.options import Options
-from comitia.quorums.changes import Changes
+from comitia.quorums.reconfiguration import Changes
 
 LOOKING: Final = "looking"
 FOLLOWING: Final = "following"

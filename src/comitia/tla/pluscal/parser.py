@@ -10,11 +10,11 @@ from itertools import groupby
 from typing import NoReturn
 
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.parser import Parser
 from comitia.tla.pluscal import syntax as p
 from comitia.tla.pluscal.layout import Block, Word, beside
-from comitia.tla.syntax import Module
-from comitia.tla.tokens import PART, TAB, Token, tokens
+from comitia.tla.syntax.parser import Parser
+from comitia.tla.syntax.tokens import PART, TAB, Token, tokens
+from comitia.tla.syntax.tree import Module
 
 RESERVED = frozenset([
     "assert", "await", "begin", "call", "define", "do", "either", "else", "elsif", "end", "fair",

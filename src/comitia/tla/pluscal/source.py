@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.tokens import module_text
+from comitia.tla.syntax.tokens import module_text
 
 ALGORITHM = re.compile(r"--(?:fair\s+)?algorithm\b")
 OPTIONS = re.compile(r"PlusCal\s+options\s*\(([^)]*)\)")

@@ -11,13 +11,13 @@ from itertools import groupby
 from random import Random
 from typing import Any
 
-from comitia.net.peers.book import Address
-from comitia.torture.asking import Refused, Unexpected, Unknown
+from comitia.clients.etcd import Declined, Gateway
+from comitia.node.transport.address_book import Address
+from comitia.torture.client_gate import Curtain
 from comitia.torture.clients import Bulk, Cast, Client, Findings, Registers
-from comitia.torture.contenders import ELECTION, LOCK, TTL_S, Contender, Ended, Observer, ended
-from comitia.torture.curtain import Curtain
-from comitia.torture.etcd.gateway import Declined, Gateway
-from comitia.torture.etcd.ledger import Compaction, Entry, Ledger, Read, Transaction, Watch
+from comitia.torture.etcd.history_check import Compaction, Entry, Ledger, Read, Transaction, Watch
+from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, Contender, Ended, Observer, ended
+from comitia.torture.redis_client import Refused, Unexpected, Unknown
 
 KEYS = 8
 COMPACTED = "required revision has been compacted"

@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import TypeVar
 
-from comitia.net.peers.book import Address
-from comitia.torture.asking import Refused, Unexpected, Unknown
+from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, Session
+from comitia.node.transport.address_book import Address
+from comitia.torture.client_gate import Curtain
 from comitia.torture.clients import Bulk, Cast, Counter, Registers
-from comitia.torture.contenders import ELECTION, LOCK, TTL_S, Contender, Ended, Observer
-from comitia.torture.curtain import Curtain
-from comitia.torture.zookeeper.session import CHILDREN, EPHEMERAL, SEQUENTIAL, Session
+from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, Contender, Ended, Observer
+from comitia.torture.redis_client import Refused, Unexpected, Unknown
 
 T = TypeVar("T")
 

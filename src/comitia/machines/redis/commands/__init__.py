@@ -11,11 +11,11 @@ import pkgutil
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import TOO_NEW, CommandTable
+from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 from comitia.machines.redis.databases import addressed
+from comitia.machines.redis.element_limit import bounded
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.quota import bounded
-from comitia.machines.redis.scripts.calls import noted
+from comitia.machines.redis.scripts.call_stats import noted
 from comitia.machines.reply import Failure, Reply
 
 DATA = CommandTable(

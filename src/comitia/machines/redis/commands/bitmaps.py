@@ -12,9 +12,9 @@ from comitia.machines.redis.arguments import (
     Refusal,
     integer,
 )
-from comitia.machines.redis.bits import Field, counted, found
-from comitia.machines.redis.command import CommandTable
+from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.bits import Field, counted, found
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()

@@ -1,16 +1,16 @@
-"""Commands that take an element or wait for one: see `comitia.machines.redis.waits`."""
+"""Commands that take an element or wait for one: see `comitia.machines.redis.blocking`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.command import CommandTable, counted
+from comitia.machines.redis.blocking import patience, taking
+from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.commands import lists, sorted_sets
 from comitia.machines.redis.commands.lists import left_of, move
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.lists import List
-from comitia.machines.redis.sorted_sets import SortedSet
-from comitia.machines.redis.waits import patience, taking
+from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import NULL_ARRAY, Reply
 
 commands = CommandTable()

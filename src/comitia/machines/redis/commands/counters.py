@@ -10,9 +10,9 @@ from comitia.machines.redis.arguments import (
     Refusal,
     integer,
 )
-from comitia.machines.redis.command import CommandTable
-from comitia.machines.redis.decimals import added, both
+from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.decimals import added, both
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()

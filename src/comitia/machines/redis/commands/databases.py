@@ -13,7 +13,7 @@ from comitia.machines.redis.arguments import (
     flags_of,
     int32,
 )
-from comitia.machines.redis.command import CommandTable
+from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.commands.keys import place
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.reply import OK, Failure, Reply

@@ -12,7 +12,7 @@ from comitia.machines.redis.arguments import (
     invalid_expiry,
     is_integer,
 )
-from comitia.machines.redis.command import CommandTable, text_of
+from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.keyspace import Keyspace, weight
 from comitia.machines.reply import Failure, Reply
 

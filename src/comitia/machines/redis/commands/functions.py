@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis import payloads
 from comitia.machines.redis.arguments import Refusal, integer
-from comitia.machines.redis.command import CommandTable, counted, misused, text_of
+from comitia.machines.redis.command_spec import CommandTable, counted, misused, text_of
 from comitia.machines.redis.commands.scripts import WRITES, count_of_keys, engine_of
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.rdb import encoding
 from comitia.machines.redis.scripts.flags import FLAGS
 from comitia.machines.redis.scripts.libraries import Library
 from comitia.machines.reply import OK, Failure, Members, Reply
@@ -167,7 +167,7 @@ def function_kill(db: Keyspace, args: Args) -> Reply:
 def function_dump(db: Keyspace, args: Args) -> Reply:
     """FUNCTION DUMP"""
     texts = db.databases.texts.libraries.texts.values()
-    return payloads.sealed(b"".join([_LIBRARY + payloads.string(text) for text in texts]))
+    return encoding.sealed(b"".join([_LIBRARY + encoding.string(text) for text in texts]))
 
 
 @commands.command(
@@ -182,8 +182,8 @@ def function_restore(db: Keyspace, args: Args) -> Reply:
     if policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
         why = "value should be either FLUSH, APPEND or REPLACE."
         return Failure(f"ERR Wrong restore policy given, {why}")
-    latest = payloads.VERSION if db.databases.level < 2 else None
-    reader, texts = payloads.Reader(payloads.opened(args[2], latest)), []
+    latest = encoding.VERSION if db.databases.level < 2 else None
+    reader, texts = encoding.Reader(encoding.opened(args[2], latest)), []
     try:
         while reader:
             if reader.take(1) != _LIBRARY:

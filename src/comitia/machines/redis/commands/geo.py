@@ -9,14 +9,14 @@ from math import sqrt
 from operator import itemgetter
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.command import CommandTable, text_of
+from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.commands.sorted_set_ranges import stored
 from comitia.machines.redis.commands.sorted_sets import zadd
-from comitia.machines.redis.decimals import written
-from comitia.machines.redis.doubles import double
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.places import EAST, NORTH, Place, Shape, cell, distance, place
-from comitia.machines.redis.sorted_sets import SortedSet
+from comitia.machines.redis.types.decimals import written
+from comitia.machines.redis.types.doubles import double
+from comitia.machines.redis.types.geohash import EAST, NORTH, Place, Shape, cell, distance, place
+from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import NULL_ARRAY, Decimal, Failure, Reply
 
 commands = CommandTable()

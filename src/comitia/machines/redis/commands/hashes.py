@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, integer
-from comitia.machines.redis.command import CommandTable, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.commands.counters import OVERFLOW
-from comitia.machines.redis.decimals import NOT_A_FLOAT, added, decimal
-from comitia.machines.redis.hashes import Hash
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.picks import picked, wanted
-from comitia.machines.redis.scanning import cursor_of, options
+from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.types.decimals import NOT_A_FLOAT, added, decimal
+from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.reply import OK, Failure, Pairs, Reply
 
 commands = CommandTable()

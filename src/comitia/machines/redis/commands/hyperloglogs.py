@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import CommandTable, text_of
+from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.sketches import (
+from comitia.machines.redis.types.hyperloglog import (
     REGISTERS,
     Corrupted,
     Dense,

@@ -14,9 +14,9 @@ from comitia.machines.redis.arguments import (
     places,
     positive,
 )
-from comitia.machines.redis.command import CommandTable, counted, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, counted, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.lists import List
+from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import Refusal, integer
-from comitia.machines.redis.command import CommandTable, counted
+from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.scripts.engine import Engine
-from comitia.machines.redis.scripts.texts import name_of
+from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.reply import OK, Failure, Reply
 
 commands = CommandTable()

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, at_least, positive
-from comitia.machines.redis.command import CommandTable, counted
+from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.picks import picked, wanted
-from comitia.machines.redis.scanning import cursor_of, options
-from comitia.machines.redis.sets import SMALL, Set
+from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.types.sets import SMALL, Set
 from comitia.machines.reply import Failure, Members, Reply
 
 commands = CommandTable()

@@ -13,14 +13,14 @@ from comitia.machines.redis.arguments import (
     at_least,
     integer,
 )
-from comitia.machines.redis.command import CommandTable, FindKeys, counted, text_of
+from comitia.machines.redis.command_spec import CommandTable, FindKeys, counted, text_of
 from comitia.machines.redis.commands.sorted_set_ranges import stored
-from comitia.machines.redis.doubles import double
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.sets import Set
-from comitia.machines.redis.sorted_sets import SortedSet
+from comitia.machines.redis.types.doubles import double
+from comitia.machines.redis.types.sets import Set
+from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import Failure, Pairs, Reply
-from comitia.machines.slices import sorted_in_runs
+from comitia.machines.sliced_work import sorted_in_runs
 
 commands = CommandTable()
 Args = Sequence[bytes]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.command import CommandTable
+from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.order import Entry
-from comitia.machines.redis.ranges import (
+from comitia.machines.redis.types.score_index import Entry
+from comitia.machines.redis.types.sorted_set_ranges import (
     Range,
     backwards,
     by_name,
@@ -16,7 +16,7 @@ from comitia.machines.redis.ranges import (
     by_score,
     limited,
 )
-from comitia.machines.redis.sorted_sets import SortedSet
+from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import Failure, Pairs, Reply
 
 commands = CommandTable()

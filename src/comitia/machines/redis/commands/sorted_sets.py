@@ -12,12 +12,12 @@ from comitia.machines.redis.arguments import (
     at_least,
     positive,
 )
-from comitia.machines.redis.command import CommandTable, counted
-from comitia.machines.redis.doubles import double
+from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.picks import picked, wanted
-from comitia.machines.redis.scanning import cursor_of, options
-from comitia.machines.redis.sorted_sets import SortedSet
+from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.types.doubles import double
+from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import NULL_ARRAY, Failure, Pairs, Reply
 
 commands = CommandTable()

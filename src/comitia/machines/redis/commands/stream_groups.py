@@ -16,11 +16,11 @@ from comitia.machines.redis.arguments import (
     Refusal,
     integer,
 )
-from comitia.machines.redis.command import CommandTable, misused, text_of
+from comitia.machines.redis.command_spec import CommandTable, misused, text_of
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.streams import UNKNOWN, Group, Pending, Stream
-from comitia.machines.redis.timelines import bound, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.stream_index import bound, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.streams import UNKNOWN, Group, Pending, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()

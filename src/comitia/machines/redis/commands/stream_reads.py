@@ -11,13 +11,13 @@ from itertools import islice
 from typing import NamedTuple
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.command import CommandTable, text_of
+from comitia.machines.redis.blocking import Waits
+from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.commands.stream_groups import see
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.streams import UNKNOWN, Group, Stream
-from comitia.machines.redis.timelines import HIGHEST, id_of, written
-from comitia.machines.redis.waits import Waits
+from comitia.machines.redis.types.stream_index import HIGHEST, id_of, written
+from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
 from comitia.machines.reply import NULL_ARRAY, ByKey, Failure, Reply
 
 commands = CommandTable()

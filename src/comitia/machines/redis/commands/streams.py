@@ -7,10 +7,10 @@ from itertools import islice
 from typing import NamedTuple
 
 from comitia.machines.redis.arguments import NO_SUCH_KEY, SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.command import CommandTable, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.streams import Fields, Stream
-from comitia.machines.redis.timelines import HIGHEST, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.stream_index import HIGHEST, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.streams import Fields, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()

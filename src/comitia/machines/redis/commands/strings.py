@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import cast
 
-from comitia.machines.redis import subsequences
 from comitia.machines.redis.arguments import (
     FIRST_MAX_STRING,
     MAX_STRING,
@@ -18,9 +17,10 @@ from comitia.machines.redis.arguments import (
     integer,
     span,
 )
-from comitia.machines.redis.command import CommandTable, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.values import Container
+from comitia.machines.redis.types import lcs as subsequences
+from comitia.machines.redis.types.container import Container
 from comitia.machines.reply import OK, Failure, Reply
 
 commands = CommandTable()

@@ -15,16 +15,17 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
+from comitia.machines.redis.acl import User, denied
 from comitia.machines.redis.arguments import Refusal, database
-from comitia.machines.redis.command import TOO_MUCH, TOO_NEW, Command, CommandTable, text_of
+from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.notices import Notices
-from comitia.machines.redis.scripts.calls import Calls
-from comitia.machines.redis.scripts.crossing import REFUSED, STATUS, STOPPED, Showing, result
+from comitia.machines.redis.keyspace_events import Notices
+from comitia.machines.redis.scripts.call_stats import Calls
+from comitia.machines.redis.scripts.conversion import REFUSED, STATUS, STOPPED, Showing, result
 from comitia.machines.redis.scripts.flags import FLAGS, flags_of
-from comitia.machines.redis.scripts.frames import framed
 from comitia.machines.redis.scripts.libraries import BAD_NAME, Function, Library
-from comitia.machines.redis.scripts.packing import (
+from comitia.machines.redis.scripts.script_cache import name_of
+from comitia.machines.redis.scripts.struct_library import (
     BITS,
     as_float,
     bits,
@@ -35,8 +36,7 @@ from comitia.machines.redis.scripts.packing import (
     told,
     unpack,
 )
-from comitia.machines.redis.scripts.texts import name_of
-from comitia.machines.redis.users import User, denied
+from comitia.machines.redis.scripts.tail_calls import framed
 from comitia.machines.reply import OK, Failure, Reply, Shaped
 
 STEPS = 100_000_000

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.command import text_of
+from comitia.machines.redis.command_spec import text_of
 from comitia.machines.redis.scripts.flags import words_of
 from comitia.machines.reply import Failure
 

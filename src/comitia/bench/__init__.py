@@ -1,0 +1,1 @@
+"""Benchmarks of running clusters: the load generator, its drivers, and outage measurements."""

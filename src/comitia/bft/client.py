@@ -1,0 +1,75 @@
+"""A client inside a program: it asks the replicas directly, without a gateway.
+
+    async with Client(Settings(Keyring(Path("keys"), CLIENT), replicas)) as client:
+        assert await client.call("INCR", "visits") == 1
+
+It accepts the same answers as a gateway.  Each running client needs a key of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Self
+
+from comitia.bft.gateway_process import Dialled, Settings
+from comitia.frontends.redis.pipeline_abort import error_of
+from comitia.machines.redis import only_reads
+from comitia.machines.reply import Failure, Reply
+from comitia.service.outcome import GivenUp, NotExecuted, Unknown
+
+
+class Refused(Exception):
+    """The replicas have answered with an error, or not at all: the text is that of Redis.
+
+    If they do not talk to this client, the text gives the reason: mostly a key that is missing in a
+    certain file.
+    """
+
+
+class Client:
+    """Calls Redis commands in database 0."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+
+    async def __aenter__(self) -> Self:
+        self._dialled = Dialled(self._settings)
+        self._dialled.start()
+        self._following = asyncio.create_task(self._dialled.keep_up())
+        self._following.add_done_callback(lambda done: self._dialled.gateway.end())
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        self._following.cancel()
+        await self._dialled.links.close()
+
+    async def call(self, *words: bytes | str | float) -> Reply:
+        """Return the reply to one command.
+
+        Raises Refused; also KeysError, if another client uses this key: then the command was not
+        executed.
+        """
+        self._check_key()
+        command = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+        gateway, answer = self._dialled.gateway, asyncio.get_running_loop().create_future()
+
+        def done(replies: Sequence[Reply] | GivenUp) -> None:
+            if not answer.done():  # the caller may have given up
+                answer.set_result(replies)
+
+        ask = gateway.read if only_reads(command) else gateway.write
+        ask([command], sum(map(len, command)), done)
+        replies: Sequence[Reply] | GivenUp = await answer
+        reply = replies[0]
+        if isinstance(reply, NotExecuted):
+            self._check_key()
+        if isinstance(reply, NotExecuted | Unknown):
+            reply = error_of(reply)
+        if isinstance(reply, Failure):
+            raise Refused(reply.text)
+        return reply
+
+    def _check_key(self) -> None:
+        if self._following.done() and not self._following.cancelled():
+            self._following.result()

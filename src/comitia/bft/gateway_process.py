@@ -1,0 +1,195 @@
+"""A gateway as a process: Redis clients on one side, the replicas on the other."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+
+import structlog
+
+from comitia.bft.gateway import Gateway
+from comitia.bft.messages import Member
+from comitia.frontends.redis.listener import Door
+from comitia.kernel import Codec, NodeId, replace
+from comitia.node.admin.passwords import Passwords
+from comitia.node.clocks import wall_ms
+from comitia.node.config import TIMEOUT_MS
+from comitia.node.listen_addresses import listening
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.certificates import Certificates
+from comitia.node.tls.keyring import Keyring, KeysError, name_of
+from comitia.node.transport import frames
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links, runs_already
+from comitia.node.transport.peer_status import Report
+from comitia.protocols.pbft import PROTOCOL, Ed25519
+from comitia.protocols.pbft.keys import signed
+from comitia.protocols.pbft.messages import ClientRequest
+from comitia.service.member_process import told_to_stop
+from comitia.system.systemd import notify
+
+WHO_S = 5.0
+"""How often replicas are asked for the members: a longer time than they need to notice that another
+gateway is gone.
+"""
+
+log = structlog.get_logger("comitia")
+
+
+class Settings:
+    """The settings of a gateway."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        members: Mapping[NodeId, Address],
+        cluster: str = "comitia",
+        timeout_ms: int = TIMEOUT_MS,
+        password: str | None = None,
+        tls: str = "",
+        password_file: str = "",
+    ) -> None:
+        """Clients need `password`, or one of those in `password_file`, which is read again when it
+        changes; they speak TLS if there is a certificate in the folder `tls`.
+
+        Raises CertificateError.
+        """
+        self.password, self.password_file = password, password_file
+        self.certificates = Certificates(Path(tls), {keyring.id}) if tls else None
+        self.keyring, self.members = keyring, dict(members)
+        self.cluster, self.timeout_ms = cluster, timeout_ms
+
+
+class Places(Book):
+    """The addresses of the replicas, kept in memory: a gateway has no disk."""
+
+    def _save(self) -> None:
+        """Do nothing: there is no disk."""
+
+
+class Dialled:
+    """A gateway's connections to the replicas: see `comitia.bft.gateway.Replicas`."""
+
+    def __init__(self, settings: Settings) -> None:
+        ring, codec = settings.keyring, PROTOCOL.codec
+        self._codec: Codec = codec
+        self._cluster, self._members = settings.cluster, tuple(settings.members)
+        self._keys = Ed25519.of(ring.seed, ring.public)
+        identity = Identity(settings.cluster, ring.id, PROTOCOL.name, codec.version)
+        places = [Place(id, at) for id, at in settings.members.items()]
+        self._ring = ring
+        self.links = Links(identity, Places(Path("/dev/null/book"), places), None, ring)
+        self.gateway = Gateway(ring.id, self._members, self, settings.timeout_ms)
+
+    def start(self) -> None:
+        """Connect to all of them."""
+        self.links.on_report = self._on_report
+        self.links.dial(self)
+
+    async def keep_up(self) -> None:
+        """Regularly ask for the members.  Raises KeysError: another gateway has this key."""
+        await asyncio.sleep(WHO_S)
+        while not self.is_second:
+            self.gateway.ask_who()
+            await asyncio.sleep(WHO_S)
+        own, next = name_of(self._ring.id), name_of(self._ring.id - 1)
+        raise KeysError(
+            f"another gateway runs with the key of {own}, or a program, and each needs its own: "
+            f"comitia keys generate {self._ring.own.parent} {next}, then members.pem to every "
+            f"machine, and start this one as {next} (comitia gateway --client {next})"
+        )
+
+    @property
+    def is_second(self) -> bool:
+        """Return whether replicas serve another gateway with this key."""
+        return self._refusal == runs_already(self._ring.id)
+
+    @property
+    def objection(self) -> str:
+        """Return why replicas and this client do not talk, and the key at fault; or nothing."""
+        return self._refusal and f"{self._refusal} (the key used here is {self._ring.own})"
+
+    @property
+    def _refusal(self) -> str:
+        """Return the reason that f + 1 replicas give alike, since one of them is correct."""
+        refusals = self.links.refusals
+        reasons = {id: refusals[id] for id in self._members if id in refusals}
+        alike = {id: reason.replace(name_of(id), "") for id, reason in reasons.items()}
+        said = [*alike.values()]
+        enough = (id for id in alike if said.count(alike[id]) >= self.gateway.needed)
+        return reasons.get(next(enough, 0), "")
+
+    def follow(self, members: Collection[NodeId], newcomers: Collection[Member]) -> None:
+        """Replace the known members."""
+        self._ring.learn({each.id: each.certificate for each in newcomers})
+        came = [Place(each.id, Address.parse(each.at)) for each in newcomers]
+        left = [place for place in self.links.book.places if place.id not in members]
+        self._members = tuple(members)
+        log.info("members", of=", ".join(map(name_of, members)))
+        self.links.book.note([*came, *(replace(place, gone=True) for place in left)], wall_ms())
+
+    def _on_report(self, src: NodeId, report: Report) -> None:
+        self.gateway.on_clock(src, report.now_ms)
+
+    @property
+    def connected(self) -> list[NodeId]:
+        return self.links.connected
+
+    def request(self, client: NodeId, timestamp: int, operation: bytes) -> Callable[[], None]:
+        request = ClientRequest(client, timestamp, operation)
+        payload = self._codec.encode(signed(request, self._keys, self._cluster, 0))
+        return lambda: self._send(frames.MESSAGE, payload)
+
+    def ask(self, payload: bytes, one: NodeId = 0) -> None:
+        self._send(frames.APPLICATION, payload, one)
+
+    def _send(self, kind: int, payload: bytes, one: NodeId = 0) -> None:
+        for member in (one,) if one else self._members:
+            self.links.send(member, kind, payload)
+        self.links.flush()
+
+    # Events of links.
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """A replica has sent an answer."""
+        self.gateway.on_told(src, payload)
+
+    def on_linked(self, peer: NodeId) -> None:
+        """A replica accepts requests."""
+        log.info("linked", node=peer)
+
+
+async def run(settings: Settings, redis: Address) -> None:
+    """Serve Redis clients at `redis` until a signal says to stop.  Raises PortTaken, KeysError."""
+    listen: socket.socket = listening("redis", str(redis))
+    stopped = told_to_stop()
+    dialled = Dialled(settings)
+    door = Door(dialled.gateway)
+    if settings.password is not None:
+        door.access.set_password(settings.password.encode())
+    renewing = []
+    if settings.password_file:
+        secret = Passwords(
+            settings.password_file, lambda *all: door.access.set_password(*map(str.encode, all))
+        )
+        renewing.append(asyncio.create_task(secret.keep_renewed()))
+    if settings.certificates is not None:
+        door.tls = settings.certificates.clients
+        renewing.append(asyncio.create_task(settings.certificates.keep_renewed()))
+    dialled.start()
+    asking = asyncio.create_task(dialled.keep_up())
+    asking.add_done_callback(lambda done: stopped.set())
+    await door.start(listen)
+    log.info("serving", client=-settings.keyring.id, redis=str(redis))
+    notify("READY=1")
+    await stopped.wait()
+    notify("STOPPING=1")
+    failed = not asking.cancel()
+    for task in renewing:
+        task.cancel()
+    await door.close()
+    await dialled.links.close()
+    if failed:
+        asking.result()

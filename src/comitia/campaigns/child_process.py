@@ -1,0 +1,300 @@
+"""Runs a task in a child process of the worker, which watches it.
+
+Engines cannot end a task: Dask runs it in a thread, and cancelling frees no slot.  A child can be
+ended, can die without taking its worker along, and starts with the driver's hash seed.  It stays
+for the next task of its campaign, with the protocol loaded.
+
+A task is a generator.  Each item is a sign of life, and the worker collects those that are not
+None, so the driver learns how far a task came before it hung or died.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import pickle
+import queue
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from typing import Any
+
+import comitia
+from comitia.campaigns.code_bundle import Bundle
+from comitia.campaigns.code_version import versions
+from comitia.campaigns.errors import CampaignError
+
+IDLE_S = 600.0
+"""A child ends after this long without a task, since its driver may be gone."""
+STARTING_S = 300.0
+"""The time that a task may take for its first item, before which it imports its modules."""
+LAST_WORDS_S = 10.0
+"""The time in which a child that hangs may say where."""
+UNATTENDED_S = 60.0
+"""A child ends by itself when it is silent this much longer than its worker would have waited."""
+LONGEST_S = 1e6
+"""The longest wait, eleven days; the system's timers refuse a much longer one."""
+
+_ITEM, _DONE, _RAISED, _LOST = b"i", b"d", b"r", b"l"
+"""The first byte of a child's message."""
+_START = (
+    "import sys; sys.path.append(sys.argv[1]); "
+    "from comitia.campaigns.child_process import serve; serve(int(sys.argv[2]))"
+)
+
+
+@dataclass(frozen=True)
+class Setup:
+    """The surroundings in which all tasks of a campaign run."""
+
+    campaign: str
+    """Distinguishes this run of a driver from all others."""
+    versions: str
+    hash_seed: str
+    bundle: Bundle
+    path: tuple[str, ...] = ()
+    """The driver's `sys.path`, for children on its own machine."""
+    kept: bool = False
+    """Whether a folder keeps the results: then no code may run that the bundle does not know."""
+
+
+@dataclass
+class Answer:
+    """The outcome of a task.  Only the driver unpickles it: a worker lacks the user's classes."""
+
+    pickled: list[bytes] = field(default_factory=list)
+    raised: bytes = b""
+    lost: str = ""
+    """The reason why the task did not end."""
+    with_worker: bool = False
+    """The engine has lost the whole worker, so the task may have come further than its items."""
+
+    def items(self) -> list[Any]:
+        """Return the items that the task has yielded, or raise its error."""
+        if self.raised:
+            raise _loads(self.raised)
+        return [_loads(item) for item in self.pickled]
+
+
+def _loads(data: bytes) -> Any:
+    return pickle.loads(data)  # noqa: S301 - from processes of the same campaign
+
+
+# ---- in the worker ----
+
+
+class _Child:
+    """A worker's handle on one child process."""
+
+    def __init__(self, setup: Setup) -> None:
+        self.campaign, self.busy = setup.campaign, True
+        self._pipe, theirs = Pipe()
+        home = str(Path(comitia.__file__).parents[1])
+        environment = {**os.environ, "PYTHONHASHSEED": setup.hash_seed, "OMP_NUM_THREADS": "1"}
+        # Dask sets this for its workers.  A child would get each large array anew from the system.
+        environment.pop("MALLOC_TRIM_THRESHOLD_", None)
+        with theirs:
+            self.process = subprocess.Popen(
+                [sys.executable, "-P", "-c", _START, home, str(theirs.fileno())],
+                stdin=subprocess.DEVNULL,
+                env=environment,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,  # Ctrl-C is for the driver
+            )
+
+    def ask(self, task: bytes, patience_s: float) -> Answer:
+        """Run `task`; give it up when it shows no sign of life for `patience_s`."""
+        answer, limit_s, patience_s = Answer(), STARTING_S, min(patience_s, LONGEST_S)
+        try:
+            self._pipe.send((task, patience_s))
+            while self._pipe.poll(limit_s):
+                message, limit_s = self._pipe.recv_bytes(), patience_s
+                kind, body = message[:1], message[1:]
+                if kind == _ITEM:
+                    answer.pickled += [body] if body else []
+                    continue
+                answer.raised = body if kind == _RAISED else b""
+                answer.lost = body.decode() if kind == _LOST else ""
+                return answer
+            answer.lost = f"did not end within {limit_s:g} s{self._where()}"
+        except (EOFError, OSError):
+            answer.lost = _death(self.process.wait())
+        return answer
+
+    def _where(self) -> str:
+        """Interrupt the child, and return the place that it names."""
+        self.process.send_signal(signal.SIGINT)
+        if self._pipe.poll(LAST_WORDS_S) and (message := self._pipe.recv_bytes())[:1] == _LOST:
+            return f": {message[1:].decode()}"
+        return ""
+
+    def end(self) -> None:
+        """Close the pipe, upon which the child cleans up; kill a child that does not."""
+        self._pipe.close()
+        self.reap()
+
+    def reap(self) -> None:
+        """Wait for a child that was told to end; one that hangs in compiled code cannot listen."""
+        try:
+            self.process.wait(1)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+
+
+def _death(code: int) -> str:
+    if code >= 0:
+        return f"ended its process with exit code {code}"
+    why = "; memory may have been short" if code == -signal.SIGKILL else ""
+    return f"lost its process to signal {-code} ({signal.strsignal(-code)}){why}"
+
+
+_children: list[_Child] = []
+_dismissed: set[str] = set()
+_lock = threading.Lock()
+
+
+def attend(setup: Setup, task: bytes, patience_s: float) -> Answer:
+    """Run a pickled task in a child of this process.  Engines call this function."""
+    with _lock:
+        if setup.campaign in _dismissed:
+            return Answer(lost="came after the end of its campaign")
+        _children[:] = [c for c in _children if c.busy or c.process.poll() is None]
+        child = next((c for c in _children if c.campaign == setup.campaign and not c.busy), None)
+        new = child is None
+        if child is None:
+            _children.append(child := _Child(setup))
+        child.busy = True
+    answer = child.ask(pickle.dumps((_prepare, (setup,))), STARTING_S) if new else Answer()
+    if not (answer.lost or answer.raised):
+        answer = child.ask(task, patience_s)
+    with _lock:
+        stays = not (answer.lost or answer.raised or setup.campaign in _dismissed)
+        child.busy = not stays
+        if not stays:
+            _children.remove(child)
+    if not stays:
+        child.end()
+    return answer
+
+
+def dismiss(campaign: str) -> None:
+    """End the children that this process has for `campaign`, also in the middle of a task."""
+    with _lock:
+        _dismissed.add(campaign)
+        mine = [child for child in _children if child.campaign == campaign]
+        idle = [child for child in mine if not child.busy]
+        _children[:] = [child for child in _children if child not in idle]
+    for child in mine:
+        if child in idle:
+            child.end()
+        else:
+            child.process.terminate()  # the thread that attends it does the rest
+    for child in mine:
+        child.reap()
+
+
+# ---- in the child ----
+
+_folders: list[str] = []
+"""The temporary folders that the child removes at its end."""
+_setup: Setup | None = None
+"""The setup of this child."""
+_covered: set[str] = set()
+"""The modules that were loaded before the tasks, or that the bundle is known to cover."""
+
+
+def _prepare(setup: Setup) -> Iterator[None]:
+    global _setup
+    _setup = setup
+    _covered.update(sys.modules)
+    if versions() != setup.versions:
+        raise CampaignError(
+            f"the worker on {socket.gethostname()} has {versions()}, and the driver has "
+            f"{setup.versions}: install the same on both"
+        )
+    if setup.path:
+        sys.path[:] = setup.path
+    elif setup.bundle.archive:
+        _folders.append(tempfile.mkdtemp(prefix="comitia-bundle-"))
+        setup.bundle.unpack(Path(_folders[-1]))
+    setup.bundle.compare()
+    gc.set_threshold(20_000, 20, 20)  # tasks make millions of objects, and few cycles
+    yield None
+
+
+def serve(descriptor: int) -> None:
+    """Run the tasks that arrive, until the worker goes away or none has come for a long time."""
+    pipe = Connection(descriptor)
+    os.set_inheritable(descriptor, False)
+    tasks: queue.SimpleQueue[tuple[bytes, float]] = queue.SimpleQueue()
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)  # unlike `listen`, this needs no interpreter
+    signal.signal(signal.SIGTERM, lambda *_: _leave())
+
+    def listen() -> None:
+        with suppress(EOFError, OSError):
+            while True:
+                tasks.put(pipe.recv())
+        _leave()  # even if the task hangs
+
+    threading.Thread(target=listen, daemon=True).start()
+    with suppress(queue.Empty, OSError, KeyboardInterrupt):
+        while True:
+            pipe.send_bytes(_run(*tasks.get(timeout=IDLE_S), pipe))
+            signal.alarm(0)
+    _leave()
+
+
+def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
+    """Send the items of `task`, and return the message that ends it."""
+    from comitia.kernel.error_origin import RAISED, culprit
+
+    signal.setitimer(signal.ITIMER_REAL, STARTING_S + UNATTENDED_S)
+    try:
+        function, arguments = _loads(task)
+        for item in function(*arguments):
+            signal.setitimer(signal.ITIMER_REAL, patience_s + UNATTENDED_S)
+            if item is not None:
+                _check_modules()
+            pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))
+    except KeyboardInterrupt as error:
+        return _LOST + culprit(error)[1].replace("raised KeyboardInterrupt", "still ran").encode()
+    except MemoryError:
+        return _LOST + b"found that memory was short"
+    except RAISED as error:
+        if type(error).__module__.startswith("comitia."):
+            return _RAISED + pickle.dumps(error)
+        said = f"a task failed on {socket.gethostname()}: {culprit(error)[1]}"
+        missing = ModuleNotFoundError | FileNotFoundError
+        remote = _setup is not None and not _setup.path
+        if remote and (isinstance(error, missing) or isinstance(error.__cause__, missing)):
+            said += (
+                "; data files and modules from elsewhere do not travel: the worker needs its own"
+            )
+        return _RAISED + pickle.dumps(CampaignError(said))
+    return _DONE
+
+
+def _check_modules() -> None:
+    """Raise CampaignError if a result may come from code that the folder does not know."""
+    if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
+        _setup.bundle.must_cover(sys.modules.keys() - _covered)
+        _covered.update(sys.modules)
+
+
+def _leave() -> None:
+    for folder in _folders:
+        shutil.rmtree(folder, ignore_errors=True)
+    with suppress(OSError, RuntimeError):
+        sys.stdout.flush()
+    os._exit(0)

@@ -1,0 +1,361 @@
+"""Breadth-first search with its levels on disk: state for state the search of `check.breadth`.
+
+The driver handles one level in three stages.
+
+1. Workers expand pieces of the level.  They leave the states from which they would learn.
+2. Meanwhile the driver expands those in order, and passes on what it has learned
+(`shared_numbering.py`).  3. Workers unite the successors: they drop repetitions and known states,
+and write the next level.
+
+Every state keeps the rank that it would have in one process (`level_files.py`), so counts, verdict
+and counterexample depend neither on the workers nor on the sizes of tasks.  After each level the
+driver notes where it is, and a later run continues from there.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+import uuid
+from collections import deque
+from collections.abc import Callable, Generator
+from concurrent.futures import Executor
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, cast
+
+from comitia.campaigns.code_bundle import Bundle
+from comitia.campaigns.code_version import hash_seed
+from comitia.campaigns.directory import claimed, named, read_json, write_json
+from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.level_files import HEADS, Level, Part, Successors, key_of, origin, width_of
+from comitia.campaigns.search_tasks import (
+    Course,
+    Expanded,
+    Union,
+    United,
+    expand,
+    prepare,
+    unite,
+    with_space,
+)
+from comitia.campaigns.shared_numbering import UNSTEADY, Teacher
+from comitia.campaigns.worker_pool import Crew, hired
+from comitia.check.report import Limits, OnProgress, Outcome, Report
+from comitia.check.search.algorithm import LOOK_EVERY
+from comitia.check.search.breadth_first import BreadthFirst
+from comitia.check.state_space import Space, State, Violation
+
+ALONE = 20_000
+"""The driver handles a level of at most this many states without the workers."""
+SMALLEST = 2_500
+"""The fewest states whose expansion is worth a task; uniting needs eight times as many."""
+PIECE = 1 << 17
+"""The most states that one task expands."""
+ARRIVED = 1 << 21
+"""The most successors that one task unites."""
+SEEN = 1 << 24
+"""The most states of earlier levels that one task compares with them."""
+ENDS = 5_000_000
+"""The most states that the driver holds in memory to find out whether all runs end."""
+
+_KEPT = ("passes", "depth", "generated", "_doubt", "_all_end", "_dead_end")
+"""The attributes of the search that a later run takes over as they are."""
+
+
+def search(
+    load: Callable[[], Space],
+    folder: str | Path,
+    limits: Limits | None = None,
+    on_progress: OnProgress | None = None,
+    *,
+    on: str | Executor = PROCESSES,
+    jobs: int | None = None,
+    bundle: Bundle | None = None,
+) -> Report:
+    """Explore the space that `load` returns; the report is that of `comitia.check.breadth_first`.
+
+    All workers must see `folder` under the same name.  If it holds an earlier run of this search,
+    the search continues after its last whole level.  See `seeds` for the other arguments.
+    """
+    space = load()
+    if asked := [*space.eventually, *space.leads_to]:
+        raise CampaignError(
+            f"a search on disk cannot check that {asked[0]!r} comes eventually, "
+            "because that needs all states in one memory: search this model without a folder"
+        )
+    bundle = Bundle.around(load) if bundle is None else bundle
+    described = {
+        "search": named(load),
+        "source files": bundle.digest,
+        "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
+    }
+    with claimed(folder, described) as path, ExitStack() as stack:
+        stack.callback(shutil.rmtree, path / "work", ignore_errors=True)
+        crew = stack.enter_context(hired(on, jobs, bundle))
+        report = OnDisk(space, load, path, crew, limits, on_progress).run()
+        report.cautions += crew.notes()
+        return report
+
+
+class OnDisk(BreadthFirst):
+    """The driver of a search."""
+
+    def __init__(
+        self,
+        space: Space,
+        load: Callable[[], Space],
+        folder: Path,
+        crew: Crew,
+        limits: Limits | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> None:
+        self._teacher = Teacher(space, folder / "lessons")
+        super().__init__(cast(Space, self._teacher), limits, on_progress)
+        self._load, self._folder, self._crew, self._width = load, folder, crew, width_of(space)
+        self._progress = folder / "progress.json"
+        self._resumes = self._progress.exists()
+        self._levels: list[Level] = []
+        self._count = 0
+        self._dead_end: tuple[int, int] | None = None
+        """The level and the rank of the dead end of the space."""
+
+    def count(self) -> int:
+        return self._count
+
+    def waiting(self) -> int:
+        return self._levels[-1].size
+
+    def begin(self) -> Report | None:
+        if self._resumes:
+            self._resumes = False
+            self._resume()
+            return None
+        self._levels, self._count, self._dead_end = [], 0, None
+        self._clear_work()
+        found = Successors()
+        try:
+            found.add(0, self.space.initial())
+        except Violation as violation:
+            return self.broken([], violation)
+        self.generated += len(found.states)
+        level, broken = self._unite([self._written(found)], None)
+        if broken is not None:
+            return self._broken_in(level, *broken)
+        self._enter(level)
+        return None
+
+    def advance(self) -> Report | None:
+        if self.look(self.waiting()):
+            return None
+        self._clear_work()
+        arrived: list[Path] = []
+        starts: list[tuple[int, range, int]] = []
+        """For each piece: its first rank, its keys, and the states generated before it."""
+        guilty = None
+        with closing(self._expansions(arrived)) as expansions:
+            for keys, expanded in expansions:
+                starts.append((expanded.first, keys, self.generated))
+                self.generated += expanded.generated
+                guilty = self._expand_left(expanded, arrived)
+                if guilty is not None or self.look(self.waiting() - expanded.first):
+                    break
+        if self.cut:
+            return None
+        level, broken = self._unite(arrived, None if guilty is None else key_of(guilty[0]))
+        if broken is not None:
+            self._recount(starts, origin(broken[0])[0], inclusive=True)
+            return self._broken_in(level, *broken)
+        if guilty is not None:
+            rank, state, violation = guilty
+            self._recount(starts, rank, inclusive=False)
+            self._count += level.size
+            return self.broken(self._path(len(self._levels) - 1, rank, state), violation)
+        self._enter(level)
+        return None
+
+    # ---- the three stages ----
+
+    def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, Expanded], None, None]:
+        """Yield (keys, Expanded) for the pieces of the last level in their order, and add the files
+        with their successors to `arrived`.
+        """
+        level = self._levels[-1]
+        if level.size <= ALONE:
+            if level.size > SMALLEST:  # the workers will probably be needed soon
+                self._crew.wake(with_space, self._course(), prepare)
+            (keys,) = level.pieces()
+            yield keys, Expanded(0, 0, list(enumerate(level.states(keys)[1])))
+            return
+
+        def file(keys: range) -> Path:
+            return self._work / f"{keys.start:x}-{keys.stop:x}"
+
+        def task(keys: range) -> tuple[Any, ...]:
+            return with_space, self._course(), expand, level, keys, file(keys)
+
+        # The driver has nothing to learn before the first piece is back, so that must be short.
+        pieces = level.pieces(self._crew.cut(level.size, SMALLEST, PIECE, rounds=8))
+        early: dict[int, tuple[range, Expanded]] = {}
+        due = 0
+        with closing(self._crew.spread(pieces, task)) as answers:
+            for keys, expanded in answers:
+                early[keys.start] = keys, expanded
+                while due in early:
+                    keys, expanded = early.pop(due)
+                    due = keys.stop
+                    arrived.append(file(keys))
+                    yield keys, expanded
+
+    def _expand_left(
+        self, expanded: Expanded, arrived: list[Path]
+    ) -> tuple[int, State, Violation] | None:
+        """Expand the states that a worker has left; return the first with a step that is wrong."""
+        found, guilty, space = Successors(), None, self._teacher.space
+        for count, (rank, state) in enumerate(expanded.left, 1):
+            if count % LOOK_EVERY == 0 and self.look(self.waiting() - rank):
+                return None
+            try:
+                found.add(rank, self._teacher.expand(state))
+            except Violation as violation:
+                guilty = rank, state, violation
+                break
+            if self._dead_end is None and space.dead_end is not None:
+                self._dead_end = len(self._levels) - 1, rank
+        if found.states:
+            self.generated += len(found.states)
+            arrived.append(self._written(found))
+        return guilty
+
+    def _unite(
+        self, arrived: list[Path], before: int | None
+    ) -> tuple[Level, tuple[int, State] | None]:
+        """Return the next level, and the first of its states that breaks an invariant."""
+        level = self._level(len(self._levels))
+        shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
+        level.folder.mkdir(parents=True)
+
+        def union(heads: range) -> Union:
+            seen = [path for earlier in self._levels for path in earlier.seen(heads)]
+            return Union(level, heads, arrived, seen, before, list(self.unseen))
+
+        records = sum(path.stat().st_size for path in arrived) // (self._width + 8)
+        count = max(-(-records // ARRIVED), -(-self._count // SEEN), 1)
+        found: list[United] = []
+        if count == 1 and records <= ALONE * 4:
+            found += filter(None, unite(self._teacher.space, union(HEADS)))
+        else:
+            smallest = len(HEADS) * 8 * SMALLEST // max(records, 1)
+            bounds = self._crew.cut(len(HEADS), smallest, -(-len(HEADS) // count))
+            answers = self._crew.spread(
+                [range(*pair) for pair in pairwise(bounds)],
+                lambda heads: (with_space, self._course(), unite, union(heads)),
+            )
+            found += [united for _, united in answers]
+        for name in {name for united in found for name in united.shown}:
+            del self.unseen[name]
+        broken = min((united.broken for united in found if united.broken), default=None)
+        return replace(level, parts=sorted(united.part for united in found)), broken
+
+    def _course(self) -> Course:
+        lessons = self._teacher.publish()
+        return Course(self._crew.campaign, self._load, self._folder / "lessons", lessons)
+
+    def _written(self, found: Successors) -> Path:
+        found.write(path := self._work / uuid.uuid4().hex, self._width)
+        return path
+
+    def _clear_work(self) -> None:
+        """Begin a folder with a new name, into which no late task of an earlier level writes."""
+        shutil.rmtree(self._folder / "work", ignore_errors=True)
+        self._work = self._folder / "work" / uuid.uuid4().hex
+        self._work.mkdir(parents=True)
+
+    # ---- from one run to the next ----
+
+    def _level(self, number: int) -> Level:
+        return Level(self._folder / f"pass-{self.passes}" / f"level-{number}", self._width)
+
+    def _enter(self, level: Level) -> None:
+        """Add a whole level, note the progress, and remove the files that are now superfluous."""
+        self._levels.append(level)
+        self._count += level.size
+        progress = {
+            **{name.lstrip("_"): getattr(self, name) for name in _KEPT},
+            "states": self._count,
+            "seconds": time.monotonic() - self._began,
+            "unseen": list(self.unseen),
+            "lessons": self._teacher.publish(),
+            "levels": [level.parts for level in self._levels],
+        }
+        write_json(self._progress, progress)
+        for expanded in self._levels[-2:-1]:
+            expanded.retire()
+        shutil.rmtree(self._folder / f"pass-{self.passes - 1}", ignore_errors=True)
+
+    def _resume(self) -> None:
+        progress = read_json(self._progress)
+        for name in _KEPT:
+            setattr(self, name, progress[name.lstrip("_")])
+        self._count = progress["states"]
+        self._began -= progress["seconds"]
+        if self.limits.seconds is not None:  # the limit applies to this run
+            seconds = self.limits.seconds + int(progress["seconds"] + 1)
+            self.limits = replace(self.limits, seconds=seconds)
+        self.unseen = {name: self.unseen[name] for name in progress["unseen"]}
+        self._levels = [
+            replace(self._level(number), parts=[Part(*part) for part in parts])
+            for number, parts in enumerate(progress["levels"])
+        ]
+        for level in self._levels:
+            level.verify(retired=level is not self._levels[-1])
+        deque(self._teacher.catch_up(progress["lessons"]), maxlen=0)
+
+    # ---- counterexamples ----
+
+    def _recount(self, starts: list[tuple[int, range, int]], rank: int, inclusive: bool) -> None:
+        """Count only the states that one process would have generated up to this rank."""
+        first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
+        states = self._levels[-1].states(keys)[1][: rank - first + inclusive]
+        self.generated += sum(len(self.space.expand(state)) for state in states)
+
+    def _broken_in(self, level: Level, key: int, state: State) -> Report:
+        """Return the report that `state`, which has `key` in the new `level`, is wrong."""
+        rank = level.rank_of(key)
+        self._count += rank + 1
+        self._levels.append(level)
+        path = self._path(len(self._levels) - 1, rank, state)
+        try:
+            self.space.inspect(state)
+        except Violation as violation:
+            violation.action = origin(key)[1]
+            return self.broken(path[:-1], violation)
+        raise CampaignError(UNSTEADY)
+
+    def _path(self, number: int, rank: int, state: State) -> list[State]:
+        """Return the shortest run to `state`, which has `rank` in level `number`."""
+        steps = []
+        for level in self._levels[number::-1]:
+            rank, step = origin(level.key_at(rank))
+            steps.append(step)
+        path: list[State] = []
+        for step in reversed(steps):
+            successors = self.space.expand(path[-1]) if path else self.space.initial()
+            path += successors[step : step + 1]
+        if len(path) != len(steps) or path[-1] != state:
+            raise CampaignError(UNSTEADY)
+        return path
+
+    def way(self, state: State) -> list[State]:
+        assert self._dead_end is not None
+        return self._path(*self._dead_end, state)
+
+    def deadlock(self, budget: int | None) -> Report | None:
+        report = super().deadlock(min(budget or ENDS, ENDS))
+        if report is None and budget is None and self._dead_end and not self._all_end:
+            self.cut = "the end, but the model needs `ends` to say where a run may stop"
+            return self.report(Outcome.CUT)
+        return report

@@ -1,0 +1,359 @@
+"""Splits the file of a history into *buckets*, each with all operations of some objects.
+
+A task reads a *stretch*, the lines that begin in a range of bytes, pairs calls with returns, and
+writes the operations by bucket.  The driver pairs the events at the borders of the stretches.  The
+position of an event in the file orders it among all others.
+
+Some questions concern the whole file: whether answers only repeat their calls, and whether the
+times contradict the order of the lines.  Each stretch therefore keeps the few operations
+(*witnesses*) and events (its *outline*) on which the answers depend, and the functions that judge a
+whole history are applied to those.
+"""
+
+from __future__ import annotations
+
+import pickle
+import re
+import zlib
+from array import array
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import accumulate, pairwise
+from pathlib import Path
+from typing import Any
+
+from comitia.campaigns.directory import must_see, whole
+from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.stable_hash import steady
+from comitia.history import Event, HistoryError, Model, Operation, operations
+from comitia.history.completions import kind_of
+from comitia.history.formats import edn
+from comitia.history.formats.decoding import text_of
+from comitia.history.formats.entries import Recorded, collected, json_values, settle
+from comitia.history.formats.readers import keyed
+from comitia.history.operation import EventError
+from comitia.kernel.message import replace
+
+LONGEST_LINE = 64 << 20
+
+Placed = tuple[int, Event]
+"""An event with its position."""
+
+
+class Unsplittable(HistoryError):
+    """The history can only be judged as a whole; the text says why."""
+
+
+@dataclass(frozen=True)
+class Source:
+    """The file of a history, and how to read it."""
+
+    file: Path
+    is_json: bool
+    independent: bool
+    load: Callable[[], Model]
+    buckets: int
+
+    def bucket(self, part: Any) -> int:
+        """Return the bucket of an object."""
+        return (steady(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
+
+    def text(self, stretch: range) -> tuple[int, str]:
+        """Return the place of the first line that begins in `stretch`, and all such lines."""
+        with self.file.open("rb") as file:
+            if stretch.start:
+                file.seek(stretch.start - 1)
+                file.readline()
+            first = file.tell()
+            data = file.read(max(0, stretch.stop - first))
+            if data and not data.endswith(b"\n"):
+                data += file.readline()
+        with self.placed(first):
+            return first, text_of(data)[0]
+
+    def goes_on_after(self, stretch: range) -> bool:
+        """Return whether a line with some text begins after `stretch`."""
+        with self.file.open("rb") as file:
+            file.seek(stretch.stop - 1)
+            file.readline()
+            return any(line.strip() for line in file)
+
+    def lines_before(self, place: int) -> int:
+        """Return the number of lines that end before this byte."""
+        with self.file.open("rb") as file:
+            sizes = (min(1 << 20, place - at) for at in range(0, place, 1 << 20))
+            return sum(file.read(size).count(b"\n") for size in sizes)
+
+    @contextmanager
+    def placed(self, first: int) -> Iterator[None]:
+        """Correct the line in an error about the text that begins at byte `first`."""
+        try:
+            yield
+        except HistoryError as error:
+            before = self.lines_before(first)
+            said = re.sub(r"(?<=line )\d+", lambda n: str(int(n[0]) + before), str(error), count=1)
+            raise HistoryError(said) from error
+
+
+def is_json(file: Path) -> bool:
+    """Return whether the lines of `file` are JSON, and not EDN; raise Unsplittable for others."""
+    with file.open("rb") as opened:
+        lines = iter(lambda: opened.readline(LONGEST_LINE), b"")
+        line = next((line for line in lines if line.strip()), b"")
+    text = line.decode("utf-8-sig", errors="replace").strip()
+    found = re.match(r'\{\s*"', text) is not None
+    entries = json_values(text) if found else edn.items(text)
+    try:
+        if text.startswith(("{", "#")) and [isinstance(it, dict) for _, it in entries] == [True]:
+            return found
+    except HistoryError as error:
+        text = f"{text[:30]} ({error})"
+    raise Unsplittable(
+        "a history can be split only if each line is one event, as JSON or EDN in UTF-8; "
+        f"this one begins with {text[:80]!r}"
+    )
+
+
+@dataclass(frozen=True)
+class Stretch:
+    """The findings of the task that has read a stretch."""
+
+    sizes: list[int]
+    """The number of operations in each bucket."""
+    calls: int
+    echoes: bool
+    notes: list[str]
+    border: list[Placed]
+    """The events whose partners may lie in other stretches."""
+    outline: list[Placed]
+    witnesses: list[Operation]
+
+
+def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
+    """Write the operations of `stretch` to `out`, and its findings beside them."""
+    must_see(source.file)
+    must_see(out.parent)
+    yield None
+    first, text = source.text(stretch)
+    with source.placed(first):
+        entries = json_values(text) if source.is_json else edn.items(text)
+        found = collected(text, entries, echoes=not source.is_json)
+        if found.notes and source.goes_on_after(stretch):
+            last = edn.line_of(text, len(text) - 1)
+            raise Unsplittable(f"line {last}: an event does not end with its line")
+        events = keyed(found.events, source.independent)
+        placed = list(zip((first + place for place in found.places), events, strict=True))
+        border, inner = _apart(placed)
+        try:
+            paired = _paired(inner)
+        except EventError as error:
+            line = edn.line_of(text, error.position - first)
+            raise HistoryError(f"line {line}: {error.why}") from error
+    model = source.load()
+    findings = Stretch(
+        _write_buckets(source, model, paired, out),
+        sum(event.type == "invoke" for event in events),
+        found.echoes,
+        found.notes,
+        border,
+        _outline(placed),
+        _witnesses(paired, model),
+    )
+    store(out.with_suffix(".found"), findings)
+    yield True
+
+
+def _apart(placed: Sequence[Placed]) -> tuple[list[Placed], list[Placed]]:
+    """Return the events at the border, and the others.
+
+    The border has the events of each process up to the return of its first call, which show whether
+    an earlier call was still open, and its last call if that stays open.
+    """
+    border: list[Placed] = []
+    inner: list[Placed] = []
+    last = {event.process: position for position, event in placed}
+    before: dict[Any, str] = {}
+    """For each process, the type of its previous event."""
+    inside: set[Any] = set()
+    for entry in placed:
+        position, event = entry
+        process, kind = event.process, event.type
+        was_open = before.get(process) == "invoke"
+        if process in inside:
+            stays_open = kind == "invoke" and position == last[process] and not was_open
+            (border if stays_open else inner).append(entry)
+        elif kind != "info" or was_open or process not in before:  # other notes mean nothing
+            border.append(entry)
+            if was_open and kind != "invoke":
+                inside.add(process)
+        before[process] = kind
+    return border, inner
+
+
+def _paired(placed: Sequence[Placed]) -> list[Operation]:
+    """Return the operations of these events; they and an EventError have positions in the file."""
+    try:
+        found = operations(event for _, event in placed)
+    except EventError as error:
+        raise EventError(placed[error.position][0], error.why) from error
+    return [
+        replace(o, call=placed[o.call][0], end=None if o.end is None else placed[o.end][0])
+        for o in found
+    ]
+
+
+def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
+    kinds: dict[Any, list[Operation]] = {}
+    for operation in found:
+        if len(alike := kinds.setdefault(kind_of(operation, model), [])) < 2:
+            alike.append(operation)
+    return [operation for alike in kinds.values() for operation in alike]
+
+
+def _outline(placed: Sequence[Placed]) -> list[Placed]:
+    """Return the events that `history.formats.merging` needs to see.
+
+    They are the first and last of each process, the latest before each first one, the earliest and
+    the latest of all, and those around the longest steps back in time.
+    """
+    events = [event for _, event in placed]
+    times = [event.time_ns for event in events if event.time_ns is not None]
+    chosen = set({event.process: n for n, event in enumerate(events)}.values())
+    if len(times) < len(events) or not events:  # one event without a time: no time counts
+        untimed = [n for n, event in enumerate(events) if event.time_ns is None]
+        return [placed[n] for n in sorted({*chosen, *untimed[:1]})]
+    before: dict[Any, int] = {}
+    latest, own = 0, (0, 0, 0)
+    for n, (event, time) in enumerate(zip(events, times, strict=True)):
+        earlier = before.get(event.process)
+        if earlier is None:
+            chosen |= {n, latest}
+        elif event.type != "info" and times[earlier] - time > own[0]:
+            own = times[earlier] - time, earlier, n
+        before[event.process] = n
+        latest = n if time > times[latest] else latest
+    steps = [one - other for one, other in pairwise(times)]
+    back = steps.index(max(steps)) if steps else -1
+    chosen |= {latest, times.index(min(times)), *own[1:], max(back, 0), back + 1}
+    return [placed[n] for n in sorted(chosen)]
+
+
+# ---- files ----
+
+
+def store(path: Path, value: Any) -> None:
+    """Write a value that `stored` reads."""
+    with whole(path) as file:
+        file.write(_pickled(value))
+
+
+def stored(path: Path) -> Any:
+    """Return the value that `store` has written."""
+    return _unpickled(path.read_bytes(), path)
+
+
+def _pickled(value: Any) -> bytes:
+    """Return `value` with a checksum: an operation that gets lost may be the wrong one."""
+    data = pickle.dumps(value)
+    return zlib.crc32(data).to_bytes(4) + data
+
+
+def _unpickled(data: bytes, path: Path) -> Any:
+    if len(data) <= 4 or zlib.crc32(data[4:]).to_bytes(4) != data[:4]:
+        raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+    return pickle.loads(data[4:])  # noqa: S301 - the folder is the campaign's own
+
+
+def _write_buckets(source: Source, model: Model, found: list[Operation], out: Path) -> list[int]:
+    """Write a table of places, and then the buckets; return their sizes."""
+    buckets: list[list[Operation]] = [[] for _ in range(source.buckets)]
+    for part, some in model.parts(found).items():
+        buckets[source.bucket(part)] += some
+    pickled = [_pickled(bucket) for bucket in buckets]
+    places = accumulate(map(len, pickled), initial=8 * (source.buckets + 1))
+    with whole(out) as file:
+        file.writelines([array("q", places).tobytes(), *pickled])
+    return [len(bucket) for bucket in buckets]
+
+
+def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
+    """Yield the operations that a file has in these buckets."""
+    with path.open("rb") as file:
+        file.seek(8 * buckets.start)
+        size = 8 * (len(buckets) + 1)
+        places = array("q", file.read(size).ljust(size, b"\0"))
+        file.seek(places[0])
+        for start, stop in pairwise(places):
+            yield from _unpickled(file.read(stop - start), path)
+
+
+# ---- in the driver ----
+
+
+class Joined(Recorded):
+    """The findings about the whole file; its events are only the outline."""
+
+    def __init__(self, source: Source, stretches: Sequence[tuple[range, Path]]) -> None:
+        """Pair the events at the borders, and write their operations beside those of the tasks."""
+        super().__init__("")
+        self._source, self._stretches = source, [stretch for stretch, _ in stretches]
+        self._model = source.load()
+        self.files = [out for _, out in stretches]
+        """All files with buckets."""
+        self.sizes = [0] * source.buckets
+        self.witnesses: list[Operation] = []
+        calls, waiting, paired = 0, list[Placed](), list[Operation]()
+        for _, out in stretches:
+            found: Stretch = stored(out.with_suffix(".found"))
+            self._count(found.sizes, found.witnesses)
+            self.places += [position for position, _ in found.outline]
+            self.events += [event for _, event in found.outline]
+            self.notes += found.notes
+            self.echoes |= found.echoes
+            calls += found.calls
+            border = waiting + found.border
+            last = {event.process: (position, event) for position, event in border}
+            waiting = sorted(it for it in last.values() if it[1].type == "invoke")
+            unanswered = {position for position, _ in waiting}
+            paired += [o for o in self._paired(border) if o.call not in unanswered]
+            if len(paired) > 100_000:
+                self._write(paired, out.with_suffix(".borders"))
+                paired = []
+        self._write(paired + self._paired(waiting), self.files[0].with_name("borders"))
+        if not calls:
+            raise HistoryError("no events: no client's invoke, ok or fail")
+        if not any(self.sizes):
+            raise HistoryError("every operation failed: there is nothing to judge")
+        places = self.places
+        settle(self)
+        if self.places != places:
+            raise Unsplittable(
+                "the file has the histories of its clients one behind the other: "
+                "sort its lines by their time first"
+            )
+
+    def line(self, event: int) -> int:
+        return self._line_at(self.places[event])
+
+    def _line_at(self, position: int) -> int:
+        for index in range(bisect_right(self._stretches, position, key=lambda it: it.start), 0, -1):
+            first, text = self._source.text(self._stretches[index - 1])
+            if text and first <= position:
+                return self._source.lines_before(first) + edn.line_of(text, position - first)
+        raise AssertionError("every event lies in a stretch")
+
+    def _paired(self, placed: Sequence[Placed]) -> list[Operation]:
+        try:
+            return _paired(placed)
+        except EventError as error:
+            raise HistoryError(f"line {self._line_at(error.position)}: {error.why}") from error
+
+    def _write(self, paired: list[Operation], out: Path) -> None:
+        self._count(_write_buckets(self._source, self._model, paired, out), paired)
+        self.files.append(out)
+
+    def _count(self, sizes: list[int], found: list[Operation]) -> None:
+        self.sizes = [one + other for one, other in zip(self.sizes, sizes, strict=True)]
+        self.witnesses = _witnesses([*self.witnesses, *found], self._model)

@@ -1,0 +1,304 @@
+"""Judges a history that is larger than memory, a few objects at a time.
+
+A history is linearizable if and only if the history of each object is (Herlihy and Wing, 1990,
+section 3.2).  No other property composes like this, and one object cannot be split by time: an
+operation with an unknown outcome may take effect at any later moment.
+"""
+
+from __future__ import annotations
+
+import gzip
+import time
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Executor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from comitia.campaigns.code_bundle import Bundle
+from comitia.campaigns.directory import claimed, must_see, named, whole
+from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.history_buckets import (
+    Joined,
+    Source,
+    Unsplittable,
+    is_json,
+    read_buckets,
+    split,
+    store,
+    stored,
+)
+from comitia.campaigns.seed_ranges import Ranges
+from comitia.campaigns.worker_pool import Crew, hired
+from comitia.history import Contradiction, HistoryError, Model, Operation, Part, Verdict
+from comitia.history.checker import check_part
+from comitia.history.completions import meant, understood
+from comitia.history.verdict import FEW, given
+from comitia.kernel.message import replace as replace_fields
+
+STRETCH = 16 << 20
+"""The most bytes that one task reads."""
+GROUP = 200_000
+"""The number of operations that one task judges, unless a single bucket has more."""
+BUCKETS = range(64, 1 << 16)
+"""The possible numbers of buckets; there is one for each MiB of the file."""
+GRACE_S = 60.0
+"""The time beyond its limit after which a task that still judges an object is ended."""
+
+Remarks = Callable[[Verdict], Iterable[str]]
+
+
+@dataclass(frozen=True)
+class SplitVerdict(Verdict):
+    """The answer for a history that was split.
+
+    `parts` has the objects that are wrong or undecided and a few others, without their `order`.
+    `history` has only the operations of the first object that is wrong.
+    """
+
+    totals: tuple[int, int] = (0, 0)
+    """(operations, objects)."""
+    notes: tuple[str, ...] = ()
+
+    @property
+    def operations(self) -> int:
+        return self.totals[0]
+
+    @property
+    def objects(self) -> int:
+        return self.totals[1]
+
+
+@dataclass(frozen=True)
+class _Question:
+    """All that a task needs to judge some buckets."""
+
+    source: Source
+    files: Sequence[Path]
+    witnesses: Sequence[Operation]
+    echoes: bool
+    echo: bool | None
+    timeout_s: float
+    remarks: Remarks | None
+
+
+@dataclass(frozen=True)
+class _Judged:
+    """The result for some buckets."""
+
+    operations: int
+    objects: int
+    parts: list[tuple[int, Part]]
+    """Each with the position of its first call."""
+    notes: Sequence[str] = ()
+    wrong: tuple[int, Contradiction | None, Sequence[Operation]] | None = None
+    """The first object that is wrong: its position, the reason, and its operations."""
+
+
+def histories(
+    load: Callable[[], Model],
+    file: str | Path,
+    folder: str | Path,
+    *,
+    on: str | Executor = PROCESSES,
+    jobs: int | None = None,
+    timeout_s: float = 60.0,
+    independent: bool = False,
+    echo: bool | None = None,
+    largest: int | None = None,
+    bundle: Bundle | None = None,
+    remarks: Remarks | None = None,
+) -> SplitVerdict:
+    """Return whether the history in `file` is linearizable for the model that `load` returns.
+
+    All workers must see `file` and `folder` under the same names; a later call continues with the
+    work that `folder` lacks.  `timeout_s` applies to each object, and `largest` is the most
+    operations of one object that fit into the memory of a worker.  `independent` and `echo` are the
+    options of `comitia history verify`; `remarks` returns notes on a verdict for some objects.  See
+    `seeds` for the other arguments.  Raises HistoryError, or its subclass Unsplittable.
+    """
+    model, file = load(), Path(file).absolute()
+    if not model.partitioned and type(model).part is Model.part:
+        raise Unsplittable(
+            f"in model {model.name} all keys share one object, which cannot be split"
+        )
+    if type(model).parts is not Model.parts:
+        raise Unsplittable(f"the `parts` of model {model.name} need the whole history")
+    if not file.is_file():
+        raise Unsplittable("workers can only split a history that is stored in a file")
+    bundle = Bundle.around(load) if bundle is None else bundle
+    described = {
+        "history": (stamp := _stamp(file)),
+        "model": [type(model).__qualname__, _plain(vars(model))],
+        "independent": independent,
+        "echo": echo,
+        "loader": named(load),
+        "source files": bundle.digest,
+    }
+    with claimed(folder, described) as path:
+        plain, notes = _unpacked(file, path)
+        buckets = min(max(plain.stat().st_size >> 20, BUCKETS.start), BUCKETS.stop)
+        source = Source(plain, is_json(plain), independent, load, buckets)
+        with hired(on, jobs, bundle) as crew:
+            joined = Joined(source, _split(crew, source, path))
+            if _stamp(file) != stamp:
+                raise HistoryError("the file has changed while it was read: judge a copy")
+            if largest is not None and max(joined.sizes) > largest:
+                raise Unsplittable(
+                    f"about {max(joined.sizes):,} operations concern one object, and the memory "
+                    f"holds {largest:,}.  An object cannot be split by time, because an operation "
+                    "may take effect at any moment before its return: record more keys, each with "
+                    "a shorter history"
+                )
+            asked = _Question(
+                source, joined.files, joined.witnesses, joined.echoes, echo, timeout_s, remarks
+            )
+            verdict = _verdict(model, _judge_all(crew, asked, joined.sizes, path))
+            return replace(verdict, notes=(*notes, *joined.notes, *crew.notes(), *verdict.notes))
+
+
+def _stamp(file: Path) -> str:
+    """Return a text that changes with the file, even if a copy keeps its size and its date."""
+    status = file.stat()
+    return f"{file}, {status.st_size} bytes, at {status.st_mtime_ns} and {status.st_ctime_ns} ns"
+
+
+def _plain(attributes: dict[str, Any]) -> dict[str, str]:
+    """Return the attributes of a model that look the same in every run."""
+    texts = {name: repr(value) for name, value in attributes.items()}
+    return {name: text for name, text in texts.items() if " at 0x" not in text}
+
+
+def _unpacked(file: Path, folder: Path) -> tuple[Path, list[str]]:
+    """Return a file that tasks can read from any place, and notes on it."""
+    with file.open("rb") as opened:
+        if opened.read(2) != b"\x1f\x8b":
+            return file, []
+    notes = []
+    with gzip.open(file) as packed, whole(folder / "unpacked") as plain:
+        try:
+            while block := packed.read1(1 << 20):
+                plain.write(block)
+        except EOFError:
+            notes.append("the compressed file is cut: judged as far as it goes")
+        except (gzip.BadGzipFile, zlib.error) as error:
+            raise HistoryError(f"the compressed file is damaged: {error}") from error
+    return folder / "unpacked", notes
+
+
+def _name(piece: range) -> str:
+    return f"{piece.start}-{piece.stop}"
+
+
+def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
+    """Return the pieces for which an earlier run has left a file, also as a set."""
+    pieces, done = [], Ranges()
+    for path in sorted(folder.glob(f"*{suffix}")):
+        piece = range(*map(int, path.stem.split("-")))
+        with suppress(ValueError):  # a task that seemed lost has ended, and so have its halves
+            done.add(piece)
+            pieces.append(piece)
+    return pieces, done
+
+
+def _split(crew: Crew, source: Source, folder: Path) -> list[tuple[range, Path]]:
+    """Have the whole file split; return the stretches in their order, each with its buckets."""
+    size = source.file.stat().st_size
+    length = min(STRETCH, size // (2 * crew.slots) + 1)
+    pieces, done = _finished(folder, ".found")
+    gaps = done.gaps(range(size))
+    missing = [gap[at : at + length] for gap in gaps for at in range(0, len(gap), length)]
+    answers = crew.spread(missing, lambda piece: (split, source, piece, folder / _name(piece)))
+    pieces += [piece for piece, _ in answers]
+    return [(piece, folder / _name(piece)) for piece in sorted(pieces, key=lambda it: it.start)]
+
+
+def _judge_all(crew: Crew, asked: _Question, sizes: list[int], folder: Path) -> Iterator[_Judged]:
+    def undecided(buckets: range, why: str) -> _Judged:
+        count = sum(sizes[buckets.start : buckets.stop])
+        note = f"{count:,} operations are not judged: their task {why}"
+        return _Judged(count, 0, [(0, Part(None, None, "search", count))] if count else [], [note])
+
+    pieces, done = _finished(folder, ".judged")
+    yield from (stored(folder / f"{_name(piece)}.judged") for piece in pieces)
+    most = min(GROUP, sum(sizes) // (2 * crew.slots) + 1)
+    groups = [group for gap in done.gaps(range(len(sizes))) for group in _groups(gap, sizes, most)]
+    patience_s = asked.timeout_s + GRACE_S
+    for piece, judged in crew.spread(groups, lambda it: (_judge, asked, it), patience_s, undecided):
+        if all(part.ok is not None for _, part in judged.parts):
+            store(folder / f"{_name(piece)}.judged", judged)
+        yield judged
+
+
+def _groups(buckets: range, sizes: list[int], most: int) -> Iterator[range]:
+    start, count = buckets.start, 0
+    for bucket in buckets:
+        if count and count + sizes[bucket] > most:
+            yield range(start, bucket)
+            start, count = bucket, 0
+        count += sizes[bucket]
+    if count:
+        yield range(start, buckets.stop)
+
+
+def _verdict(model: Model, found: Iterable[_Judged]) -> SplitVerdict:
+    notes: list[str] = []
+    operations = objects = 0
+    placed: list[tuple[int, Part]] = []
+    wrong = None
+    for judged in found:
+        operations, objects = operations + judged.operations, objects + judged.objects
+        placed += judged.parts
+        notes += judged.notes
+        wrong = min(filter(None, (wrong, judged.wrong)), key=lambda it: it[0], default=None)
+    first, reason, history = wrong or (None, None, ())
+    parts = tuple(
+        replace(part, explain=given(reason)) if position == first and reason else part
+        for position, part in sorted(placed, key=lambda it: it[0])
+    )
+    totals, told = (operations, objects), tuple(dict.fromkeys(notes))
+    return SplitVerdict(model.name, parts, tuple(history), model.claim, totals, told)
+
+
+# ---- in a worker ----
+
+
+def _judge(asked: _Question, buckets: range) -> Iterator[_Judged | None]:
+    """Judge the objects in these buckets."""
+    source, model = asked.source, asked.source.load()
+    found: list[Operation] = []
+    for file in asked.files:
+        must_see(file)
+        found += read_buckets(file, buckets)
+        yield None
+    found.sort(key=lambda operation: operation.call)
+    firsts = {model.part(operation): operation.call for operation in reversed(found)}
+    foreign = object()
+    found += [replace_fields(witness, key=foreign) for witness in asked.witnesses]
+    heard = understood(meant(found, model, asked.echoes, asked.echo), model)
+    history = tuple(operation for operation in heard if operation.key is not foreign)
+
+    def expired() -> bool:
+        return time.monotonic() > began + asked.timeout_s
+
+    parts, wrong, objects, said = list[Part](), None, model.parts(history), time.monotonic()
+    for key, some in objects.items():
+        if key not in firsts or source.bucket(key) not in buckets:
+            raise Unsplittable(f"the `part` of model {model.name} depends on the whole history")
+        if (began := time.monotonic()) > said + 1:
+            said = began
+            yield None
+        parts.append(part := check_part(key, some, model, expired))
+        if part.ok is False and wrong is None:
+            wrong = firsts[key], part.contradiction, some
+    verdict = Verdict(model.name, tuple(parts), history, model.claim)
+    examples = {id(part) for part in (*parts[:FEW], *{it.engine: it for it in parts}.values())}
+    told = [
+        (firsts[part.key], replace(part, order=(), explain=None))
+        for part in parts
+        if not part.ok or id(part) in examples
+    ]
+    notes = list(asked.remarks(verdict)) if asked.remarks else []
+    yield _Judged(len(history), len(objects), told, notes, wrong)

@@ -1,0 +1,309 @@
+"""The levels of a breadth-first search as files, and the operations on them, with NumPy.
+
+A *row* is a state as bytes.  Its first four bytes, the *head*, are mixed with the others in a way
+that can be undone: the row stays exact, and rows in sorted order are spread evenly over the heads.
+Any range of heads is therefore a fair share of the work, and one stretch of every sorted file.  The
+last two bytes, the *tail*, are not mixed in.  They hold the crashes and stops that remain, so a
+state lies beside the richer ones (`Space.richer`).
+
+The *rank* of a state is its position in its level, in the order in which a search in one process
+would meet it.  Its *key* consists of the rank of its parent and the number of the step from there,
+so the order of keys is the order of ranks.
+
+A level consists of *parts*, one for each range of heads, and a part of three files:
+
+| file     | content                        | needed                               |
+|----------|--------------------------------|--------------------------------------|
+| `.seen`  | the rows, sorted               | to recognise the states later        |
+| `.keys`  | the keys, sorted               | to find ranks, and the way back      |
+| `.next`  | the rows in the order of keys  | until the level has been expanded    |
+"""
+
+from __future__ import annotations
+
+import zlib
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from comitia.campaigns.directory import whole
+from comitia.campaigns.errors import CampaignError
+from comitia.check.state_space import Space, State
+
+Array = np.ndarray[Any, Any]
+
+HEADS = range(1 << 32)
+BLOCK = 1 << 18
+"""The most rows of an earlier level that a task holds at once."""
+
+_STEP_BITS = 24
+_MIX = 0x9E3779B1
+_UNMIX = pow(_MIX, -1, 1 << 32)
+_KEY = 8
+"""The bytes of a key.  A *record* is a row and then its key, most significant byte first."""
+_KINDS = ("seen", "keys", "next")
+
+
+def key_of(rank: int, step: int = 0) -> int:
+    """Return the key of a successor; no key is 0, which marks a state of an earlier level."""
+    return (rank + 1 << _STEP_BITS) + step
+
+
+def origin(key: int) -> tuple[int, int]:
+    """Return the rank and the step that make up `key`."""
+    return (key >> _STEP_BITS) - 1, key & (1 << _STEP_BITS) - 1
+
+
+def width_of(space: Space) -> int:
+    """Return the bytes of a row, which has at least a head and a tail."""
+    return max(space.width, 6)
+
+
+def rows_of(states: Iterable[State], width: int) -> Array:
+    """Return the rows of `states`."""
+    data = bytearray().join([state.to_bytes(width, "little") for state in states])
+    rows = np.frombuffer(data, np.uint8).reshape(-1, width)
+    rows[:, :4] = _bytes((_column(rows, 0, "<u4") ^ _middle(rows)) * np.uint32(_MIX), ">u4")
+    return rows
+
+
+def states_of(rows: Array) -> list[State]:
+    """Return the states that `rows_of` has turned into `rows`."""
+    plain, width = rows.copy(), rows.shape[1]
+    plain[:, :4] = _bytes((_heads(rows) * np.uint32(_UNMIX)) ^ _middle(rows), "<u4")
+    data, number = plain.tobytes(), int.from_bytes
+    return [number(data[at : at + width], "little") for at in range(0, len(data), width)]
+
+
+def _middle(rows: Array) -> Array:
+    """Return a hash (FNV-1a) of the bytes between head and tail."""
+    found = np.zeros(len(rows), np.uint32)
+    for column in range(4, rows.shape[1] - 2):
+        found = (found ^ rows[:, column]) * np.uint32(0x01000193)
+    return found
+
+
+def _column(rows: Array, at: int, kind: str) -> Array:
+    """Return the numbers of type `kind` that begin at byte `at` of each row."""
+    numbers = np.ascontiguousarray(rows[:, at : at + np.dtype(kind).itemsize]).view(kind)
+    return numbers.ravel().astype(kind[1:])
+
+
+def _bytes(numbers: Array, kind: str) -> Array:
+    return numbers.astype(kind).view(np.uint8).reshape(-1, np.dtype(kind).itemsize)
+
+
+def _heads(rows: Array) -> Array:
+    return _column(rows, 0, ">u4")
+
+
+def _words(rows: Array) -> Array:
+    """Return each row as one string, which NumPy compares and sorts byte by byte."""
+    return np.ascontiguousarray(rows).view(f"S{rows.shape[1]}").ravel()
+
+
+def _sorted(rows: Array) -> Array:
+    return np.sort(_words(rows)).view(np.uint8).reshape(-1, rows.shape[1])
+
+
+def _write(path: Path, array: Array, *, durable: bool = True) -> None:
+    with whole(path, durable=durable) as file:
+        file.write(array.tobytes())
+
+
+def _read(path: Path, width: int, start: int, stop: int) -> Array:
+    data = np.fromfile(path, np.uint8, (stop - start) * width, offset=start * width)
+    return data.reshape(stop - start, width)
+
+
+def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
+    """Yield the rows of a sorted file whose heads lie in `heads`."""
+    count = path.stat().st_size // width
+    if not count:
+        return
+    ends = [end.to_bytes(4, "big") for end in (heads.start, heads.stop) if end in HEADS]
+    places = np.memmap(path, f"S{width}", "r").searchsorted(np.array(ends, f"S{width}"))
+    start, stop = int(places[0]), int(places[1]) if heads.stop in HEADS else count
+    for at in range(start, stop, BLOCK):
+        yield _read(path, width, at, min(at + BLOCK, stop))
+
+
+class Successors:
+    """Collects the successors of states in the order of their ranks."""
+
+    def __init__(self) -> None:
+        self._ranks: list[int] = []
+        self._counts: list[int] = []
+        self.states: list[State] = []
+
+    def add(self, rank: int, successors: list[State]) -> None:
+        """Take the successors of the state with this rank."""
+        self._ranks.append(rank)
+        self._counts.append(len(successors))
+        self.states += successors
+
+    def write(self, path: Path, width: int) -> None:
+        """Write sorted records: each state once, with its smallest key."""
+        if max(self._counts, default=0) >> _STEP_BITS:
+            raise CampaignError(f"a state has {max(self._counts):,} successors, which is too many")
+        counts, total = np.array(self._counts, np.int64), len(self.states)
+        firsts = (np.array(self._ranks, np.int64) + 1 << _STEP_BITS) - (counts.cumsum() - counts)
+        keys = np.repeat(firsts, counts) + np.arange(total)
+        places = dict(zip(reversed(self.states), reversed(range(total)), strict=True))
+        keys = keys[np.fromiter(places.values(), np.int64, len(places))]
+        records = np.hstack((rows_of(places, width), _bytes(keys, ">i8")))
+        _write(path, _sorted(records), durable=False)
+
+
+class Part(NamedTuple):
+    """The states of a level whose heads lie between `start` and `stop`."""
+
+    start: int
+    stop: int
+    size: int
+    checksums: Sequence[int] = ()
+    """The CRC-32 of each of its files."""
+
+
+@dataclass(frozen=True)
+class Level:
+    """The states at one distance from the initial ones."""
+
+    folder: Path
+    width: int
+    parts: Sequence[Part] = ()
+
+    @property
+    def size(self) -> int:
+        """The number of states."""
+        return sum(part.size for part in self.parts)
+
+    def seen(self, heads: range) -> list[Path]:
+        """Return the sorted files that hold the states with these heads."""
+        parts = (p for p in self.parts if p.size and p.start < heads.stop and heads.start < p.stop)
+        return [self._file(part, "seen") for part in parts]
+
+    def write(self, heads: range, rows: Array, keys: Array) -> Part:
+        """Write a part from its sorted rows and their keys."""
+        part, order = Part(heads.start, heads.stop, len(rows)), keys.argsort()
+        if not part.size:
+            return part
+        contents = np.ascontiguousarray(rows), keys[order].astype("<i8"), rows[order]
+        for kind, content in zip(_KINDS, contents, strict=True):
+            _write(self._file(part, kind), content)
+        return part._replace(checksums=[zlib.crc32(content.data) for content in contents])
+
+    def verify(self, *, retired: bool) -> None:
+        """Raise CampaignError if a file has changed: the search would miss states."""
+        for part in self._filled():
+            for kind, checksum in zip(_KINDS, part.checksums, strict=True):
+                if retired and kind == "next":
+                    continue
+                path = self._file(part, kind)
+                if not path.exists() or zlib.crc32(path.read_bytes()) != checksum:
+                    raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+
+    def retire(self) -> None:
+        """Remove the files that only the expansion of this level has needed."""
+        for path in self.folder.glob("*.next"):
+            path.unlink()
+
+    def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
+        """Return ranges that hold all keys, and meet at about these ranks."""
+        sample = self._keys(max(self.parts, key=lambda part: part.size))
+        size = self.size
+        inner = {int(sample[len(sample) * rank // size]) for rank in ranks if 0 < rank < size}
+        return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
+
+    def states(self, keys: range) -> tuple[int, list[State]]:
+        """Return the states with these keys in their order, and the rank of the first."""
+        rank, rows, found = 0, [], []
+        for part in self._filled():
+            known = self._keys(part)
+            start, stop = known.searchsorted([keys.start, keys.stop]).tolist()
+            rank += start
+            found.append(np.array(known[start:stop]))
+            rows.append(_read(self._file(part, "next"), self.width, start, stop))
+        return rank, states_of(np.concatenate(rows)[np.concatenate(found).argsort()])
+
+    def rank_of(self, key: int) -> int:
+        """Return how many states have a smaller key."""
+        return sum(int(self._keys(part).searchsorted(key)) for part in self._filled())
+
+    def key_at(self, rank: int) -> int:
+        """Return the key of the state with this rank."""
+        return bisect_right(range(self._last_key() + 1), rank, key=self.rank_of) - 1
+
+    def _last_key(self) -> int:
+        return max(int(self._keys(part)[-1]) for part in self._filled())
+
+    def _filled(self) -> list[Part]:
+        return [part for part in self.parts if part.size]
+
+    def _keys(self, part: Part) -> Array:
+        return np.memmap(self._file(part, "keys"), "<i8", "r")
+
+    def _file(self, part: Part, kind: str) -> Path:
+        return self.folder / f"{part.start:08x}-{part.stop - 1:08x}.{kind}"
+
+
+def new_states(
+    space: Space, heads: range, arrived: Iterable[Path], seen: Iterable[Path], before: int | None
+) -> tuple[Array, Array]:
+    """Return the sorted rows and the keys of the states with these heads that enter the next level.
+
+    They are in the files that have `arrived`, with keys smaller than `before`, and the search has
+    met neither them nor a richer state earlier.
+    """
+    width = width_of(space)
+    blocks = [block for path in arrived for block in _blocks(path, width + _KEY, heads)]
+    records = np.concatenate([np.empty((0, width + _KEY), np.uint8), *blocks])
+    del blocks
+    if before is not None:
+        records = records[_column(records, width, ">i8") < before]
+    if len(records):
+        records = _sorted(np.concatenate([records, *_near(records, heads, seen)]))
+    words = _words(records[:, :width])
+    first = np.ones(len(records), bool)
+    first[1:] = words[1:] != words[:-1]
+    rows, keys = records[first, :width], _column(records, width, ">i8")[first]
+    new = (keys > 0) & ~_surpassed(space, rows, keys)
+    return rows[new], keys[new]
+
+
+def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
+    """Yield as records, with the key 0, all rows in `seen` that share a head with `records`, and a
+    few others.  A table of marks sorts out most rows much faster than a comparison would.
+    """
+    shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
+    marks = np.zeros((len(heads) >> int(shift)) + 1, bool)
+    marks[_heads(records) - np.uint32(heads.start) >> shift] = True
+    for path in seen:
+        for rows in _blocks(path, records.shape[1] - _KEY, heads):
+            near = rows[marks[_heads(rows) - np.uint32(heads.start) >> shift]]
+            yield np.hstack((near, np.zeros((len(near), _KEY), np.uint8)))
+
+
+def _surpassed(space: Space, rows: Array, keys: Array) -> Array:
+    """Return for each of the sorted rows whether a richer state has a smaller key."""
+    body = rows.shape[1] - 2
+    tails = _column(rows, body, "<u2").astype(np.int64)
+    pairs = [
+        tail << 16 | richer >> 8 * body
+        for tail in np.flatnonzero(np.bincount(tails)).tolist()
+        for richer in space.richer(tail << 8 * body)
+    ]
+    found, bodies = np.zeros(len(rows), bool), _words(rows[:, :body])
+    for distance in range(1, len(rows) if pairs else 0):
+        near = np.flatnonzero(bodies[distance:] == bodies[:-distance])
+        if not len(near):
+            break
+        for one, other in ((near, near + distance), (near + distance, near)):
+            is_richer = np.isin(tails[one] << 16 | tails[other], pairs)
+            found[one[is_richer & (keys[other] < keys[one])]] = True
+    return found

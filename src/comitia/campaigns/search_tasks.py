@@ -1,0 +1,123 @@
+"""The tasks of a search on disk: *expand* a piece of a level, and *unite* a part of the next."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from comitia.campaigns.directory import must_see
+from comitia.campaigns.level_files import Level, Part, Successors, new_states, states_of
+from comitia.campaigns.shared_numbering import Pupil, not_learning
+from comitia.check.nodes.world import World
+from comitia.check.search.algorithm import LOOK_EVERY
+from comitia.check.state_encoding import Unlearnt
+from comitia.check.state_space import Space, State, Violation
+
+
+@dataclass(frozen=True)
+class Course:
+    """All that a worker needs to build the same space as the driver."""
+
+    campaign: str
+    load: Callable[[], Space]
+    folder: Path
+    lessons: int
+
+
+@dataclass(frozen=True)
+class Expanded:
+    """The result of `expand`."""
+
+    first: int
+    """The rank of the first state."""
+    generated: int
+    left: list[tuple[int, State]]
+    """The states, with their ranks, that the driver must expand."""
+
+
+@dataclass(frozen=True)
+class Union:
+    """The description of a part that is to be made."""
+
+    level: Level
+    heads: range
+    arrived: Sequence[Path]
+    seen: Sequence[Path]
+    before: int | None
+    """The key of the first step that breaks an invariant, if there is one."""
+    unseen: Sequence[str]
+    """The properties of `sometimes` that no state has shown yet."""
+
+
+@dataclass(frozen=True)
+class United:
+    """The result of `unite`."""
+
+    part: Part
+    shown: list[str]
+    broken: tuple[int, State] | None
+    """The first new state that breaks an invariant, with its key."""
+
+
+_pupils: dict[str, Pupil] = {}
+"""In a child: the space of its campaign."""
+
+
+def with_space(
+    course: Course, task: Callable[..., Iterator[object]], *arguments: object
+) -> Iterator[object]:
+    """Catch up with the driver's lessons, and run `task` with the space as its first argument."""
+    must_see(course.folder)
+    if course.campaign not in _pupils:
+        _pupils[course.campaign] = Pupil(course.load(), course.folder)
+    pupil = _pupils[course.campaign]
+    yield from pupil.catch_up(course.lessons)
+    yield from task(pupil.space, *arguments)
+
+
+def prepare(space: Space) -> Iterator[None]:
+    """Do nothing: `with_space` has prepared the child for its next task."""
+    yield None
+
+
+def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expanded | None]:
+    """Write the successors of the states with these keys to `out`."""
+    first, states = level.states(keys)
+    found, left = Successors(), []
+    with not_learning():
+        for rank, state in enumerate(states, first):
+            if rank % LOOK_EVERY == 0:
+                yield None
+            try:
+                found.add(rank, space.expand(state))
+            except Unlearnt:
+                left.append((rank, state))
+            except Violation:  # the driver repeats the step, and no later state matters
+                left.append((rank, state))
+                break
+    found.write(out, level.width)
+    yield Expanded(first, len(found.states), left)
+
+
+def unite(space: Space, union: Union) -> Iterator[United | None]:
+    """Write a part of the next level, and look at each of its states once."""
+    rows, keys = new_states(space, union.heads, union.arrived, union.seen, union.before)
+    part = union.level.write(union.heads, rows, keys)
+    unseen, broken = list(union.unseen), None
+    inspects = not isinstance(space, World)  # a world checks its invariants in the steps
+    order = keys.argsort()
+    for at in range(0, len(order), LOOK_EVERY):
+        if broken is not None or not (inspects or unseen):
+            break
+        yield None
+        some = order[at : at + LOOK_EVERY]
+        for key, state in zip(keys[some].tolist(), states_of(rows[some]), strict=True):
+            try:
+                space.inspect(state)
+            except Violation:
+                broken = key, state
+                break
+            if unseen:
+                unseen = [it for it in unseen if not space.holds(space.sometimes[it], state)]
+    yield United(part, [name for name in union.unseen if name not in unseen], broken)

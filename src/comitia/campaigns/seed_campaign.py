@@ -1,0 +1,186 @@
+"""A campaign of seeds: the driver deals out ranges, and isolates a seed that hangs or kills."""
+
+from __future__ import annotations
+
+import gc
+import signal
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from comitia.campaigns.child_process import Answer
+from comitia.campaigns.code_bundle import Bundle
+from comitia.campaigns.code_version import hash_seed
+from comitia.campaigns.directory import claimed, named
+from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.results import Line, ResultFile, Results
+from comitia.campaigns.worker_pool import Crew, halves, hired
+from comitia.kernel import Protocol
+from comitia.sim.determinism import certain
+from comitia.sim.run import DEFAULT_STEPS, Outcome, Settings
+
+TASK_S = {True: 0.5, False: 15.0}
+"""The duration of a task, by whether the engine is local; a cluster takes longer to deliver one."""
+FIRST_TASK = 4
+"""The seeds in a task while the driver does not know how long a seed takes."""
+LAST_TASKS = 30
+"""The last tasks are this many times smaller than the usual ones; no task is smaller."""
+SEED_S = 60.0
+"""The time that a seed of the usual number of steps may take: a thousand times the usual time."""
+HOPELESS = 10
+"""The driver gives up when it has lost this many seeds, and more than have ended."""
+
+
+def seeds(
+    load: Callable[[], Protocol],
+    span: range,
+    settings: Settings | None = None,
+    *,
+    on: str | Executor = PROCESSES,
+    jobs: int | None = None,
+    out: str | Path | None = None,
+    timeout_s: float | None = None,
+    bundle: Bundle | None = None,
+    on_progress: Callable[[Results, Line], None] | None = None,
+) -> Results:
+    """Simulate the protocol that `load` returns, once for each seed of `span`.
+
+    Workers call `load`, so it must be a function of a module, or a `partial` of one; they receive
+    `bundle`, by default that module.  `on` is an address or any executor, and `jobs` the number of
+    tasks that it runs at once.  With `out`, the results go to a file in this folder; a later call
+    runs only the missing and the lost seeds, and returns all results of the file.  A seed is lost
+    if it takes longer than `timeout_s`.  The driver calls `on_progress` at the start and after each
+    task, with all results and the new ones.
+    """
+    if span.step != 1:
+        raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
+    settings = settings or Settings()
+    bundle = Bundle.around(load, settings.workload) if bundle is None else bundle
+    timeout_s = timeout_s or SEED_S * max(1, settings.steps / DEFAULT_STEPS)
+    with ExitStack() as stack:
+        results, file = Results(), None
+        if out is not None:
+            folder = stack.enter_context(claimed(out, _described(load, settings, bundle)))
+            file = ResultFile(folder)
+            results = file.read()
+            stack.callback(file.flush)
+        if on_progress is not None:
+            on_progress(results, Line([]))
+        lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
+        if gaps := results.done.gaps(span) + lost:
+            crew = stack.enter_context(hired(on, jobs, bundle, kept=out is not None))
+            for line in _Dealer(crew, gaps).run(timeout_s, load, settings):
+                with _undisturbed():
+                    results.add(line)
+                    if file is not None:
+                        file.add(line)
+                if on_progress is not None:
+                    on_progress(results, line)
+                if line.lost and len(results.lost) >= max(HOPELESS, results.tally.seeds + 1):
+                    raise CampaignError(f"{len(results.lost)} seeds are lost, and fewer have ended")
+        return results
+
+
+def _described(
+    load: Callable[[], Protocol], settings: Settings, bundle: Bundle
+) -> dict[str, object]:
+    """Return all that determines the outcome of a seed."""
+    return {
+        "protocol": settings.target or load().name,
+        **settings.told(),
+        "workload": named(settings.workload),
+        "liveness": settings.liveness,
+        "twice": settings.twice,
+        "refines": settings.refines,
+        "loader": named(load),
+        "source files": bundle.digest,
+        "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
+    }
+
+
+@contextmanager
+def _undisturbed() -> Iterator[None]:
+    """Postpone Ctrl-C to the end of the block, so that no line is counted by half."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    pressed: list[int] = []
+    before = signal.signal(signal.SIGINT, lambda number, _: pressed.append(number))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, before)
+    if pressed:
+        signal.raise_signal(signal.SIGINT)
+
+
+class _Dealer:
+    """Cuts the missing seeds into tasks."""
+
+    def __init__(self, crew: Crew, gaps: list[range]) -> None:
+        self._crew, self._waiting = crew, deque(gaps)
+        self._suspects: set[int] = set()
+        """Seeds that were lost once.  The cause may lie elsewhere, so each gets a second try."""
+        self._began, self._ended = time.monotonic(), 0
+
+    def run(self, timeout_s: float, *arguments: object) -> Iterator[Line]:
+        """Yield the results of the tasks as they end."""
+        crew = self._crew
+        while self._waiting or crew.busy:
+            while self._waiting and crew.has_room:
+                piece = self._next()
+                crew.give(piece, timeout_s, _simulate, crew.campaign, piece, *arguments)
+            yield self._taken(*crew.take())
+
+    def _next(self) -> range:
+        """Return the seeds of the next task; the last tasks are small, so that all end together."""
+        slots = self._crew.slots
+        per_second = self._ended / slots / (time.monotonic() - self._began)
+        usual = max(FIRST_TASK, int(per_second * TASK_S[self._crew.local]))
+        fair = sum(map(len, self._waiting)) // (2 * slots)
+        size = max(1, usual // LAST_TASKS, min(fair, usual))
+        first = self._waiting.popleft()
+        self._again(first[size:])
+        return first[:size]
+
+    def _again(self, *pieces: range) -> None:
+        self._waiting.extendleft(piece for piece in reversed(pieces) if piece)
+
+    def _taken(self, piece: range, answer: Answer) -> Line:
+        """Return the results in `answer`, and put the seeds without a result back."""
+        outcomes: list[Outcome] = answer.items()
+        line = Line([(piece.start, piece.start + len(outcomes))])
+        for outcome in outcomes:
+            line.tally.add(outcome)
+        self._ended += len(outcomes)
+        rest = piece[len(outcomes) :]
+        if answer.with_worker and len(rest) > 1:
+            self._again(*halves(rest))
+        elif rest and rest[0] not in self._suspects:
+            self._suspects.add(rest[0])
+            self._again(rest[:1], rest[1:])
+        elif rest:
+            line.ranges.append((rest[0], rest[0] + 1))
+            line.lost[rest[0]] = answer.lost
+            self._again(rest[1:])
+        return line
+
+
+_loaded: dict[str, Protocol] = {}
+"""In a child: the protocol of its campaign."""
+
+
+def _simulate(
+    campaign: str, piece: range, load: Callable[[], Protocol], settings: Settings
+) -> Iterator[Outcome | None]:
+    if campaign not in _loaded:
+        _loaded[campaign] = load()
+        gc.freeze()
+    yield None  # the time of the first seed begins now
+    for seed in piece:
+        yield certain(_loaded[campaign], seed, settings)

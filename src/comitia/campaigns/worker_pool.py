@@ -1,0 +1,242 @@
+"""The driver's side of an engine: it hands over a few tasks at a time, and takes their answers."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import time
+import uuid
+from collections import deque
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
+from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future, wait
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from comitia.campaigns.child_process import Answer, Setup, attend, dismiss
+from comitia.campaigns.code_bundle import LARGEST, Bundle
+from comitia.campaigns.code_version import hash_seed, versions
+from comitia.campaigns.engines import Engine, connected, first_line
+from comitia.campaigns.errors import CampaignError
+
+Task = Callable[..., Iterator[Any]]
+"""A generator function that a child can import; see `child_process.py`."""
+
+PATIENCE_S = 600.0
+"""The usual time that a task may run without a sign of life."""
+PER_SLOT = 2
+"""The most tasks per slot that the engine holds: one runs, and the next is at hand."""
+HALVINGS = 4
+"""The number of times that the driver halves a lost piece of work before it gives up."""
+TAPER = 8
+"""The last pieces of some work are at most this many times smaller than the first."""
+RECOUNT_S = 10.0
+"""The driver asks this often how many slots the engine has."""
+LOOK_S = 1.0
+"""While it waits for answers, the driver looks this often whether the engine is still there."""
+
+
+class Crew:
+    """The workers of one campaign."""
+
+    def __init__(self, engine: Engine, bundle: Bundle, kept: bool = True) -> None:
+        if not engine.local and len(bundle.archive) > LARGEST:
+            raise CampaignError(
+                f"{', '.join(bundle.modules)} and the modules imported there take more than "
+                f"{LARGEST >> 20} MiB, too much for every task: install them on the workers"
+            )
+        self._engine, self.local = engine, engine.local
+        self.campaign = uuid.uuid4().hex[:12]
+        here = (
+            (Bundle(bundle.modules, sources=bundle.sources), tuple(sys.path))
+            if engine.local
+            else (bundle, ())
+        )
+        self._setup = Setup(self.campaign, versions(), hash_seed(), *here, kept)
+        self._out: dict[Future[Answer], Any] = {}
+        self._woken: list[Future[Answer]] = []
+        self._slots, self._recount = 1, 0.0
+        self.losses: list[str] = []
+        """The reasons for which `spread` has lost tasks."""
+
+    @property
+    def slots(self) -> int:
+        """The number of tasks that can run at once."""
+        if time.monotonic() >= self._recount:
+            with self._reaching():
+                self._slots = max(1, self._engine.slots())
+            self._recount = time.monotonic() + RECOUNT_S
+        return self._slots
+
+    @property
+    def busy(self) -> int:
+        """The number of tasks whose answers the driver has not taken."""
+        return len(self._out)
+
+    @property
+    def has_room(self) -> bool:
+        """True if the engine should get another task; a million would fill its scheduler."""
+        return self.busy < PER_SLOT * self.slots
+
+    def give(self, tag: Any, patience_s: float, task: Task, *arguments: Any) -> None:
+        """Hand over a task; `take` returns its answer with `tag`."""
+        self._out[self._submit(patience_s, task, arguments)] = tag
+
+    def take(self) -> tuple[Any, Answer]:
+        """Wait for the next answer."""
+        done = self._some_of(self._out)
+        future = next(future for future in self._out if future in done)
+        tag = self._out.pop(future)
+        try:
+            return tag, future.result()
+        except (Exception, CancelledError) as error:  # noqa: BLE001 - each engine has its own
+            self.greet()  # a task is not to blame if no other task runs either
+            return tag, Answer(lost=f"lost its worker ({first_line(error)})", with_worker=True)
+
+    def greet(self) -> None:
+        """Raise CampaignError unless the engine can run a task with the driver's code."""
+        why = ""
+        for _ in range(3):
+            future = self._submit(PATIENCE_S, iter, ((),))
+            self._some_of([future])
+            try:
+                answer = future.result()
+            except (Exception, CancelledError) as error:  # noqa: BLE001 - as above
+                why = first_line(error)
+                continue
+            answer.items()
+            if not (why := answer.lost):
+                return
+        raise CampaignError(
+            f"the workers run no task: {why}.  Are they up, and is Comitia installed there?"
+        )
+
+    def wake(self, task: Task, *arguments: Any) -> None:
+        """Let each slot start its child and run `task`, while the driver does something else.
+
+        Only the first call counts.  Nobody waits for the answers, so `task` must be something that
+        later tasks repeat if it has failed.
+        """
+        if not self._woken:
+            self._woken = [self._submit(PATIENCE_S, task, arguments) for _ in range(self.slots)]
+
+    def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
+        """Return the bounds of pieces of `range(total)`, from 0 to `total`.
+
+        Each slot gets at least `rounds` pieces, and they shrink towards the end, so that all slots
+        finish together.  But no slot's share is cut into pieces that are not worth a task: on this
+        machine, those below `smallest`.
+        """
+        slots, bounds = self.slots, [0]
+        usual = min(largest, total // slots // rounds)
+        smallest = max(smallest * self._engine.grain, usual // TAPER, 1)
+        while left := total - bounds[-1]:
+            share = -(-left // slots)
+            size = share if share < 2 * smallest else max(smallest, min(share // 2, usual))
+            for _ in range(slots):
+                bounds.append(min(bounds[-1] + min(size, largest), total))
+        return sorted(set(bounds))
+
+    def spread(
+        self,
+        pieces: Iterable[range],
+        task: Callable[[range], tuple[Any, ...]],
+        patience_s: float = PATIENCE_S,
+        hopeless: Callable[[range, str], Any] | None = None,
+    ) -> Generator[tuple[range, Any], None, None]:
+        """Run `task(piece)`, a generator function with its arguments, for every piece; yield each
+        piece with the last item of its task, as the answers arrive.
+
+        A lost piece is repeated in halves, which need less memory.  If that does not help,
+        `hopeless` provides its result, or the campaign ends.
+        """
+        waiting = deque((piece, 0) for piece in pieces)
+        try:
+            while waiting or self.busy:
+                while waiting and self.has_room:
+                    piece, losses = waiting.popleft()
+                    self.give((piece, losses), patience_s, *task(piece))
+                (piece, losses), answer = self.take()
+                items = answer.items()
+                if not answer.lost:
+                    yield piece, items[-1]
+                elif losses < HALVINGS:
+                    self.losses.append(answer.lost)
+                    waiting.extendleft((half, losses + 1) for half in halves(piece)[::-1])
+                elif hopeless is not None:
+                    yield piece, hopeless(piece, answer.lost)
+                else:
+                    raise CampaignError(f"a task {answer.lost}, also with a part of its work")
+        finally:
+            self._abandon()
+
+    def notes(self) -> list[str]:
+        """Return a note for the report if tasks were lost."""
+        if not self.losses:
+            return []
+        return [f"{len(self.losses)} tasks were repeated in halves; the first {self.losses[0]}"]
+
+    def close(self) -> None:
+        """Cancel the tasks that wait, and end the children within reach."""
+        self._abandon()
+        for future in self._woken:
+            future.cancel()
+        if self.local:
+            dismiss(self.campaign)
+            return
+        # No engine addresses single workers.  A child that gets no word ends when it is idle.
+        with suppress(CampaignError), self._reaching():
+            submit = self._engine.executor.submit
+            wait([submit(dismiss, self.campaign) for _ in range(self._slots)], timeout=2)
+
+    def _some_of(self, futures: Collection[Future[Answer]]) -> set[Future[Answer]]:
+        """Wait until some of `futures` are done, and return those."""
+        while not (done := wait(futures, LOOK_S, FIRST_COMPLETED).done):
+            if self._engine.gone():
+                raise CampaignError("the connection to the cluster is lost")
+        return done
+
+    def _abandon(self) -> None:
+        for future in self._out:
+            future.cancel()
+        self._out.clear()
+
+    def _submit(self, patience_s: float, task: Task, arguments: tuple[Any, ...]) -> Future[Answer]:
+        try:
+            pickled = pickle.dumps((task, arguments))
+        except (pickle.PicklingError, AttributeError, TypeError) as error:
+            raise CampaignError(
+                f"workers need functions that they can import, from the top of a module: {error}"
+            ) from error
+        with self._reaching():
+            return self._engine.executor.submit(attend, self._setup, pickled, patience_s)
+
+    @contextmanager
+    def _reaching(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            raise CampaignError(f"the engine takes no tasks: {first_line(error)}") from error
+
+
+@contextmanager
+def hired(
+    on: str | Executor, jobs: int | None, bundle: Bundle, kept: bool = True
+) -> Iterator[Crew]:
+    """Provide the workers of the engine `on`, which run the modules of `bundle`.
+
+    `kept`: whether the results go to a folder.
+    """
+    with connected(on, jobs) as engine:
+        crew = Crew(engine, bundle, kept)
+        try:
+            if not engine.local:
+                crew.greet()
+            yield crew
+        finally:
+            crew.close()
+
+
+def halves(piece: range) -> list[range]:
+    """Return the two halves of `piece`, or `piece` alone if it has one element."""
+    middle = (piece.start + piece.stop) // 2
+    return [half for half in (range(piece.start, middle), range(middle, piece.stop)) if half]

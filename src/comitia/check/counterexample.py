@@ -1,0 +1,227 @@
+"""A run through a model, step by step: each event, its changes and its messages."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import UNSET
+
+from comitia.check.nodes.local_states import DOWN, Event, Step
+from comitia.check.nodes.output_recorder import Choice, Envelope
+from comitia.check.reductions.symmetry import NotSymmetric
+from comitia.check.state_encoding import alike
+from comitia.check.state_space import State, Violation
+from comitia.kernel import Log, Node, NodeId
+
+if TYPE_CHECKING:
+    from comitia.check.nodes.node_table import Move
+    from comitia.check.nodes.world import World
+
+
+@dataclass(frozen=True)
+class Beat:
+    """One step of a run."""
+
+    node: NodeId
+    kind: str
+    """start, deliver, timer, request, crash, stop or lose."""
+    what: Any
+    """The `Envelope` that arrived or was lost, the name of the timer, or the request; for a crash
+    in the middle of a step, (kind, what) of that step and the attributes that reached the disk.
+    """
+    sent: tuple[tuple[NodeId, Envelope], ...]
+    ends: tuple[tuple[Any, ...], ...]
+    """("deliver", node, slot, value) and ("answer", node, request, result)."""
+    before: Node | None
+    after: Node | None
+    error: str = ""
+    choices: tuple[Choice, ...] = ()
+
+    def changes(self) -> list[tuple[str, Any, Any]]:
+        """Return (attribute, before, after) for all attributes that the step changed; UNSET
+        stands for an attribute that does not exist.
+        """
+        if self.before is None or self.after is None:
+            return []
+        old, new = self.before, self.after  # `getattr` finds the defaults of the class too
+        both = [(k, getattr(old, k, UNSET), getattr(new, k, UNSET)) for k in vars(new) | vars(old)]
+        return [(k, a, b) for k, a, b in both if a != b or not alike(a, b)]
+
+    def __str__(self) -> str:
+        parts = [f"n{self.node} {self._happening()}"]
+        parts += [f"chooses {_short(options[taken])}" for options, taken in self.choices]
+        parts += [f"{k}: {_short(a)} -> {_short(b)}" for k, a, b in self.changes()]
+        receivers: dict[Envelope, list[str]] = {}
+        for to, envelope in self.sent:
+            receivers.setdefault(envelope, []).append(f"n{to}")
+        parts += [f"sends {_short(e.message)} to {' '.join(to)}" for e, to in receivers.items()]
+        parts += [f"{hook}s {', '.join(map(_short, what))}" for hook, _, *what in self.ends]
+        if self.error:
+            parts.append(f"fails: {self.error}")
+        return "; ".join(parts)
+
+    def _happening(self) -> str:
+        match self.kind, self.what:
+            case "start", _:
+                return "starts"
+            case "deliver", Envelope(src, message):
+                return f"gets {_short(message)} from n{src}"
+            case "lose", Envelope(src, message):
+                return f"never gets {_short(message)} from n{src}"
+            case "timer", name:
+                return f"timer {name} fires"
+            case "request", request:
+                return f"is asked {_short(request)}"
+            case "crash", None:
+                return "crashes and starts again"
+            case "crash", (kind, what, written):
+                inner = Beat(self.node, kind, what, (), (), None, None)._happening()
+                disk = f"when the disk has only {', '.join(written)}" if written else ""
+                return f"{inner}, crashes {disk or 'before the disk has it'}, and starts again"
+            case kind, _:
+                assert kind == "stop"
+                return "dies"
+
+
+def _short(value: Any) -> str:
+    text = show(value)
+    return text if len(text) <= 120 else f"{text[:117]}..."
+
+
+def show(value: Any, top: bool = True) -> str:
+    """Return `value` as people read it, in a fixed order; only the top shows field names."""
+    match value:
+        case msgspec.Struct():
+            fields = [(name, show(getattr(value, name), False)) for name in value.__struct_fields__]
+            inside = ", ".join(f"{name}={text}" if top else text for name, text in fields)
+            return f"{type(value).__name__}({inside})"
+        case frozenset():
+            return f"{{{', '.join(sorted(show(item, False) for item in value))}}}"
+        case tuple():
+            return f"({', '.join(show(item, False) for item in value)})"
+        case Mapping():
+            pairs = sorted(f"{show(k, False)}: {show(v, False)}" for k, v in value.items())
+            return f"{{{', '.join(pairs)}}}"
+        case Log():
+            items = ", ".join(show(item, False) for item in value)
+            return f"[{value.first}: {items}]" if len(value) else f"[{value.first}:]"
+        case _:
+            return repr(value)
+
+
+@dataclass(frozen=True)
+class Story:
+    """A run from the start; `broken` names the property that its last step breaks, if any.
+
+    `again`, for a run that never ends: the beat from which it repeats for ever.
+    """
+
+    beats: tuple[Beat, ...]
+    broken: str = ""
+    again: int | None = None
+
+    def __str__(self) -> str:
+        lines = []
+        for number, beat in enumerate(self.beats):
+            if number == self.again:
+                lines.append("  -- from here on, for ever --")
+            lines.append(f"{number:3}  {beat}")
+        return "\n".join([*lines, f"     {self.broken}"] if self.broken else lines)
+
+    def __len__(self) -> int:
+        return len(self.beats)
+
+
+def tell(
+    world: World, path: Sequence[State], violation: Violation, again: int | None = None
+) -> Story:
+    """Return the run through the states of `path`, and the step that commits `violation`.
+
+    `again`: the run repeats for ever, from the step that leads to path[again].
+    """
+    broken = f"{violation.property}: {violation.reason}"
+    if not path:
+        return Story(tuple(_starts(world, world.tried)), broken)
+    starts, steps, state = next(
+        it for it in world.openings() if world.representative(it.state) == path[0]
+    )
+    beats = _starts(world, starts) + [_beat(world, *step) for step in steps]
+    told = len(beats)
+    for target in path[1:]:
+        # With symmetry the path holds representatives: follow a real run alongside.
+        for index, move, after in world.steps(state):
+            if after is not None and world.representative(after) == target:
+                beats.append(_beat(world, state, index, move))
+                state = after
+                break
+        else:
+            assert world.symmetric, "the path is no run of this model"
+            raise NotSymmetric("the nodes of its `symmetry` do not behave alike")
+    if violation.action is not None:
+        beats.append(_guilty(world, path[-1], state, violation))
+    # The starts and the prologue come first, and path[0] has no beat of its own.
+    return Story(tuple(beats), broken, None if again is None else told + again - 1)
+
+
+def _guilty(world: World, last: State, state: State, violation: Violation) -> Beat:
+    """Return the beat that commits `violation`: the same step as its representative takes."""
+    assert violation.action is not None
+    if last == state:
+        index, move, _ = world.steps(state)[violation.action]
+        return _beat(world, state, index, move)
+    for index, move, after in world.steps(state):
+        if after is None:
+            return _beat(world, state, index, move)
+    raise NotSymmetric("its invariants tell apart the nodes of its `symmetry`")
+
+
+def _starts(world: World, events: Sequence[Event]) -> list[Beat]:
+    beats = []
+    for index, (place, event) in enumerate(zip(world.places, events, strict=True)):
+        step = place.start(event.chosen)
+        node = place.nodes[place.locals.values[step.local].face]
+        beats.append(_told(world, index, event, step, None, node))
+    return beats
+
+
+def _beat(world: World, state: State, index: int, move: Move) -> Beat:
+    place = world.places[index]
+    local = place.seats.values[world.seats(state)[index]].local
+    before = place.nodes[place.locals.values[local].face]
+    if move.event.kind == "lose":
+        nothing = Step(local, (), (), (), 0, True, "")
+        return _told(world, index, move.event, nothing, before, before)
+    step = place.step(local, move.event)
+    face = place.locals.values[step.local].face
+    after = None if face == DOWN else place.nodes[face]
+    if move.event.kind == "crash" and move.event.what is not None:  # the lost step chose first
+        step = step._replace(choices=place.step(local, move.event.what).choices + step.choices)
+    return _told(world, index, move.event, step, before, after)
+
+
+def _told(
+    world: World, index: int, event: Event, step: Step, before: Node | None, after: Node | None
+) -> Beat:
+    envelopes = world.envelopes.values
+    sent = tuple((to, envelopes[number]) for to, number in step.sent)
+    what = _what(world, index, event)
+    return Beat(
+        world.ids[index], event.kind, what, sent, step.ends, before, after, step.error, step.choices
+    )
+
+
+def _what(world: World, index: int, event: Event) -> Any:
+    match event.kind:
+        case "deliver" | "lose":
+            return world.envelopes.values[event.what]
+        case "request":
+            return world.places[index].request(event)
+        case "crash" if event.what is not None:
+            groups = world.places[index].make().apart[: event.written]
+            written = tuple(name for group in groups for name in group)
+            return event.what.kind, _what(world, index, event.what), written
+        case _:
+            return event.what

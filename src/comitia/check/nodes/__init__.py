@@ -1,0 +1,1 @@
+"""The state space of a protocol's nodes: their local states, inboxes, clients and invariants."""

@@ -1,0 +1,154 @@
+"""Invariants inside a search: their memories are part of a state, and their verdicts are cached.
+
+The memories of all invariants in one state form one *record*, which is numbered; invariants without
+memory therefore add nothing to the state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from comitia.check.nodes.log_invariants import unsaid
+from comitia.check.state_encoding import Exact, Numbers, source
+from comitia.check.state_space import Violation, WrongModel
+from comitia.kernel import Broken, Invariant, Node, NodeId
+from comitia.kernel.error_origin import RAISED, culprit
+from comitia.kernel.model import Script
+from comitia.kernel.node_contract import changeable
+
+FORGET = 1 << 20
+"""The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
+
+_BEFORE = ("request", "restart", "messages")
+"""The hooks that invariants hear before the step; the others come after it."""
+
+_HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "on_answer")
+
+
+class Observers:
+    """The invariants of a model."""
+
+    def __init__(
+        self,
+        promises: Sequence[Callable[[], Invariant]],
+        clients: Sequence[Script],
+        nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
+    ) -> None:
+        """`clients`: the requests in the model, see `comitia.check.nodes.log_invariants`.  `nodes`
+        returns the nodes of some faces, when an invariant must see them.
+        """
+        self._nodes = nodes
+        for make in promises:
+            if not callable(make):
+                raise WrongModel(
+                    f"`promises` are classes: {type(make).__name__}, not one made of it"
+                )
+        first = [make() for make in promises]
+        first += unsaid(first, clients)
+        self._listen = {
+            hook: [
+                k
+                for k, p in enumerate(first)
+                if getattr(type(p), hook) is not getattr(Invariant, hook)
+            ]
+            for hook in _HOOKS
+        }
+        self.see_messages = bool(self._listen["on_messages"])
+        self._watch = [type(invariant).watch for invariant in first]
+        self._memories: list[Numbers[Any]] = [Numbers() for _ in first]
+        self._promises: list[list[Invariant]] = [[] for _ in first]
+        self._records: Numbers[tuple[int, ...]] = Numbers()
+        self.first = self.record(first)
+        """The record at the start."""
+        self._louds: Numbers[tuple[tuple[Any, ...], tuple[int, ...]]] = Exact()
+        self._verdicts: dict[Any, int | Violation] = {}
+
+    def numbers(self) -> list[Numbers[Any]]:
+        """Return all that gives out numbers here."""
+        return [*self._memories, self._records, self._louds]
+
+    def _keep(self, which: int, invariant: Invariant) -> int:
+        memory = vars(invariant)
+        for name, value in memory.items():
+            if said := changeable(value):
+                raise WrongModel(f"{type(invariant).__name__}.{name} holds {said}")
+        number = self._memories[which].number(tuple(sorted(memory.items())))
+        if number == len(self._promises[which]):
+            self._promises[which].append(invariant)
+        return number
+
+    def _woken(self, before: Node | None, after: Node | None) -> tuple[int, ...]:
+        if after is None:
+            return ()
+        return tuple(
+            which
+            for which in self._listen["on_step"]
+            if before is None or self._changed(self._watch[which], before, after)
+        )
+
+    def _changed(self, watch: tuple[str, ...], before: Node, after: Node) -> bool:
+        if not watch or type(before) is not type(after):
+            return True
+        return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
+
+    def promises(self, record: int) -> list[Invariant]:
+        """Return the invariants of `record`, with their memories; never call their hooks."""
+        numbers = self._records.values[record]
+        return [self._promises[which][number] for which, number in enumerate(numbers)]
+
+    def record(self, promises: Sequence[Invariant]) -> int:
+        """Return the number of the record that the memories of these invariants form."""
+        return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(promises)))
+
+    def loud(
+        self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
+    ) -> int | None:
+        """Return a number for the information that a step gives to invariants, None if there is
+        none.
+
+        `heard`: ("request", node, request) and so on, with the arguments of the hooks.  `before` is
+        None at a start: everything about the node is new.
+        """
+        told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
+        woken = self._woken(before, after)
+        return self._louds.number((told, woken)) if told or woken else None
+
+    def observe(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int:
+        """Return the record after a step of `me` that led to `faces`; raise Violation when the step
+        breaks an invariant.
+        """
+        _, woken = self._louds.values[loud]
+        key = (record, loud, me, faces) if woken else (record, loud)
+        verdict = self._verdicts.get(key)
+        if verdict is None:
+            if len(self._verdicts) >= FORGET:
+                self._verdicts.clear()
+            verdict = self._verdicts[key] = self._judge(record, loud, me, faces)
+        if isinstance(verdict, Violation):
+            raise Violation(verdict.property, verdict.reason)
+        return verdict
+
+    @source
+    def _judge(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int | Violation:
+        heard, woken = self._louds.values[loud]
+        nodes = self._nodes(faces) if woken else {}
+        promises = [invariant.clone() for invariant in self.promises(record)]
+        invariant: Invariant | None = None
+        try:
+            for hook, *what in (event for event in heard if event[0] in _BEFORE):
+                for which in self._listen[f"on_{hook}"]:
+                    invariant = promises[which]
+                    getattr(invariant, f"on_{hook}")(*what)
+            for which in woken:
+                invariant = promises[which]
+                invariant.on_step(nodes[me], nodes)
+            for hook, *what in (event for event in heard if event[0] not in _BEFORE):
+                for which in self._listen[f"on_{hook}"]:
+                    invariant = promises[which]
+                    getattr(invariant, f"on_{hook}")(*what)
+        except Broken as broken:
+            return Violation(type(invariant).__name__, str(broken))
+        except RAISED as error:
+            return Violation(type(invariant).__name__, culprit(error)[1])
+        return self.record(promises)

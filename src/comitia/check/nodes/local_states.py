@@ -1,0 +1,338 @@
+"""One node's place in a model: the states that it can be in, and every possible step, made only
+once.
+
+A big model has few distinct *local* states and many combinations of them.  So the step of a node
+for an event is made once and its outcome remembered, and the search only adds numbers.  This is
+sound because of the law of values: a step depends on nothing but the node's attributes and the
+event.
+
+- a *face* is the node itself: its class and the values of its attributes;
+- a *local* is a face with its host's data: armed timers, the slot applied, the snapshot;
+- a *seat* is a local with everything that waits for it: messages, and clients' requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from comitia.check.nodes.client_scripts import Scripts
+from comitia.check.nodes.inbox import Box, Inbox
+from comitia.check.nodes.output_recorder import (
+    MOST_OUTCOMES,
+    Choice,
+    Envelope,
+    Recorder,
+    TooManyOutcomes,
+)
+from comitia.check.reductions.dead_values import Twins
+from comitia.check.state_encoding import Exact, Numbers, source
+from comitia.check.state_space import WrongModel, ask
+from comitia.kernel import Codec, Compact, Node, NodeId, Request, Slot, Timer
+from comitia.kernel.error_origin import RAISED, culprit
+from comitia.kernel.node_contract import LawBroken, ValuesLaw, admit, changeable, crosses
+
+DOWN = -1
+"""The face of a node that died for good."""
+
+
+class Local(NamedTuple):
+    """A node and the data that its host keeps for it."""
+
+    face: int
+    timers: tuple[Timer, ...]
+    applied: Slot
+    snapshot: Slot
+
+
+class Seat(NamedTuple):
+    """A local state and everything that waits for it."""
+
+    local: int
+    box: Box
+    waiting: int
+    """The requests that may be handed over, as a mask."""
+    offered: int
+    """The requests ever offered here: a script goes on once, even if its last answer repeats."""
+
+
+class Event(NamedTuple):
+    """An input of a node.  `kind`: deliver, timer, request, crash, stop, lose."""
+
+    kind: str
+    what: Any = None
+    """The number of the envelope, the name of the timer, or the number of the request; for a crash
+    in the middle of a step, the event of that step.
+    """
+    written: int = 0
+    """For a crash within a step: how many of the groups of `Node.apart` are on disk already."""
+    chosen: tuple[int, ...] = ()
+    """The options that the random choices of the step get, as in `Recorder.chosen`; for a crash,
+    those of the restart.
+    """
+
+
+class Step(NamedTuple):
+    """The outcome of an event for a node in some local state."""
+
+    local: int
+    sent: tuple[tuple[NodeId, int], ...]
+    early: tuple[tuple[NodeId, int], ...]
+    ends: tuple[tuple[object, ...], ...]
+    refused: int
+    within: bool
+    error: str
+    choices: tuple[Choice, ...] = ()
+
+
+class Place:
+    """The states and steps of one node."""
+
+    def __init__(
+        self,
+        id: NodeId,
+        make: Callable[[], Node],
+        within: Callable[[Any], bool],
+        envelopes: Numbers[Envelope],
+        scripts: Scripts,
+        dead: Mapping[type, Callable[[Any], Mapping[str, Any]]],
+        crashes: int,
+        codec: Codec | None = None,
+    ) -> None:
+        """`codec`: the codec that a network would use for the messages, where it is known."""
+        self.id, self.make, self._within = id, make, within
+        self.envelopes, self.scripts, self._codec = envelopes, scripts, codec
+        self.faces: Numbers[Any] = Exact()
+        self.nodes: list[Node] = []
+        """The node of each face; it never takes a step itself, only its clones do."""
+        self.locals: Numbers[Local] = Numbers()
+        self.seats: Numbers[Seat] = Numbers()
+        self.read_clock = False
+        self._steps: dict[tuple[int, Event], Step] = {}
+        self._names: dict[tuple[str, ...], tuple[str, list[str]]] = {}
+        self._dead = dead
+        self._twins = Twins(crashes)
+
+    def face(self, node: Node) -> int:
+        """Return the number of `node`, which must not take any step from then on."""
+        attributes = vars(node)
+        # Nodes of one class differ in their names as well: a default in the class is bound late.
+        bound = tuple(attributes)
+        if bound not in self._names:
+            self._names[bound] = " ".join(sorted(bound)), sorted(bound)
+        label, names = self._names[bound]
+        try:
+            number = self.faces.number((type(node), label, *map(attributes.__getitem__, names)))
+        except TypeError:
+            ValuesLaw(node)  # the error names the attribute
+            raise
+        if number == len(self.nodes):
+            self.nodes.append(node)
+        return number
+
+    @source
+    def start(self, chosen: tuple[int, ...] = ()) -> Step:
+        """Return the outcome of the first start."""
+        node = self.make()
+        try:
+            admit(node)
+            return self._run(
+                node, Recorder(self.id, frozenset(), 0, 0), Event("start", chosen=chosen)
+            )
+        except LawBroken as error:
+            raise WrongModel(str(error)) from error
+
+    def starts(self) -> list[Event]:
+        """Return the first start, once for each outcome of its random choices."""
+        return self._variants(Event("start"), lambda event: self.start(event.chosen))
+
+    def variants(self, local: int, event: Event) -> list[Event]:
+        """Return `event` once for each outcome of the random choices of its step."""
+        return self._variants(event, partial(self.step, local))
+
+    def _variants(self, first: Event, step: Callable[[Event], Step]) -> list[Event]:
+        events = [first]
+        for event in events:  # grows while it is read
+            choices = step(event).choices
+            for at in range(len(event.chosen), len(choices)):
+                before = [choice.taken for choice in choices[:at]]
+                others = range(1, len(choices[at].options))
+                events += [event._replace(chosen=(*before, other)) for other in others]
+                if len(events) > MOST_OUTCOMES:
+                    raise TooManyOutcomes(self.id)
+        return events
+
+    def step(self, local: int, event: Event) -> Step:
+        """Return the outcome of `event` in `local`."""
+        found = self._steps.get((local, event))
+        if found is None:
+            found = self._steps[local, event] = self._make_step(local, event)
+            self._twins.made(local, event)
+            for other, twin, told in self._twins.unproven():
+                known, step = self._steps[twin, told], self._make_step(other, told)
+                self._twins.compare(self, twin, told, known, step)
+        return found
+
+    def outcome(self, local: int, event: Event) -> Step:
+        """Return the outcome of `event` in `local`, without comparing it with those of twins."""
+        return self._steps.get((local, event)) or self._make_step(local, event)
+
+    @source
+    def _make_step(self, local: int, event: Event) -> Step:
+        face, timers, applied, snapshot = self.locals.values[local]
+        before = self.nodes[face]
+        if event.kind == "stop":
+            down = self.locals.number(Local(DOWN, (), 0, 0))
+            return Step(down, (), (), (), 0, True, "")
+        if event.kind == "crash":
+            return self._crash(local, event)
+        armed = frozenset(timers)
+        if event.kind == "timer":
+            armed -= {event.what}
+            # Notes name a timer by its text, and the node gets the object that it has set.
+            name = next((timer for timer in timers if timer == event.what), event.what)
+            event = event._replace(what=name)
+        law = ValuesLaw(before)
+        out = Recorder(self.id, armed, applied, snapshot)
+        if event.kind == "request" and isinstance(request := self.request(event), Compact):
+            out.snapshot = request.slot
+        try:
+            step = self._run(before.clone(), out, event)
+            law.check()
+        except LawBroken as error:
+            return Step(local, (), (), (), 0, True, str(error), tuple(out.choices))
+        return step
+
+    @source
+    def restored(self, local: int, crash: Event) -> Node:
+        """Return the node of `local` after `crash`, about to start; only clones may take steps."""
+        before, node = self._node(local), self.make()
+        for name in node.stable:
+            setattr(node, name, getattr(before, name))
+        if crash.written:
+            after = self._node(self.outcome(local, crash.what).local)
+            for group in node.apart[: crash.written]:
+                for name in group:
+                    setattr(node, name, getattr(after, name))
+        return self.nodes[self.face(node)]
+
+    def _node(self, local: int) -> Node:
+        return self.nodes[self.locals.values[local].face]
+
+    def halfway(self, local: int, event: Event) -> list[int]:
+        """Return how many groups of `Node.apart` may be on disk when a crash within the step leaves
+        a state there that differs from those before and after it.
+        """
+        before, after = self._node(local), self._node(self.step(local, event).local)
+        changed = {n for n in before.stable if getattr(before, n) != getattr(after, n)}
+        found, written = [], set[str]()
+        for count, group in enumerate(before.apart, 1):
+            fresh = changed.intersection(group) - written
+            written |= fresh
+            if fresh and written != changed:
+                found.append(count)
+        return found
+
+    def _crash(self, local: int, event: Event) -> Step:
+        node, snapshot = self.restored(local, event).clone(), self.locals.values[local].snapshot
+        start = Event("start", chosen=event.chosen)
+        step = self._run(node, Recorder(self.id, frozenset(), snapshot, snapshot), start)
+        if event.what is None:
+            return step
+        # The step was lost with its messages and answers, except those that did not wait for the
+        # disk.
+        return step._replace(sent=self.outcome(local, event.what).early + step.sent)
+
+    def _run(self, node: Node, out: Recorder, event: Event) -> Step:
+        error, out.chosen = "", event.chosen
+        try:
+            self._tell(node, out, event)
+            node.on_turn(out)
+        except TooManyOutcomes:
+            raise
+        except RAISED as failure:
+            _, error = culprit(failure)
+        self._must_be_values(node, out)
+        self.read_clock |= out.read_clock
+        refused = 0
+        for request in out.refused:
+            number = self.scripts.number(request)
+            refused |= 0 if number is None else 1 << number
+        return Step(
+            self._settle(node, out),
+            tuple((to, self.envelopes.number(envelope)) for to, envelope in out.sent),
+            tuple((to, self.envelopes.number(envelope)) for to, envelope in out.early),
+            tuple(out.ends),
+            refused,
+            bool(error) or ask("within", self._within, node),
+            error,
+            tuple(out.choices),
+        )
+
+    def _must_be_values(self, node: Node, out: Recorder) -> None:
+        """Raise LawBroken when an output of `node` is mutable, or cannot be sent."""
+        for _, envelope in out.sent:
+            if changeable(envelope) or envelope not in self.envelopes.of:
+                crosses(self._codec, envelope.message)
+        for hook, _, *what in out.ends:
+            if said := changeable(tuple(what)):
+                raise LawBroken(f"{type(node).__name__} {hook}s {said}")
+
+    def _settle(self, node: Node, out: Recorder) -> int:
+        """Return the number of the local state after a step, without its dead values."""
+        local = Local(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
+        number = self.locals.number(local)
+        dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
+        if dead is None:
+            return number
+        rest = node.clone()
+        for name, value in dead(node).items():
+            setattr(rest, name, value)
+        settled = self.locals.number(local._replace(face=self.face(rest)))
+        if settled != number:
+            self._twins.met(number, settled)
+        return settled
+
+    def _tell(self, node: Node, out: Recorder, event: Event) -> None:
+        match event.kind:
+            case "start":
+                node.on_start(out)
+            case "deliver":
+                envelope = self.envelopes.values[event.what]
+                out.arrived = envelope.snapshot
+                node.on_message(envelope.src, envelope.message, out)
+            case "timer":
+                node.on_timer(event.what, out)
+            case "request":
+                node.on_request(self.request(event), out)
+            case _:
+                raise AssertionError(f"{event.kind} is no event that a node can receive")
+
+    def request(self, event: Event) -> Request:
+        """Return the request that `event` hands over."""
+        number: int = event.what
+        return self.scripts.requests[number][1]
+
+    def events(self, seat: int, inbox: Inbox) -> list[tuple[Event, Box, int]]:
+        """Return (event, box after, waiting after) for all events that are possible in `seat`."""
+        local_number, box, waiting, _ = self.seats.values[seat]
+        local = self.locals.values[local_number]
+        if local.face == DOWN:
+            return []
+        events = [(Event("deliver", e), rest, waiting) for e, rest in inbox.takes(box)]
+        events += [(Event("timer", timer), box, waiting) for timer in local.timers]
+        for number in range(waiting.bit_length()):
+            if waiting >> number & 1:
+                event = Event("request", number)
+                request = self.request(event)
+                # The host reports a snapshot only when it has made a newer one.
+                if isinstance(request, Compact) and not (
+                    local.snapshot < request.slot <= local.applied
+                ):
+                    continue
+                events.append((event, box, waiting & ~(1 << number)))
+        for event, rest, left in tuple(events):
+            if self.step(local_number, event).choices:
+                events += [(it, rest, left) for it in self.variants(local_number, event)[1:]]
+        return events

@@ -1,0 +1,339 @@
+"""The nodes of a model, the events that wait for them, and the possible moves in every seat."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from comitia.check.model_validation import check_forms
+from comitia.check.nodes.client_scripts import Scripts
+from comitia.check.nodes.inbox import Box, inbox_of
+from comitia.check.nodes.invariants import Observers
+from comitia.check.nodes.local_states import DOWN, Event, Place, Seat, Step
+from comitia.check.nodes.output_recorder import Envelope
+from comitia.check.reductions.stale_messages import Stale
+from comitia.check.search.deadlocks import asks_of_runs
+from comitia.check.state_encoding import BITS, Exact, Learning, Numbers, Unlearnt, source
+from comitia.check.state_space import WrongModel
+from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
+from comitia.kernel.model import anything
+
+CRASH, STOP = 1, 1 << 8
+"""One crash and one stop, in the part of a state that counts how many are still allowed."""
+
+
+class Bundle(NamedTuple):
+    """The messages that one move sends to another node."""
+
+    to: int
+    """The index of that node."""
+    envelopes: tuple[int, ...]
+    requests: int
+
+
+class Move(NamedTuple):
+    """One possible move from a seat."""
+
+    delta: int
+    """The number to add to the state: the new seat of the moving node, and the cost of the move."""
+    sends: tuple[tuple[int, int], ...]
+    """(index of the node, number of the bundle)."""
+    loud: int | None
+    """The information for invariants, numbered by the observers."""
+    face: int
+    error: str
+    event: Event
+
+
+class Effect(NamedTuple):
+    """The part of a move that is the same in all seats of a local state."""
+
+    step: Step
+    own: tuple[int, ...]
+    """The envelopes that the node sends to itself."""
+    asked: int
+    """The requests that clients next ask of the node."""
+    sends: tuple[tuple[int, int], ...]
+    loud: int | None
+
+
+class Memo(dict[int, Any]):
+    """A function of numbers that remembers its results."""
+
+    def __init__(self, function: Callable[[int], Any]) -> None:
+        self._function = function
+
+    def __missing__(self, number: int) -> Any:
+        if not Learning.allowed:
+            raise Unlearnt
+        found = self[number] = self._function(number)
+        return found
+
+
+class Cast:
+    """The nodes of a model, the events that wait for them, and the possible moves in every seat."""
+
+    def __init__(
+        self,
+        model: Model,
+        promises: Sequence[Callable[[], Invariant]],
+        drop_stale: bool,
+        codec: Codec | None = None,
+    ) -> None:
+        check_forms(model)
+        self.model = model
+        self.ids = tuple(sorted(model.nodes))
+        if not self.ids:
+            raise WrongModel("a model needs nodes")
+        for node, request in (line for script in model.clients for line in script):
+            if node not in model.nodes:
+                raise WrongModel(f"`clients` ask {request} of n{node}, who is not in the model")
+        if model.network not in tuple(Network):
+            known = ", ".join(Network)
+            raise WrongModel(f"there is no network {model.network!r}: {known}")
+        self.strangers: set[tuple[NodeId, NodeId]] = set()
+        """(sender, receiver) of messages to unknown nodes."""
+        self.observers = Observers((*promises, *model.promises), model.clients, self._up)
+        self.envelopes: Numbers[Envelope] = Exact()
+        self.scripts = Scripts(model.clients)
+        self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
+        # Where any message may be late for ever, losing it adds nothing that an invariant could
+        # notice.
+        self._lossy = model.lossy and bool(model.network == Network.FIFO or asks_of_runs(model))
+        # An ignored message is gone.  Invariants cannot tell this from a message that is late, but
+        # a run that must end well can.
+        judges_ends = asks_of_runs(model) or model.ends not in (None, anything)
+        # Other models need messages that lead beyond the bound only once a run seems to end.
+        self._keeps_cuts, self._dropped_cut = judges_ends, False
+        self._uses_up = self.inbox.ordered or (judges_ends and model.network != Network.DUPLICATING)
+        crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
+        self.places = [
+            Place(id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec)
+            for id, make in sorted(model.nodes.items())
+        ]
+        self._bundles: Numbers[Bundle] = Numbers()
+        self._effects: list[dict[tuple[int, Event], Effect | None]] = [{} for _ in self.ids]
+        self._shifts = [BITS * index for index in range(len(self.ids))]
+        self._record_shift = BITS * len(self.ids)
+        self._budget_shift = self._record_shift + BITS
+        self.stale = Stale(self._heeds) if drop_stale and not self.inbox.ordered else None
+        self.forgotten = 0
+        """How often the seats were forgotten."""
+        self.forget_seats()
+
+    def _up(self, faces: tuple[int, ...]) -> dict[NodeId, Node]:
+        return {
+            place.id: place.nodes[face]
+            for place, face in zip(self.places, faces, strict=True)
+            if face != DOWN
+        }
+
+    def brings(self, bundle: int) -> tuple[int, ...]:
+        """Return the envelopes of `bundle`."""
+        return self._bundles.values[bundle].envelopes
+
+    def warm(self) -> None:
+        """Find the moves of all known seats, so that a child process need not."""
+        for index, place in enumerate(self.places):
+            known = len(place.seats.values)
+            for seat in range(self._warm[index], known):
+                self._moves[index][seat]
+                if self.model.crashes or self.model.stops:
+                    self._deaths[index][seat]
+            self._warm[index] = known
+
+    def forget_seats(self) -> None:
+        """Begin anew, but keep the knowledge of local steps and of stale messages."""
+        count = range(len(self.ids))
+        self.forgotten += 1
+        self._warm = [0 for _ in count]
+        for place in self.places:
+            place.seats = Numbers()
+        self._moves = [Memo(partial(self._find_moves, index)) for index in count]
+        self._deaths = [Memo(partial(self._find_deaths, index)) for index in count]
+        self._cuts = [Memo(partial(self._find_cuts, index)) for index in count]
+        self._faces: list[dict[int, int]] = [{} for _ in count]
+        self.puts = Memo(lambda bundle: Memo(partial(self._put, bundle)))
+        """For each bundle, and each seat of its receiver: the number to add to the state."""
+
+    def sit(self, index: int, seat: Seat) -> int:
+        """Return the number of `seat`, without its stale messages."""
+        if self.stale is not None:
+            seat = seat._replace(box=self.stale.trim(index, seat.local, seat.box))
+        place = self.places[index]
+        number = place.seats.number(seat)
+        self._faces[index][number] = place.locals.values[seat.local].face
+        return number
+
+    def _heeds(self, index: int, local: int, envelope: int) -> bool:
+        """Return whether the delivery of `envelope` in `local` changes anything."""
+        place = self.places[index]
+        if place.locals.values[local].face == DOWN:
+            return False
+        step = place.step(local, Event("deliver", envelope))
+        if step.choices:
+            return True
+        if not step.within:
+            # A step beyond the bound is still a step: fairness owes it, and the run has not ended.
+            self._dropped_cut |= not (self._keeps_cuts or self.model.final)
+            return self._keeps_cuts and not self.model.final
+        return step.local != local or bool(step.sent or step.ends or step.refused or step.error)
+
+    def _put(self, bundle: int, seat: int) -> int:
+        """Return the change of the state when `bundle` is brought to `seat`."""
+        index = self._bundles.values[bundle].to
+        return (self.put(index, seat, bundle) - seat) << self._shifts[index]
+
+    def put(self, index: int, seat: int, bundle: int) -> int:
+        """Return the seat that `seat` becomes when `bundle` is brought to it."""
+        _, envelopes, requests = self._bundles.values[bundle]
+        place = self.places[index]
+        local, box, waiting, offered = place.seats.values[seat]
+        if place.locals.values[local].face == DOWN:
+            return seat
+        news = requests & ~offered
+        box = self.inbox.put(box, [e for e in envelopes if not self._under_way(e, box)])
+        return self.sit(index, Seat(local, box, waiting | news, offered | news))
+
+    def _under_way(self, envelope: int, box: Box) -> bool:
+        return bool(self.envelopes.values[envelope].snapshot) and envelope in box
+
+    def _find_moves(self, index: int, seat: int) -> tuple[Move, ...]:
+        place = self.places[index]
+        events = place.events(seat, self.inbox)
+        moves = [self._move(index, seat, event, box, rest) for event, box, rest in events]
+        if self._lossy:
+            now = place.seats.values[seat]
+            for envelope, box in self.inbox.losses(now.box):
+                after = self.sit(index, now._replace(box=box))
+                delta = (after - seat) << self._shifts[index]
+                moves.append(Move(delta, (), None, 0, "", Event("lose", envelope)))
+        return tuple(move for move in moves if move is not None)
+
+    def _find_cuts(self, index: int, seat: int) -> list[Event]:
+        """Return the events that the bound of the model excludes."""
+        place = self.places[index]
+        local = place.seats.values[seat].local
+        events = place.events(seat, self.inbox)
+        return [event for event, _, _ in events if not place.step(local, event).within]
+
+    def _find_deaths(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
+        """Return (crashes, stops)."""
+        place = self.places[index]
+        now = place.seats.values[seat]
+        if place.locals.values[now.local].face == DOWN:
+            return (), ()
+        stop = self._move(index, seat, Event("stop"), (), 0)
+        moments = [(Event("crash"), now.box, now.waiting)]
+        for event, box, waiting in place.events(seat, self.inbox):
+            early = place.step(now.local, event).early
+            for written in [0] * bool(early) + place.halfway(now.local, event):
+                moments.append((Event("crash", event, written), box, waiting))
+        crashes = [
+            self._move(index, seat, variant, self._left(index, box), waiting)
+            for crash, box, waiting in moments
+            for variant in place.variants(now.local, crash)
+        ]
+        return tuple(move for move in crashes if move), (stop,) if stop else ()
+
+    def _left(self, index: int, box: Box) -> Box:
+        """Return the messages on their way to a crashed node, except those it sent to itself."""
+        if self.inbox.ordered:
+            return ()
+        me = self.ids[index]
+        return tuple(e for e in box if self.envelopes.values[e].src != me)
+
+    def _move(self, index: int, seat: int, event: Event, box: Box, waiting: int) -> Move | None:
+        place = self.places[index]
+        now = place.seats.values[seat]
+        effect = self._effects[index].get((now.local, event), ...)
+        if effect is ...:
+            effect = self._effects[index][now.local, event] = self._effect(index, now.local, event)
+        if effect is None:
+            return None
+        step, own, asked, sends, loud = effect
+        waiting |= step.refused | asked & ~now.offered
+        after = Seat(step.local, self.inbox.put(box, own), waiting, now.offered | asked)
+        if self.stale is not None:
+            self.stale.leads(index, now.local, step.local)
+        delta = (self.sit(index, after) - seat) << self._shifts[index]
+        if event.kind == "crash":
+            delta -= CRASH << self._budget_shift
+        elif event.kind == "stop":
+            delta -= STOP << self._budget_shift
+        return Move(delta, sends, loud, place.locals.values[step.local].face, step.error, event)
+
+    def _effect(self, index: int, local: int, event: Event) -> Effect | None:
+        """Return None if `event` is no move in `local`."""
+        place = self.places[index]
+        step = place.step(local, event)
+        silent = step.local == local and not (step.sent or step.ends or step.error or step.choices)
+        if not step.within or (silent and self._leaves_no_trace(event, step)):
+            return None
+        own = tuple(e for to, e in step.sent if to == place.id)
+        sends, loud = self._sends(index, step, False), self._loud(index, local, event)
+        return Effect(step, own, self._asked(step, place.id), sends, loud)
+
+    @source
+    def _loud(self, index: int, local: int, event: Event) -> int | None:
+        """Return the number of the information that a step gives to invariants."""
+        place = self.places[index]
+        step = place.outcome(local, event)
+        before: Node | None = place.nodes[place.locals.values[local].face]
+        heard = list(step.ends)
+        if event.kind == "request":
+            heard.insert(0, ("request", place.id, place.request(event)))
+        elif event.kind == "crash":
+            heard.insert(0, ("restart", place.restored(local, event)))
+            if event.what is not None and event.what.kind == "request":
+                heard.insert(0, ("request", place.id, place.request(event.what)))
+            before = None
+        heard += self._messages(place, event, step)
+        face = place.locals.values[step.local].face
+        return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
+
+    @source
+    def _loud_at_start(self, index: int, chosen: tuple[int, ...]) -> int | None:
+        place = self.places[index]
+        step = place.start(chosen)
+        node = place.nodes[place.locals.values[step.local].face]
+        return self.observers.loud([*step.ends, *self._messages(place, None, step)], None, node)
+
+    def _messages(self, place: Place, event: Event | None, step: Step) -> list[tuple[Any, ...]]:
+        """Return the messages of a step, for invariants that ask for them."""
+        if not self.observers.see_messages:
+            return []
+        envelopes, received = self.envelopes.values, None
+        if event is not None and event.kind == "deliver":
+            received = envelopes[event.what].src, envelopes[event.what].message
+        sent = tuple((to, envelopes[number].message) for to, number in step.sent)
+        return [("messages", place.id, received, sent)]
+
+    def _leaves_no_trace(self, event: Event, step: Step) -> bool:
+        """Return whether a step without effect leaves no trace: its event may as well be late."""
+        match event.kind:
+            case "deliver":
+                return not self._uses_up
+            case "request":
+                return bool(step.refused >> event.what & 1)
+            case kind:
+                return kind == "timer"
+
+    def _asked(self, step: Step, node: NodeId) -> int:
+        """Return the requests that clients next ask of `node`, given the answers of `step`."""
+        following = (self.scripts.after(end) for end in step.ends)
+        return sum({1 << number for to, number in filter(None, following) if to == node})
+
+    def _sends(self, index: int, step: Step, own: bool) -> tuple[tuple[int, int], ...]:
+        """Return the messages of `step` to the other nodes, and to the node itself if `own`."""
+        sends = []
+        self.strangers |= {(self.ids[index], to) for to, _ in step.sent if to not in self.ids}
+        for other, id in enumerate(self.ids):
+            if other == index and not own:
+                continue
+            envelopes = tuple(e for to, e in step.sent if to == id)
+            bundle = Bundle(other, envelopes, self._asked(step, id))
+            if bundle.envelopes or bundle.requests:
+                sends.append((other, self._bundles.number(bundle)))
+        return tuple(sends)

@@ -1,0 +1,131 @@
+"""The outputs of one step of a node, written down instead of carried out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from comitia.check.state_space import WrongModel
+from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer
+from comitia.kernel.node import T
+from comitia.kernel.node_contract import must_be_a_span, must_be_options
+
+MOST_OUTCOMES = 4_096
+"""The most combinations of random choices in one step."""
+
+
+class Envelope(NamedTuple):
+    """A message on its way; `snapshot` is the slot of the snapshot that travels with it, or 0."""
+
+    src: NodeId
+    message: Message
+    snapshot: Slot = 0
+
+
+class Choice(NamedTuple):
+    """One random choice of a step."""
+
+    options: tuple[Any, ...]
+    taken: int
+
+
+class TooManyOutcomes(WrongModel):
+    """The random choices of one step cannot all be explored."""
+
+    def __str__(self) -> str:
+        return (
+            f"the choices of n{self.args[0]} give one step more than {MOST_OUTCOMES:,} outcomes; "
+            "let it choose less often, or among fewer options"
+        )
+
+
+class HostBroken(AssertionError):
+    """The node broke the contract in an output to its host."""
+
+
+class Recorder(Out):
+    """The `Out` of a node in a model.  It plays the host, too: applies values, takes snapshots."""
+
+    __slots__ = (
+        "applied",
+        "arrived",
+        "choices",
+        "chosen",
+        "delivered",
+        "early",
+        "ends",
+        "me",
+        "read_clock",
+        "refused",
+        "sent",
+        "snapshot",
+        "timers",
+    )
+
+    def __init__(self, me: NodeId, timers: frozenset[Timer], applied: Slot, snapshot: Slot) -> None:
+        """`applied`, `snapshot`: the last slots that the host has applied and has in a snapshot."""
+        self.me, self.timers, self.applied, self.snapshot = me, timers, applied, snapshot
+        self.arrived = 0
+        """The slot of the snapshot that came with the message being handled."""
+        self.sent: list[tuple[NodeId, Envelope]] = []
+        self.early: list[tuple[NodeId, Envelope]] = []
+        self.ends: list[tuple[object, ...]] = []
+        """("deliver", node, slot, value) and ("answer", node, request, result), in their order."""
+        self.refused: list[Request] = []
+        self.chosen: tuple[int, ...] = ()
+        """The options that the first choices get; later ones get their first option."""
+        self.choices: list[Choice] = []
+        self.delivered = False
+        self.read_clock = False
+
+    @property
+    def now(self) -> Micros:
+        """Clocks stand still in a model."""
+        self.read_clock = True
+        return 0
+
+    def send(self, to: NodeId, message: Message) -> None:
+        self.sent.append((to, Envelope(self.me, message)))
+
+    def send_early(self, to: NodeId, message: Message) -> None:
+        envelope = Envelope(self.me, message)
+        self.sent.append((to, envelope))
+        self.early.append((to, envelope))
+
+    def send_snapshot(self, to: NodeId, message: Message) -> None:
+        if not self.snapshot:
+            raise HostBroken("asked to send a snapshot before it knew of one")
+        self.sent.append((to, Envelope(self.me, message, self.snapshot)))
+
+    def install(self, slot: Slot) -> None:
+        if not 0 < slot <= self.arrived:
+            raise HostBroken(f"installs slot {slot}, but the snapshot covers {self.arrived}")
+        self.applied = self.snapshot = slot
+
+    def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
+        must_be_a_span(after)
+        self.timers |= {timer}
+
+    def cancel_timer(self, timer: Timer) -> None:
+        self.timers -= {timer}
+
+    def choose(self, options: Sequence[T]) -> T:
+        must_be_options(options)
+        made = len(self.choices)
+        if made >= MOST_OUTCOMES or len(options) > MOST_OUTCOMES:
+            raise TooManyOutcomes(self.me)
+        taken = self.chosen[made] if made < len(self.chosen) else 0
+        self.choices.append(Choice(tuple(options), taken))
+        return options[taken]
+
+    def deliver(self, slot: Slot, value: bytes) -> None:
+        if slot != self.applied + 1:
+            raise HostBroken(f"delivers slot {slot} after slot {self.applied}")
+        self.applied = slot
+        self.ends.append(("deliver", self.me, slot, value))
+
+    def answer(self, request: Request, result: object) -> None:
+        self.ends.append(("answer", self.me, request, result))
+
+    def refuse(self, request: Request, reason: str) -> None:
+        self.refused.append(request)

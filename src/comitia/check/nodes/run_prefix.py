@@ -1,0 +1,109 @@
+"""The beginning of a run, given by the model: the search continues from there.
+
+A mistake that takes four terms is out of reach of a search that has to find the first two as well.
+A model may give them, line by line (`Model.prologue`); every line is a step that its nodes can take
+at that point, so the search begins with a reachable state.  Where nodes make random choices, it
+begins with every outcome in which all lines are possible.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
+
+from comitia.check.counterexample import show
+from comitia.check.nodes.local_states import Event
+from comitia.check.nodes.node_table import Move
+from comitia.check.nodes.output_recorder import Envelope
+from comitia.check.state_space import State, WrongModel
+from comitia.kernel import Fate, Request
+from comitia.kernel.model import Line
+
+if TYPE_CHECKING:
+    from comitia.check.nodes.world import World
+
+Told = tuple[State, int, Move]
+"""A state, the index of the node that takes a step in it, and the step."""
+
+
+class Opening(NamedTuple):
+    """One way to a state in which the search begins."""
+
+    starts: tuple[Event, ...]
+    """The first start of each node."""
+    steps: tuple[Told, ...]
+    state: State
+
+
+class NoSuchStep(WrongModel):
+    """A line of a prologue matches no step, or more than one, at its place in the run."""
+
+
+def play(world: World, openings: list[Opening], lines: Iterable[Line]) -> list[Opening]:
+    """Return `openings` after the steps that the lines describe, one for each state."""
+    for number, line in enumerate(lines, 1):
+        after: dict[State, Opening] = {}
+        for starts, told, state in openings:
+            fitting = [step for step in world.steps(state) if _fits(world, *step[:2], line)]
+            if len({move.event._replace(chosen=()) for _, move, _ in fitting}) > 1:
+                raise _impossible(world, state, number, line, "several ways")
+            for index, move, to in fitting:
+                if to is None:
+                    raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks an invariant")
+                after.setdefault(to, Opening(starts, (*told, (state, index, move)), to))
+        if not after:
+            raise _impossible(world, openings[0].state, number, line, "no way")
+        openings = list(after.values())
+    return openings
+
+
+def _impossible(world: World, state: State, number: int, line: Line, how: str) -> NoSuchStep:
+    node = line[0]
+    others = [_said(world, i, move) for i, move, _ in world.steps(state) if world.ids[i] == node]
+    return NoSuchStep(
+        f"prologue, line {number}: {how} to tell n{node} {_words(line)}; "
+        f"it can receive {', '.join(dict.fromkeys(others)) or 'nothing'}"
+    )
+
+
+def _fits(world: World, index: int, move: Move, line: Line) -> bool:
+    node, what, *source = line
+    event = move.event
+    if world.ids[index] != node:
+        return False
+    match what:
+        case Fate():
+            return event.kind == what and event.what is None
+        case str():
+            return event.kind == "timer" and event.what == what
+        case Request():
+            return event.kind == "request" and world.places[index].request(event) == what
+        case _ if event.kind == "deliver":
+            src, message, _ = world.envelopes.values[event.what]
+            if source and source[0] != src:
+                return False
+            return isinstance(message, what) if isinstance(what, type) else message == what
+        case _:
+            return False
+
+
+def _words(line: Line) -> str:
+    _, what, *source = line
+    text = (
+        what.__name__ if isinstance(what, type) else what if isinstance(what, str) else show(what)
+    )
+    return f"{text} from n{source[0]}" if source else text
+
+
+def _said(world: World, index: int, move: Move) -> str:
+    kind, what, *_ = move.event
+    match kind:
+        case "deliver":
+            envelope: Envelope = world.envelopes.values[what]
+            return f"{show(envelope.message)} from n{envelope.src}"
+        case "request":
+            return show(world.places[index].request(move.event))
+        case "timer":
+            return str(what)
+        case _:
+            return str(kind)

@@ -1,0 +1,362 @@
+"""A bounded model of a protocol, ready for a search: every order of events.
+
+A state packs one number for the seat of each node (`comitia.check.nodes.local_states`), one for the
+memories of the invariants (`comitia.check.nodes.invariants`) and the number of crashes still
+allowed.  The possible moves of a node depend on its seat alone, so they are found once per seat; a
+step of the search is then a few additions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import product
+from typing import Any
+
+from comitia.check.counterexample import Story, tell
+from comitia.check.nodes.invariants import FORGET
+from comitia.check.nodes.local_states import Event, Seat, Step
+from comitia.check.nodes.node_table import CRASH, STOP, Cast, Move
+from comitia.check.nodes.run_prefix import NoSuchStep, Opening, Told, play
+from comitia.check.reductions.symmetry import NotSymmetric, Places, refute
+from comitia.check.search.deadlocks import asks_of_runs, is_expected
+from comitia.check.state_encoding import MASK, Learning, Numbers, Unlearnt
+from comitia.check.state_space import State, Violation, WrongModel, ask
+from comitia.kernel import Codec, Fate, Invariant, Model, Node, NodeId
+
+
+class World(Cast):
+    """The space of a `Model`."""
+
+    _places: Places | None = None
+    _start_alike = True
+    tried: tuple[Event, ...] = ()
+    """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
+
+    def __init__(
+        self,
+        model: Model,
+        promises: Sequence[Callable[[], Invariant]] = (),
+        *,
+        drop_stale: bool = True,
+        symmetric: bool = True,
+        subsume: bool = True,
+        codec: Codec | None = None,
+    ) -> None:
+        """`promises`: those of the protocol, which hold in all its models.  `drop_stale`: leave
+        messages that no node will heed again out of the state, see
+        `comitia.check.reductions.stale_messages`.  `symmetric`: use the symmetry of the model, if
+        it has one and asks for no eventual properties, since fairness must tell nodes apart.
+        `subsume`: leave out states that differ from a known one only by fewer remaining crashes or
+        stops; again, not with eventual properties.  `codec`: it must be able to encode every
+        message.
+
+        Raises NotSymmetric when the model does not have the symmetry that it claims.
+        """
+        super().__init__(model, promises, drop_stale, codec)
+        self.sometimes, self.eventually = model.sometimes, model.eventually
+        self.leads_to = model.leads_to
+        self.dead_end: State | None = None
+        self._answers: dict[tuple[int, ...], tuple[bool, object]] = {}
+        runs = asks_of_runs(model)
+        self.width = (self._budget_shift + 16) // 8
+        self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
+        if symmetric and model.symmetry is not None and not runs:
+            plain = World(model, promises, drop_stale=False, symmetric=False, codec=codec)
+            refute(plain, places := Places(plain, model.symmetry))
+            first = set(plain.initial())
+            self._start_alike = all(first.issuperset(places.images(state)) for state in first)
+            self._places = Places(self, model.symmetry)
+            if self.stale is not None:
+                self.stale.mirror = self._places.mirror
+
+    def doubtful(self) -> bool:
+        return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
+
+    def _end_is_doubtful(self) -> bool:
+        """Return whether a dropped message might have led from the dead end beyond the bound."""
+        return self.dead_end is not None and self._dropped_cut
+
+    def confirmed(self) -> bool:
+        wrong = self.stale is not None and self.stale.next_pass()
+        if self._end_is_doubtful():
+            wrong, self._keeps_cuts, self._dropped_cut = True, True, False
+        self.dead_end = None
+        self.forget_seats()
+        return not wrong
+
+    def forget_seats(self) -> None:
+        super().forget_seats()
+        if self._places is not None:
+            self._places.forget_seats()
+
+    def tables(self) -> list[dict[int, Any]]:
+        """Return all that `expand` knows about seats, except `puts`."""
+        images = [] if self._places is None else self._places.tables()
+        return [*self._moves, *self._deaths, *self._cuts, *self._faces, *images]
+
+    def owners(self) -> list[object]:
+        """Return the objects that have a `source`."""
+        return [self, self.observers, self._places, *self.places]
+
+    def numbers(self) -> list[Numbers[Any]]:
+        """Return all that gives numbers to the model's own values."""
+        local = [it for place in self.places for it in (place.faces, place.locals)]
+        return [self.envelopes, *local, *self.observers.numbers()]
+
+    @property
+    def symmetric(self) -> bool:
+        """Return whether this world uses the symmetry of its model."""
+        return self._places is not None
+
+    def representative(self, state: State) -> State:
+        """Return the state that represents all states equal to `state` by symmetry."""
+        return state if self._places is None else self._places.representative(state)
+
+    # ---- states ----
+
+    def seats(self, state: State) -> list[int]:
+        """Return the seat of every node, in order of ids."""
+        return [state >> shift & MASK for shift in self._shifts]
+
+    def nodes(self, state: State) -> dict[NodeId, Node]:
+        """Return the nodes that are up in `state`; callers must not let them take steps."""
+        return self._up(
+            tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
+        )
+
+    def initial(self) -> list[State]:
+        return list(dict.fromkeys(self.representative(it.state) for it in self.openings()))
+
+    def start(self) -> State:
+        """Return the first state in which the search begins, not its representative."""
+        return self.openings()[0].state
+
+    def opening(self) -> list[tuple[Told, State]]:
+        """Return the steps of the prologue towards `start`, each with the state after it."""
+        _, steps, last = self.openings()[0]
+        states = [*(state for state, _, _ in steps), last]
+        return list(zip(steps, states[1:], strict=True))
+
+    def openings(self) -> list[Opening]:
+        """Return the ways to the states in which the search begins: the starts of the nodes and the
+        model's prologue, with each outcome of their random choices.
+
+        Raises NoSuchStep when a line does not match a step.
+        """
+        lines = self.model.prologue
+        fates = [line[1] for line in lines]
+        spent = fates.count(Fate.CRASH) * CRASH + fates.count(Fate.STOP) * STOP
+        begun = [
+            Opening(starts, (), self._first(starts) + (spent << self._budget_shift))
+            for starts in product(*(place.starts() for place in self.places))
+        ]
+        try:
+            return play(self, begun, lines)
+        except NoSuchStep:
+            # The line may be about a message that was taken for stale: from here on its use is
+            # known.
+            if self.stale is None or not self.stale.next_pass():
+                raise
+        self.forget_seats()
+        return self.openings()
+
+    def _first(self, events: tuple[Event, ...]) -> State:
+        self.tried = events
+        state = self.observers.first << self._record_shift
+        state |= (self.model.crashes * CRASH + self.model.stops * STOP) << self._budget_shift
+        starts = [
+            (it, it.start(event.chosen)) for it, event in zip(self.places, events, strict=True)
+        ]
+        for index, (place, step) in enumerate(starts):
+            self._must_be_sound(step, place.id)
+            waiting = self.scripts.first(place.id)
+            seat = self.sit(index, Seat(step.local, (), waiting, waiting))
+            state |= seat << self._shifts[index]
+        for index, (_, step) in enumerate(starts):
+            for other, bundle in self._sends(index, step, True):
+                state += self.puts[bundle][state >> self._shifts[other] & MASK]
+        faces = tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
+        for index, event in enumerate(events):
+            if (loud := self._loud_at_start(index, event.chosen)) is not None:
+                state = self._observe(state, index, loud, faces)
+        return state
+
+    def _must_be_sound(self, step: Step, node: NodeId) -> None:
+        if step.error:
+            raise Violation(f"n{node} works", step.error, 0)
+        if not step.within:
+            raise WrongModel(f"n{node} starts outside the bound: `within` is false")
+
+    def expand(self, state: State) -> list[State]:
+        successors: list[State] = []
+        seats = [state >> shift & MASK for shift in self._shifts]
+        puts, budget = self.puts, state >> self._budget_shift
+        alive = not budget  # a crash does not keep a run going
+        for index, seat in enumerate(seats):
+            moves = self._moves[index][seat]
+            if budget:
+                alive = alive or bool(moves)
+                moves += self._affordable(index, seat, budget)
+            for delta, sends, loud, face, error, _ in moves:
+                after = state + delta
+                for other, bundle in sends:
+                    after += puts[bundle][seats[other]]
+                if error:
+                    raise Violation(f"n{self.ids[index]} works", error, len(successors))
+                if loud is not None:
+                    faces = [memo[seat] for memo, seat in zip(self._faces, seats, strict=True)]
+                    faces[index] = face
+                    try:
+                        after = self._observe(after, index, loud, tuple(faces))
+                    except Violation as violation:
+                        violation.action = len(successors)
+                        raise
+                successors.append(after)
+        if not (successors and alive):
+            self._end(state)
+        return (
+            successors
+            if self._places is None
+            else list(map(self._places.representative, successors))
+        )
+
+    def _end(self, state: State) -> None:
+        """Handle a `state` with no possible event, except crashes and events beyond the bound."""
+        cut = not self.model.final and any(
+            self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
+        )
+        # A crashed node may have forgotten its obligations: only the `ends` of a model covers that.
+        whole = state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
+        if cut or not (whole or self.model.ends):
+            return
+        images = self._images(self.nodes(state))
+        if self.model.ends and len({ask("ends", self.model.ends, it) for it in images}) > 1:
+            raise NotSymmetric("`ends` tells apart the nodes of its `symmetry`")
+        if not all(is_expected(self.model, it) for it in images) and self.dead_end is None:
+            if not Learning.allowed:
+                raise Unlearnt
+            self.dead_end = state
+
+    def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
+        """Return the nodes of a state, and of the others that it represents by symmetry."""
+        return [nodes] if self._places is None else [nodes, *self._places.exchanged(nodes)]
+
+    def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
+        """Return (index of the node, move, successor) in the order of `expand`, whose slower but
+        complete twin this is: a successor of None stands for a step that breaks an invariant.
+        """
+        found: list[tuple[int, Move, State | None]] = []
+        seats, budget = self.seats(state), state >> self._budget_shift
+        for index, seat in enumerate(seats):
+            for move in self._moves[index][seat] + self._affordable(index, seat, budget):
+                after = state + move.delta
+                for other, bundle in move.sends:
+                    after += self.puts[bundle][seats[other]]
+                found.append((index, move, None if move.error else self._seen(after, index, move)))
+        return found
+
+    def _seen(self, after: State, index: int, move: Move) -> State | None:
+        if move.loud is None:
+            return after
+        faces = [memo[seat] for memo, seat in zip(self._faces, self.seats(after), strict=True)]
+        try:
+            return self._observe(after, index, move.loud, tuple(faces))
+        except Violation:
+            return None
+
+    def grown(self) -> str:
+        values: dict[str, set[Any]] = {}
+        for place in self.places:
+            for node in place.nodes:
+                for name, value in vars(node).items():
+                    values.setdefault(f"{type(node).__name__}.{name}", set()).add(value)
+        name = max(values, key=lambda name: len(values[name]))
+        return f"{name} has taken {len(values[name]):,} values"
+
+    def cautions(self) -> list[str]:
+        cautions = [
+            f"n{one} sends messages to n{other}, who is not in the model"
+            for one, other in sorted(self.strangers, key=str)
+        ]
+        cautions += [
+            f"n{place.id} reads its clock, which stands still in a model: leases are not checked"
+            for place in self.places
+            if place.read_clock
+        ]
+        kinds = {type(node) for place in self.places for node in place.nodes}
+        if not any(local.timers for place in self.places for local in place.locals.values):
+            idle = sorted(kind.__name__ for kind in kinds if kind.on_timer is not Node.on_timer)
+            cautions += [
+                f"no timer is ever set, so {name}.on_timer is never called" for name in idle
+            ]
+        return cautions
+
+    def story(self, path: list[State], violation: Violation, again: int | None = None) -> Story:
+        return tell(self, path, violation, again)
+
+    def _affordable(self, index: int, seat: int, budget: int) -> tuple[Move, ...]:
+        if not budget:
+            return ()  # not even looked at: the consequences of a crash must not count as possible
+        crashes, stops = self._deaths[index][seat]
+        return (crashes if budget % STOP else ()) + (stops if budget >= STOP else ())
+
+    def _observe(self, state: State, index: int, loud: int, faces: tuple[int, ...]) -> State:
+        record = state >> self._record_shift & MASK
+        after = self.observers.observe(record, loud, self.ids[index], faces)
+        return state + ((after - record) << self._record_shift)
+
+    def inspect(self, state: State) -> None:
+        """Do nothing: invariants are checked on the way to a state."""
+
+    def richer(self, state: State) -> Sequence[State]:
+        """Return the same state with more crashes or stops left."""
+        return [state + more for more in self._spare.get(state >> self._budget_shift, ())]
+
+    def holds(self, property: Callable[[Mapping[NodeId, Any]], bool], state: State) -> bool:
+        """Many states differ only in their messages, so the answers are remembered."""
+        asked: tuple[int, ...] = (id(property),)
+        for memo, shift in zip(self._faces, self._shifts, strict=False):
+            asked += (memo[state >> shift & MASK],)
+        known = self._answers.get(asked)
+        if known is None:
+            if len(self._answers) >= FORGET:
+                self._answers.clear()
+            images = self._images(self._up(asked[1:]))
+            answers = {ask("sometimes, eventually or leads_to", property, it) for it in images}
+            if len(answers) > 1 and not self._start_alike:  # an image may be unreachable
+                raise NotSymmetric(
+                    "`sometimes` tells apart the nodes of its `symmetry`, which start differently"
+                )
+            known = self._answers[asked] = any(answers), property  # so that no other gets its id
+        return known[0]
+
+    def edges(self, state: State) -> list[tuple[object, State | None]]:
+        found: list[tuple[object, State | None]] = [
+            (_owed(self.ids[index], move.event), after) for index, move, after in self.steps(state)
+        ]
+        for index, seat in enumerate(() if self.model.final else self.seats(state)):
+            found += [(_owed(self.ids[index], event), None) for event in self._cuts[index][seat]]
+        return found
+
+
+def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
+    """For every number of crashes and stops left: the differences to states with more."""
+    budgets = [
+        (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
+    ]
+    return {
+        crashes * CRASH + stops * STOP: [
+            ((c - crashes) * CRASH + (s - stops) * STOP) << shift
+            for c, s in budgets
+            if c >= crashes and s >= stops and (c, s) != (crashes, stops)
+        ]
+        for crashes, stops in budgets
+    }
+
+
+def _owed(node: NodeId, event: Event) -> object:
+    """Return the action for the purpose of fairness: None for crashes, stops and losses.
+
+    Fairness owes the event, and no particular outcome of its random choices.
+    """
+    return None if event.kind in ("crash", "stop", "lose") else (node, event[:2])

@@ -1,0 +1,75 @@
+"""Dead values: attributes that no step will read again, taken out of the state.
+
+The remains of a role that a node has given up, or a counter that nothing in a model compares, turn
+one local state into many.  A model may name such attributes (`Model.dead`), but the search checks
+the claim: when a step leads to a node with dead values, the search continues with its twin, which
+holds fixed values in their place, and it repeats every step of the twin on the original node.  Both
+must say the same and lead to the same twin.
+
+Sound: by induction over the steps, all nodes that one twin represents can take the same steps and
+say the same for ever.  Invariants see the twin, so they may not look at dead attributes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from comitia.check.state_space import WrongModel
+from comitia.kernel.node_attributes import attributes_of
+
+if TYPE_CHECKING:
+    from comitia.check.nodes.local_states import Event, Place, Step
+
+
+class NotDead(WrongModel):
+    """A model declares an attribute dead that a step still reads."""
+
+
+class Twins:
+    """Knows which local states each twin represents, and which steps are still to be compared."""
+
+    def __init__(self, crashes: int) -> None:
+        """`crashes`: how many a run may have; a dead attribute may count them for ever."""
+        self._most, self._crashes = crashes, 0
+        # For each twin: the local states it represents, and the fewest crashes after which they
+        # became one.
+        self._stands_for: dict[int, dict[int, int]] = {}
+        self._made: dict[int, list[Event]] = {}
+        self._waiting: list[tuple[int, int, Event]] = []
+
+    def met(self, local: int, twin: int) -> None:
+        """Let `twin` represent `local` from this moment."""
+        known = self._stands_for.setdefault(twin, {})
+        if self._crashes < known.get(local, self._most + 1):
+            known[local] = self._crashes
+            self._waiting += [(local, twin, event) for event in self._made.get(twin, ())]
+
+    def made(self, twin: int, event: Event) -> None:
+        """Take note that the search has given `event` to `twin`."""
+        self._made.setdefault(twin, []).append(event)
+        self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
+
+    def unproven(self) -> Iterator[tuple[int, int, Event]]:
+        """Yield the (local, twin, event) still to be compared; comparing may find more of them."""
+        while self._waiting:
+            local, twin, event = self._waiting.pop()
+            self._crashes = self._stands_for[twin][local] + (event.kind == "crash")
+            if self._crashes <= self._most:
+                yield local, twin, event
+        self._crashes = 0
+
+    def compare(self, place: Place, twin: int, event: Event, known: Step, step: Step) -> None:
+        """Raise NotDead when the twin's step differs from that of the state it represents."""
+        if step == known or (step.error and known.error):
+            return
+        dead = sorted(_differences(place, twin, self._stands_for[twin]))
+        raise NotDead(f"n{place.id} still reads one of {', '.join(dead)} on {event.kind}")
+
+
+def _differences(place: Place, twin: int, others: dict[int, int]) -> set[str]:
+    """Return the attributes in which a twin differs from the nodes that it represents."""
+    faces = [place.locals.values[local].face for local in (twin, *others)]
+    first, *rest = (attributes_of(place.nodes[face]) for face in faces)
+    names: set[str] = {k for other in rest for k in first if first[k] != other.get(k)}
+    return names

@@ -1,0 +1,214 @@
+"""Symmetry: states that differ only by an exchange of nodes count as one.
+
+Exchanging interchangeable nodes turns one state into several others; the search keeps the smallest
+of them.  The model claims which nodes are interchangeable (`Model.symmetry`) and where their ids
+are mentioned; `refute` checks both claims against the first states of the model.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import permutations
+from random import Random
+from typing import TYPE_CHECKING, Any
+
+from comitia.check.nodes.local_states import DOWN, Local, Seat
+from comitia.check.nodes.log_invariants import Contract
+from comitia.check.nodes.node_table import Cast, Memo
+from comitia.check.nodes.output_recorder import Envelope
+from comitia.check.state_encoding import BITS, MASK, source
+from comitia.check.state_space import State, Violation, WrongModel
+from comitia.kernel import Invariant, Node, NodeId, Propose, Symmetry, replace
+
+if TYPE_CHECKING:
+    from comitia.check.nodes.world import World
+
+
+class NotSymmetric(WrongModel):
+    """A model claims a symmetry that it does not have."""
+
+
+class Places:
+    """The exchanges of nodes that a symmetry allows."""
+
+    def __init__(self, cast: Cast, symmetry: Symmetry) -> None:
+        self._cast, self._renames = cast, symmetry.renames
+        ids = sorted(symmetry.nodes)
+        if len(ids) > 5:
+            raise WrongModel("`symmetry` has too many changes of places to try them all")
+        self.changes: list[dict[NodeId, NodeId]] = [
+            dict(zip(ids, order, strict=True)) for order in permutations(ids) if list(order) != ids
+        ]
+        index = {id: k for k, id in enumerate(cast.ids)}
+        self._targets = [[index[new.get(id, id)] for id in cast.ids] for new in self.changes]
+        self._locals = [
+            [Memo(partial(self._local, change, k)) for k in index.values()]
+            for change in range(len(self.changes))
+        ]
+        self._envelopes = [Memo(partial(self._envelope, new)) for new in self.changes]
+        self._twins: dict[int, tuple[Node, list[Node]]] = {}
+        self._record_shift = BITS * len(index)
+        self._rest_shift = self._record_shift + BITS
+        self.forget_seats()
+
+    def forget_seats(self) -> None:
+        """Forget the numbers of seats, which have lost their meaning."""
+        self._plans = []
+        for change, targets in enumerate(self._targets):
+            moves = [
+                (BITS * old, BITS * new, Memo(partial(self._seat, change, old)))
+                for old, new in enumerate(targets)
+            ]
+            self._plans.append((moves, Memo(partial(self._record, self.changes[change]))))
+
+    def tables(self) -> list[Memo]:
+        """Return the tables that `images` reads."""
+        seats = [seats for moves, _ in self._plans for _, _, seats in moves]
+        return seats + [records for _, records in self._plans]
+
+    def mirror(
+        self, index: int, locals: tuple[int, ...], envelopes: tuple[int, ...]
+    ) -> Iterator[tuple[int, tuple[int, ...], tuple[int, ...]]]:
+        """For each exchange, yield the equivalents of node `index` in `locals`, and of `envelopes`,
+        as (index, locals, envelopes).
+        """
+        for change, targets in enumerate(self._targets):
+            rename = self._locals[change][index]
+            images = tuple(rename[local] for local in locals)
+            yield targets[index], images, tuple(self._envelopes[change][e] for e in envelopes)
+
+    def representative(self, state: State) -> State:
+        """Return the smallest of all states that an exchange makes of `state`."""
+        return min((state, *self.images(state)))
+
+    def images(self, state: State) -> list[State]:
+        """Return the image of `state` under each exchange."""
+        record, rest = state >> self._record_shift & MASK, state >> self._rest_shift
+        rest <<= self._rest_shift
+        found = []
+        for moves, records in self._plans:
+            image = rest | records[record] << self._record_shift
+            for old, new, seats in moves:
+                image |= seats[state >> old & MASK] << new
+            found.append(image)
+        return found
+
+    def exchanged(self, nodes: Mapping[NodeId, Node]) -> list[dict[NodeId, Node]]:
+        """Return `nodes`, those of a state, after each exchange."""
+        for node in nodes.values():
+            if id(node) not in self._twins:  # the entry keeps the node, so no other gets its id
+                self._twins[id(node)] = node, [self._node(new, node) for new in self.changes]
+        images = zip(*(self._twins[id(node)][1] for node in nodes.values()), strict=True)
+        return [{twin.id: twin for twin in twins} for twins in images]
+
+    def _changed(self, new: Mapping[NodeId, NodeId], value: Any) -> Mapping[str, Any]:
+        for kind in type(value).__mro__:
+            if kind in self._renames:
+                return self._renames[kind](value, lambda id: new.get(id, id))
+        return {}
+
+    @source
+    def _local(self, change: int, index: int, local: int) -> int:
+        place = self._cast.places[index]
+        target = self._cast.places[self._targets[change][index]]
+        face, timers, applied, snapshot = place.locals.values[local]
+        if face != DOWN:
+            face = target.face(self._node(self.changes[change], place.nodes[face]))
+        return target.locals.number(Local(face, timers, applied, snapshot))
+
+    def _seat(self, change: int, index: int, seat: int) -> int:
+        cast, new = self._cast, self.changes[change]
+        local, box, waiting, offered = cast.places[index].seats.values[seat]
+        local = self._locals[change][index][local]
+        box = cast.inbox.put((), [self._envelopes[change][envelope] for envelope in box])
+        waiting, offered = self._requests(new, waiting), self._requests(new, offered)
+        return cast.sit(self._targets[change][index], Seat(local, box, waiting, offered))
+
+    def _node(self, new: Mapping[NodeId, NodeId], node: Node) -> Node:
+        twin = node.clone()
+        for name, value in self._changed(new, node).items():
+            setattr(twin, name, value)
+        twin.id = new.get(node.id, node.id)
+        return twin
+
+    @source
+    def _envelope(self, new: Mapping[NodeId, NodeId], number: int) -> int:
+        src, message, snapshot = self._cast.envelopes.values[number]
+        if changed := self._changed(new, message):
+            message = replace(message, **changed)
+        return self._cast.envelopes.number(Envelope(new.get(src, src), message, snapshot))
+
+    def _requests(self, new: Mapping[NodeId, NodeId], mask: int) -> int:
+        renamed, scripts = 0, self._cast.scripts
+        for number, (node, request) in enumerate(scripts.requests):
+            if mask >> number & 1:
+                if changed := self._changed(new, request):
+                    request = replace(request, **changed)
+                other = scripts.number(request)
+                if other is None or scripts.requests[other][0] != new.get(node, node):
+                    raise NotSymmetric(f"n{new.get(node, node)} is not asked {request}")
+                renamed |= 1 << other
+        return renamed
+
+    @source
+    def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
+        twins: list[Invariant] = []
+        for invariant in self._cast.observers.promises(record):
+            twin = invariant.clone()
+            for name, value in self._changed(new, invariant).items():
+                setattr(twin, name, value)
+            if isinstance(twin, Contract):
+                twin.rename(self._values(new))
+            twins.append(twin)
+        return self._cast.observers.record(twins)
+
+    def _values(self, new: Mapping[NodeId, NodeId]) -> Mapping[bytes, bytes]:
+        """Return the proposals of clients, each with the one that takes its place."""
+        proposals = [r for _, r in self._cast.scripts.requests if isinstance(r, Propose)]
+        return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}
+
+
+def refute(world: World, places: Places, states: int = 300) -> None:
+    """Raise NotSymmetric when an exchange of nodes is no symmetry for some states of `world`: the
+    first ones, and as many again on random runs, since an omission in a model may only show later.
+
+    `world` must not use the symmetry, nor drop stale messages.  A state and its image must have
+    successors that are images of each other.
+    """
+    seen = set(world.initial())
+    waiting = sorted(seen)
+    for state in waiting:
+        fresh = [after for after in _compared(world, places, state) if after not in seen]
+        if len(seen) < states:
+            seen.update(fresh)
+            waiting += dict.fromkeys(fresh)
+    chance = Random(1)
+    walk: list[State] = []
+    for _ in range(states):
+        walk = _compared(world, places, chance.choice(walk)) if walk else world.initial()
+
+
+def _compared(world: World, places: Places, state: State) -> list[State]:
+    """Return the successors of `state`, which represent those of its images as well; none where a
+    step breaks an invariant, as a step of every image must: the search will reach it, and tell the
+    story.
+    """
+    successors = _expanded(world, state)
+    images = [places.images(after) for after in successors or ()]
+    for number, (new, image) in enumerate(zip(places.changes, places.images(state), strict=True)):
+        expected = None if successors is None else sorted(each[number] for each in images)
+        if _expanded(world, image) != expected:
+            moved = ", ".join(f"n{a} as n{b}" for a, b in new.items() if a != b)
+            raise NotSymmetric(
+                f"the model behaves differently with {moved}; does `renames` leave out an "
+                "attribute that mentions ids?"
+            )
+    return successors or []
+
+
+def _expanded(world: World, state: State) -> list[State] | None:
+    try:
+        return sorted(world.expand(state))
+    except Violation:
+        return None

@@ -1,0 +1,1 @@
+"""Search strategies over any state space, and the checks for deadlocks and liveness."""

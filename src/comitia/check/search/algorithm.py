@@ -1,0 +1,188 @@
+"""The common part of all searches: limits, progress, passes, and the report."""
+
+from __future__ import annotations
+
+import gc
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Collection
+
+from comitia.check.report import (
+    Limits,
+    MiB,
+    OnProgress,
+    Outcome,
+    Progress,
+    Report,
+    resident_bytes,
+)
+from comitia.check.search.deadlocks import ALL_END, DEADLOCK, can_go_on
+from comitia.check.search.liveness import fair_escape
+from comitia.check.state_space import Space, State, Violation
+
+LOOK_EVERY = 2048
+"""States expanded between two checks of the time, the memory and the progress display."""
+
+
+class Search(ABC):
+    """One search of a space."""
+
+    bound_by = "`within`"
+    """The means by which the author of a model keeps it finite."""
+
+    def __init__(
+        self, space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None
+    ) -> None:
+        self.space, self.limits, self.on_progress = space, limits or Limits(), on_progress
+        self.generated = self.depth = 0
+        self.passes = 1
+        self.cut = ""
+        self._all_end = False
+        self._way: list[State] | None = None
+        self.unseen = dict(space.sometimes)
+        self._began = time.monotonic()
+        self._memory = resident_bytes()
+
+    def run(self) -> Report:
+        """Search until every state was seen, a property is broken, or a limit is reached."""
+        collecting = gc.isenabled()
+        gc.disable()  # there are no cycles to collect, and walking millions of integers is not free
+        try:
+            while True:
+                report = self.one_pass()
+                # The story must be built before the space forgets its states.
+                if report.outcome == Outcome.CUT or self.space.confirmed():
+                    return report
+                self.generated = self.depth = 0
+                self.passes += 1
+                self.unseen = dict(self.space.sometimes)
+                self._all_end, self._way = False, None
+        except KeyboardInterrupt:
+            self.cut = "interrupted"
+            return self.report(Outcome.CUT)
+        finally:
+            if collecting:
+                gc.enable()
+
+    @abstractmethod
+    def one_pass(self) -> Report:
+        """Search once, from the beginning."""
+
+    @abstractmethod
+    def count(self) -> int:
+        """Return the number of distinct states that this pass has seen."""
+
+    def see(self, state: State) -> None:
+        """Remove the properties that `state` has from those that some state must still show."""
+        holds = self.space.holds
+        for name, property in list(self.unseen.items()):
+            if holds(property, state):
+                del self.unseen[name]
+
+    def look(self, waiting: int) -> bool:
+        """Show progress; return whether a limit is reached, which `cut` then names."""
+        limits, states = self.limits, self.count()
+        seconds = time.monotonic() - self._began
+        if self.on_progress is not None:
+            self.on_progress(Progress(states, self.generated, self.depth, waiting, seconds))
+        if limits.states is not None and states >= limits.states:
+            self.cut = f"{limits.states:,} states"
+        elif limits.seconds is not None and seconds >= limits.seconds:
+            self.cut = f"{limits.seconds:g} s"
+        elif limits.memory_mib is not None and resident_bytes() >= limits.memory_mib * MiB:
+            self.cut = f"{limits.memory_mib:,} MiB of memory"
+        return bool(self.cut)
+
+    def end(self) -> Report:
+        """Return the report of a search that has found nothing wrong on its way."""
+        if self.cut:
+            return self.report(Outcome.CUT)
+        for name in self.unseen:
+            reason = "no reachable state has it, so the model shows nothing about it"
+            return self.report(Outcome.BROKEN, Violation(f"sometimes {name}", reason))
+        return self.report(Outcome.HOLDS)
+
+    def reached(self) -> Collection[State]:
+        """Return all states that were seen, if this search keeps them."""
+        return ()
+
+    def verdict(self) -> Report:
+        """Return the report of a search that has found nothing wrong on its way."""
+        report = self.end()
+        if report.outcome == Outcome.BROKEN:
+            return report
+        if (deadlock := self.deadlock(self.count() if self.cut else None)) is not None:
+            return deadlock
+        if self.cut or self.space.doubtful():  # a pass that must be repeated may lack states
+            return report
+        space = self.space
+        asked = [(f"eventually {name}", None, must) for name, must in space.eventually.items()]
+        asked += [(f"leads_to {name}", *pair) for name, pair in space.leads_to.items()]
+        for name, since, must in asked:
+            never = fair_escape(space, self.reached(), must, since)
+            if never is not None:
+                return self._never(name, *never)
+        return self.report(Outcome.HOLDS)
+
+    def deadlock(self, budget: int | None) -> Report | None:
+        """Return the report of a run that ends where it should not, if `budget` states show one."""
+        end = self.space.dead_end
+        if end is None or self._all_end:
+            return None
+        goes_on = can_go_on(self.space, budget)
+        self._all_end = goes_on is False
+        if not goes_on:
+            return None
+        reason = "nothing can happen any more; where a run may end so, let `ends` say it"
+        return self.broken(self.way(end), Violation(DEADLOCK, reason))
+
+    def note_end(self, path: list[State]) -> None:
+        """The last state of `path` was expanded: remember the way to the first dead end."""
+        if self._way is None and self.space.dead_end is not None:
+            self._way = list(path)
+
+    def way(self, state: State) -> list[State]:
+        """Return the run to `state`, the dead end of the space."""
+        assert self._way is not None and self._way[-1] == state
+        return self._way
+
+    def _never(self, name: str, path: list[State], due: int, loop: list[State]) -> Report:
+        """Return the report that a fair run through `path`, then `loop`, misses its goal."""
+        how = f"goes round from step {len(path) - 1} on" if loop else "ends"
+        when = f", due since step {due}" if due else ""
+        violation = Violation(name, f"a fair run {how} without it{when}")
+        report = self.broken(path, violation)
+        report.story = self.space.story(path + loop, violation, len(path) if loop else None)
+        return report
+
+    def broken(self, path: list[State], violation: Violation) -> Report:
+        """Return the report that the run through `path` leads to `violation`."""
+        report = self.report(Outcome.BROKEN, violation)
+        report.depth = len(path) + (violation.action is not None)
+        report.story = self.space.story(path, violation)
+        return report
+
+    def _notes(self) -> list[str]:
+        notes = self.space.cautions()
+        if self._all_end:
+            notes.append(ALL_END)
+        if self.cut and (grown := self.space.grown()):
+            notes.append(f"{grown}; if that has no end, let {self.bound_by} bound it")
+        return notes
+
+    def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
+        """Return the report of this pass."""
+        states = self.count()
+        return Report(
+            outcome,
+            states=states,
+            generated=self.generated,
+            depth=self.depth,
+            passes=self.passes,
+            seconds=time.monotonic() - self._began,
+            bytes_per_state=max(resident_bytes() - self._memory, 0) / max(states, 1),
+            property=violation.property if violation else "",
+            reason=violation.reason if violation else "",
+            cut=self.cut,
+            cautions=self._notes(),
+        )

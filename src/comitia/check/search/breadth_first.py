@@ -1,0 +1,127 @@
+"""Breadth-first search: every reachable state, and the shortest run to what is broken."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from comitia.check.report import Limits, OnProgress, Report
+from comitia.check.search.algorithm import LOOK_EVERY, Search
+from comitia.check.state_space import Space, State, Violation
+
+DOUBT = 1 << 12
+"""The number of states after which the search first considers giving up a pass that must be
+repeated, and then each time the number has doubled: most mistakes show themselves early.
+"""
+
+
+class BreadthFirst(Search):
+    """`parents` maps every state seen to the state from which it was first reached."""
+
+    parents: dict[State, State | None]
+    level: list[State]
+    """The states that are to be expanded next."""
+    here: State
+    """The state being expanded."""
+    _doubt = DOUBT
+    """At this many states the search checks whether this pass can still be the last."""
+
+    def count(self) -> int:
+        return len(self.parents)
+
+    def one_pass(self) -> Report:
+        broken = self.begin()
+        while broken is None:
+            if self.count() >= self._doubt:
+                self._doubt = 2 * self.count()
+                if self.space.doubtful():
+                    return self.end()  # the verdict of this pass is void
+                if (deadlock := self.deadlock(self.count())) is not None:
+                    return deadlock
+            if self.cut or not self.waiting():
+                return self.verdict()
+            self.depth += 1
+            if self.limits.depth is not None and self.depth >= self.limits.depth:
+                self.cut = f"depth {self.limits.depth}"
+                return self.verdict()
+            broken = self.advance()
+        return broken
+
+    def begin(self) -> Report | None:
+        """Make the first level; return a report if one of its states breaks a property."""
+        self.parents = {}
+        try:
+            self.level = self.enter(self.space.initial(), None)
+        except Violation as violation:
+            return self.broken([], violation)
+        return None
+
+    def advance(self) -> Report | None:
+        """Make the next level; return a report if a step to it breaks a property."""
+        following: list[State] = []
+        try:
+            for fresh in self.expand_level(self.level):
+                following += fresh
+        except Violation as violation:
+            return self.broken(self.path(self.here), violation)
+        self.level = following
+        return None
+
+    def waiting(self) -> int:
+        """Return the number of states in the last level."""
+        return len(self.level)
+
+    def expand_level(self, level: list[State]) -> Iterator[list[State]]:
+        """Yield the new states that the states of `level` lead to, until a limit is reached."""
+        for index, state in enumerate(level):
+            if index % LOOK_EVERY == 0 and self.look(len(level) - index):
+                return
+            self.here = state
+            yield self.enter(self.space.expand(state), state)
+
+    def enter(self, successors: list[State], parent: State | None) -> list[State]:
+        """Return the new states among `successors`; raise Violation when one breaks a property."""
+        parents, inspect = self.parents, self.space.inspect
+        self.generated += self.made(successors)
+        fresh = []
+        for state in successors:
+            if state not in parents and not self.surpassed(state):
+                parents[state] = parent
+                fresh.append(state)
+                try:
+                    inspect(state)
+                except Violation as violation:
+                    violation.action = successors.index(state)
+                    raise
+        if self.unseen:
+            for state in fresh:
+                self.see(state)
+        return fresh
+
+    def made(self, successors: list[State]) -> int:
+        """Return how many states the last step of the search has generated."""
+        return len(successors)
+
+    def surpassed(self, state: State) -> bool:
+        """Return whether the search has met a state that can do all that `state` can, and more."""
+        return not self.parents.keys().isdisjoint(self.space.richer(state))
+
+    def reached(self) -> Collection[State]:
+        return self.parents
+
+    def way(self, state: State) -> list[State]:
+        return self.path(state)
+
+    def path(self, state: State | None) -> list[State]:
+        """Return the shortest run to `state`, the initial state first."""
+        back = []
+        while state is not None:
+            back.append(state)
+            state = self.parents[state]
+        return back[::-1]
+
+
+def breadth_first(
+    space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None
+) -> Report:
+    """Explore `space` breadth first; the run in the report is as short as any."""
+    return BreadthFirst(space, limits, on_progress).run()

@@ -1,0 +1,78 @@
+"""The ends of runs: expected ends and deadlocks.
+
+A model may say which ends it expects (`ends`).  If it does not, an end where one of `sometimes` is
+true counts as the goal of the model.  Any other end is a deadlock when other runs can go on for
+ever: philosophers who think and eat for ever must not starve, while a counter that counts to three
+may stop there.  If no run goes on for ever, the search cannot tell, so the report says that all
+runs end, and how to have the ends judged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Protocol
+
+from comitia.check.state_space import Space, State, Violation, ask
+
+DEADLOCK = "Deadlock"
+ALL_END = "every run ends; `ends` of the model could say how it should"
+
+Predicate = Callable[[Any], bool]
+
+
+class Asked(Protocol):
+    """The questions about runs that a `Model` and a `System` share."""
+
+    @property
+    def sometimes(self) -> Mapping[str, Predicate]: ...
+    @property
+    def eventually(self) -> Mapping[str, Predicate]: ...
+    @property
+    def leads_to(self) -> Mapping[str, tuple[Predicate, Predicate]]: ...
+    @property
+    def ends(self) -> Predicate | None: ...
+
+
+def asks_of_runs(what: Asked) -> bool:
+    """Return whether the model asks about fair runs, and not only about reachable states."""
+    return bool(what.eventually or what.leads_to)
+
+
+def is_expected(what: Asked, state: Any) -> bool:
+    """Return whether `what` allows a run to end in `state`.  Raises Violation if it does not."""
+    if what.ends is None:
+        # A run that ends without reaching its goal is found by the search for that goal.
+        asked = asks_of_runs(what) or getattr(what, "breaks", False)
+        return bool(asked) or any(ask("sometimes", it, state) for it in what.sometimes.values())
+    if not ask("ends", what.ends, state):
+        raise Violation(DEADLOCK, "nothing can happen any more, and `ends` is false")
+    return True
+
+
+def can_go_on(space: Space, budget: int | None) -> bool | None:
+    """Return whether some run never ends, or leaves the bound of the model; None if `budget` states
+    do not show it.
+    """
+    open_states: set[State] = set()
+    seen: set[State] = set()
+    for first in space.initial():
+        work: list[tuple[State, Iterator[Any]]] = [(first, iter(()))] if first not in seen else []
+        while work:
+            state, rest = work[-1]
+            if state not in seen:
+                if budget is not None and len(seen) >= budget:
+                    return None
+                seen.add(state)
+                open_states.add(state)
+                rest = iter([after for _, after in space.edges(state)])
+                work[-1] = state, rest
+            for after in rest:
+                if after is None or after in open_states:
+                    return True
+                if after not in seen:
+                    work.append((after, iter(())))
+                    break
+            else:
+                work.pop()
+                open_states.discard(state)
+    return False

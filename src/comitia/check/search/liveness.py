@@ -1,0 +1,136 @@
+"""Eventual properties: the search for fair runs that never do what every run must do.
+
+On a finite graph, a run that never reaches a state with the property either stops in a state
+without steps, or stays for ever in a strongly connected set of states.  It is fair (weakly: no
+action stays possible for ever without being taken) iff each action is impossible in some state of
+the set or taken by some step inside it; a run that visits the whole set again and again is then a
+witness.  So it is enough to look at maximal sets, among the states that are reached without meeting
+the property.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from comitia.check.state_space import Space, State
+from comitia.kernel.strong_components import components
+
+Edges = list[tuple[object, State | None]]
+
+
+def fair_escape(
+    space: Space, states: Collection[State], property: Any, since: Any = None
+) -> tuple[list[State], int, list[State]] | None:
+    """Return (path, due, loop) of a fair run without `property`, or None when there is none.
+
+    The property is due from the start, or, with `since`, wherever that is true: at path[due].  An
+    empty loop means that the run ends.  `states` are all reachable states; a state that a limit of
+    the model cuts short is no end, since the run might go on outside.
+    """
+    parents: dict[State, State | None] = {}
+    level: list[State] = []
+    for state in space.initial() if since is None else states:
+        due = since is None or space.holds(since, state)
+        if due and state not in parents and not space.holds(property, state):
+            parents[state] = None
+            level.append(state)
+    escape = _escape(space, states, property, parents, level)
+    if escape is None or since is None:
+        return escape and (escape[0], 0, escape[1])
+    path, loop = escape
+    before = _way(space, path[0])
+    return before + path, len(before), loop
+
+
+def _escape(
+    space: Space,
+    states: Collection[State],
+    property: Any,
+    parents: dict[State, State | None],
+    level: list[State],
+) -> tuple[list[State], list[State]] | None:
+    """Return the fair run without `property` that begins in one of `level`."""
+    for state in level:  # grows while it is read: breadth first
+        edges = space.edges(state)
+        if all(action is None for action, _ in edges):  # no action is owed: the run may end
+            return _path(parents, state), []
+        for _, after in edges:
+            if after is not None and after not in parents and not space.holds(property, after):
+                assert after in states
+                parents[after] = state
+                level.append(after)
+    for component in components(level, lambda state: _successors(space, state, parents)):
+        if _is_fair(space, component):
+            return _path(parents, component[0]), _round(space, component)
+    return None
+
+
+def _way(space: Space, goal: State) -> list[State]:
+    """Return the shortest run to `goal`, without `goal` itself."""
+    parents: dict[State, State | None] = dict.fromkeys(space.initial())
+    level = list(parents)
+    for state in level:  # grows while it is read: breadth first
+        if state == goal:
+            return _path(parents, state)[:-1]
+        for _, after in space.edges(state):
+            if after is not None and after not in parents:
+                parents[after] = state
+                level.append(after)
+    raise AssertionError("what was seen can be reached")
+
+
+def _path(parents: dict[State, State | None], state: State | None) -> list[State]:
+    back = []
+    while state is not None:
+        back.append(state)
+        state = parents[state]
+    return back[::-1]
+
+
+def _is_fair(space: Space, component: list[State]) -> bool:
+    inside = set(component)
+    taken: set[object] = set()
+    always: set[object] | None = None
+    within = False
+    for state in component:
+        edges = space.edges(state)
+        possible = {action for action, _ in edges if action is not None}
+        always = possible if always is None else always & possible
+        for action, after in edges:
+            if after in inside:
+                within = True
+                taken.add(action)
+    assert always is not None
+    return within and always <= taken
+
+
+def _successors(space: Space, state: State, among: Collection[State]) -> list[State]:
+    return [after for _, after in space.edges(state) if after is not None and after in among]
+
+
+def _round(space: Space, component: list[State]) -> list[State]:
+    """Return a walk from the first state of `component` through all its states and back."""
+    inside, missing = set(component), set(component[1:])
+    walk, here = [], component[0]
+    while missing:
+        steps = _shortest(space, here, inside, missing)
+        walk += steps
+        missing.difference_update(steps)
+        here = steps[-1]
+    return walk + _shortest(space, here, inside, {component[0]})
+
+
+def _shortest(space: Space, start: State, inside: set[State], goals: set[State]) -> list[State]:
+    """Return the shortest walk, of at least one step, from `start` to one of `goals`."""
+    parents: dict[State, State | None] = {}
+    level = [start]
+    for state in level:  # grows while it is read: breadth first
+        for after in _successors(space, state, inside):
+            if after not in parents:
+                # The start may be a goal, too: it has no predecessor, or the walk would be empty.
+                parents[after] = None if state == start else state
+                if after in goals:
+                    return _path(parents, after)
+                level.append(after)
+    raise AssertionError("a strongly connected set is connected")

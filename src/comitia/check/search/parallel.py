@@ -1,0 +1,211 @@
+"""Breadth-first search on all cores, state for state the same search.
+
+Each large level is cut into slices.  A child process is forked for each slice, so it knows
+everything learned so far and only calculates.  Where a child would have to learn something new (a
+local step, a new part of a state) it leaves the state to the parent, which then knows it for the
+next level.  So only one process gives numbers, and parents, counts and stories are those of a
+search on one core.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import time
+from array import array
+from collections.abc import Iterator
+from typing import NoReturn
+
+from comitia.check.report import Limits, OnProgress, Report
+from comitia.check.search.breadth_first import BreadthFirst
+from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.check.state_space import Space, State, Violation
+
+WORTH_A_FORK = 4096
+"""For levels with fewer states than this, one process is faster."""
+
+TRY = 16
+"""One in this many states is expanded in the slower way, to check whether it is still slower."""
+FIRST_WAIT = 1 << 15
+"""The number of states until both ways are tried again."""
+
+SLICE = 1 << 17
+"""The most states given to one child, which bounds the size of its result."""
+
+LEFT = -1
+"""Takes the place of the number of new successors: the child leaves this state to the parent."""
+
+
+class Pace:
+    """Chooses the faster way: alone, or with children.  The speeds depend on the model, on the
+    memory to fork, and on the load of the machine, so the search tries both and continues with the
+    faster.
+
+    Trying costs little: the slower way gets one in `TRY` of the expanded states, and the time
+    between two tries doubles.
+    """
+
+    def __init__(self) -> None:
+        self._seconds: dict[bool, float] = {}
+        """The time per state at the last try; by whether there were children."""
+        self._next, self._wait = 0, FIRST_WAIT
+        self._done = 0
+
+    def choose(self, waiting: int, jobs: int) -> tuple[bool, int]:
+        """Return whether to fork, and for how many of the `waiting` states."""
+        for forks in (False, True):
+            if forks not in self._seconds:
+                return forks, min(waiting, WORTH_A_FORK)
+        faster = self._seconds[True] < self._seconds[False]
+        if self._done >= self._next:
+            self._wait *= 2
+            self._next = self._done + self._wait
+            return not faster, min(waiting, max(WORTH_A_FORK, self._wait // TRY))
+        return faster, min(waiting, SLICE * jobs if faster else SLICE)
+
+    def took(self, forks: bool, states: int, seconds: float) -> None:
+        """Take note that the search expanded `states` in this many `seconds`."""
+        self._done += states
+        if states >= WORTH_A_FORK:
+            self._seconds[forks] = seconds / states
+
+
+def cores() -> int:
+    """Return on how many cores this process may run."""
+    affinity = getattr(os, "sched_getaffinity", None)  # not on macOS
+    return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
+
+
+class ParallelBreadthFirst(BreadthFirst):
+    """Breadth-first search with several children per level."""
+
+    def __init__(
+        self,
+        space: Space,
+        limits: Limits | None = None,
+        on_progress: OnProgress | None = None,
+        jobs: int | None = None,
+    ) -> None:
+        """`jobs`: the number of processes, by default the number of cores."""
+        super().__init__(space, limits, on_progress)
+        self.jobs = jobs or cores()
+        self.pace = Pace()
+
+    def expand_level(self, level: list[State]) -> Iterator[list[State]]:
+        at = 0
+        while at < len(level) and not self.cut:
+            rest = len(level) - at
+            if self.jobs == 1 or rest < WORTH_A_FORK:
+                forks, size = False, rest
+            else:
+                forks, size = self.pace.choose(rest, self.jobs)
+            began = time.monotonic()
+            part = level[at : at + size]
+            yield from self._with_children(part) if forks else super().expand_level(part)
+            self.pace.took(forks, size, time.monotonic() - began)
+            at += size
+            if forks:
+                self.look(len(level) - at)
+
+    def _with_children(self, part: list[State]) -> Iterator[list[State]]:
+        """Do the work of `expand_level` with as many children as there are jobs."""
+        size = -(-len(part) // self.jobs)
+        slices = [part[start : start + size] for start in range(0, len(part), size)]
+        children = [self._fork(each) for each in slices]
+        try:
+            for each, (_, pipe) in zip(slices, children, strict=True):
+                yield from self._merge(each, _read(pipe))
+        finally:
+            for pid, pipe in children:
+                os.close(pipe)
+                os.kill(pid, signal.SIGKILL)  # children that still work do so in vain
+                os.waitpid(pid, 0)
+
+    def _fork(self, part: list[State]) -> tuple[int, int]:
+        read, write = os.pipe()
+        sys.stdout.flush()
+        sys.stderr.flush()
+        pid = os.fork()
+        if pid == 0:
+            os.close(read)
+            self._be_a_child(part, write)
+        os.close(write)
+        return pid, read
+
+    def _be_a_child(self, part: list[State], write: int) -> NoReturn:
+        try:
+            with open(write, "wb") as pipe:
+                for block in self._work(part):
+                    pipe.write(block)
+        finally:
+            os._exit(0)  # a child never returns into the parent's code, whatever happens
+
+    def _work(self, part: list[State]) -> Iterator[bytes]:
+        """Return how many successors each state of `part` has, how many are new, and those."""
+        expand, inspect, known = self.space.expand, self.space.inspect, self.parents
+        generated, counts = array("q"), array("q")
+        fresh: dict[State, None] = {}
+        Learning.allowed = False
+        for state in part:
+            before, made = len(fresh), 0
+            try:
+                successors = expand(state)
+                made = self.made(successors)
+                for after in successors:
+                    if after not in known and after not in fresh:
+                        inspect(after)
+                        fresh[after] = None
+            except (Unlearnt, Violation):  # the parent repeats it, and meets the violation
+                while len(fresh) > before:
+                    fresh.popitem()
+                made = 0
+                counts.append(LEFT)
+            else:
+                counts.append(len(fresh) - before)
+            generated.append(made)
+        width = self.space.width
+        yield generated.tobytes()
+        yield counts.tobytes()
+        yield b"".join([state.to_bytes(width, "little") for state in fresh])
+
+    def _merge(self, part: list[State], answer: bytes) -> Iterator[list[State]]:
+        head, size = array("q"), len(part)
+        if len(answer) < 16 * size:
+            raise ChildProcessError("a child of the search died; is there memory enough?")
+        head.frombytes(answer[: 16 * size])
+        parents, width, at = self.parents, self.space.width, 16 * size
+        for state, generated, count in zip(part, head[:size], head[size:], strict=True):
+            self.generated += generated
+            if count == LEFT:
+                self.here = state
+                yield self.enter(self.space.expand(state), state)
+            elif count:
+                fresh = []
+                for _ in range(count):
+                    after = int.from_bytes(answer[at : at + width], "little")
+                    at += width
+                    if after not in parents and not self.surpassed(after):
+                        parents[after] = state
+                        fresh.append(after)
+                if self.unseen:
+                    for after in fresh:
+                        self.see(after)
+                yield fresh
+
+
+def _read(pipe: int) -> bytes:
+    blocks = []
+    while block := os.read(pipe, 1 << 20):
+        blocks.append(block)
+    return b"".join(blocks)
+
+
+def on_all_cores(
+    space: Space,
+    limits: Limits | None = None,
+    on_progress: OnProgress | None = None,
+    jobs: int | None = None,
+) -> Report:
+    """Explore `space` breadth first on `jobs` cores, by default on all."""
+    return ParallelBreadthFirst(space, limits, on_progress, jobs).run()

@@ -1,0 +1,269 @@
+"""Any transition system, written as plain Python: a specification beside an implementation.
+
+    def steps(n: int) -> Iterator[tuple[str, int]]:
+        if n < 3:
+            yield "up", n + 1
+        yield "wrap", 0
+
+    counter = System([0], steps, invariants={"Small": lambda n: n <= 3})
+    assert breadth_first(SystemSpace(counter)).states == 4
+
+States are immutable, hashable values.  A tuple (or a NamedTuple) is packed part by part, which
+takes far less memory than the tuple itself; keep parts that change independently apart.  A state of
+another shape than the first (a tuple that grows, say) is packed whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+from comitia.check.model_validation import check_forms
+from comitia.check.search.deadlocks import asks_of_runs, is_expected
+from comitia.check.state_encoding import BITS, MASK, Learning, Numbers, Unlearnt
+from comitia.check.state_space import State, Violation, WrongModel, ask
+from comitia.kernel.error_origin import RAISED, culprit
+from comitia.kernel.node_contract import changeable
+
+Predicate = Callable[[Any], bool]
+
+
+def _anything(state: Any) -> bool:
+    return True
+
+
+@dataclass(frozen=True)
+class System:
+    """Initial states, steps, and claims about them."""
+
+    initial: Iterable[Any]
+    next: Callable[[Any], Iterable[tuple[Hashable, Any]]]
+    """(label, successor) of every step; steps with equal labels are the same action for the purpose
+    of fairness.  A label of None is exempt from fairness.
+    """
+    invariants: Mapping[str, Predicate] = field(default_factory=dict)
+    sometimes: Mapping[str, Predicate] = field(default_factory=dict)
+    eventually: Mapping[str, Predicate] = field(default_factory=dict)
+    within: Predicate = _anything
+    """The bound: a step to a state outside is not taken."""
+    canonical: Callable[[Any], Any] | None = None
+    """Symmetry: returns the same representative for all states that differ only by an exchange of
+    places.
+
+    Checked against the first states before a search.  Not used with `eventually` or `leads_to`,
+    since fairness must distinguish the places.
+    """
+    leads_to: Mapping[str, tuple[Predicate, Predicate]] = field(default_factory=dict)
+    """(P, Q): in every fair run, whenever P is true, Q is true then or later."""
+    ends: Predicate | None = None
+    """Returns whether a run may end in a state without steps.  If not, the state is a deadlock.
+    None: the rule of `comitia.kernel.Model.ends` applies.
+    """
+
+
+class Run(list[tuple[Any, Any]]):
+    """(label, state) of every state of a run; the first has the label None."""
+
+    def __str__(self) -> str:
+        lines = [f"{number:3}  {label}" for number, (label, _) in enumerate(self)]
+        width = min(max(map(len, lines)), 40)
+        return "\n".join(
+            f"{line if label is not None else '  0  begins':{width}}  => {state}"
+            for line, (label, state) in zip(lines, self, strict=True)
+        )
+
+
+class SystemSpace:
+    """A `System`, ready for a search."""
+
+    def __init__(self, system: System) -> None:
+        check_forms(system)
+        self.system = system
+        self.sometimes, self.eventually = system.sometimes, system.eventually
+        self.leads_to = system.leads_to
+        self.dead_end: State | None = None
+        self._first = [state for state in system.initial if system.within(state)]
+        if not self._first:
+            raise WrongModel(
+                "no state to begin with: `initial` has none that is `within` the bound"
+            )
+        self._canonical = None if asks_of_runs(system) else system.canonical
+        if self._canonical is not None:
+            refute(system, self._canonical)
+        kind = self._kind = type(self._first[0])
+        self._make: Callable[[Iterable[Any]], Any] | None = (
+            getattr(kind, "_make", tuple) if issubclass(kind, tuple) else None
+        )
+        parts = len(self._first[0]) if self._make else 1
+        self.width = BITS // 8 * parts + 1
+        self._strange = 1 << BITS * parts
+        """The numbers of states of another shape than the first."""
+        self._numbers: list[Numbers[Any]] = [Numbers() for _ in range(parts)]
+        self._others: Numbers[Any] = Numbers()
+        self.columns = [(n.of, n.number, BITS * i) for i, n in enumerate(self._numbers)]
+        self.rows = [(n.values, BITS * i) for i, n in enumerate(self._numbers)]
+
+    def pack(self, state: Any) -> State:
+        """Return the integer that represents `state`, or its representative."""
+        if self._canonical is not None:
+            state = self._canonical(state)
+        key = 0
+        parts = state if self._make else (state,)
+        try:
+            if type(state) is not self._kind or len(parts) != len(self.columns):
+                return self._strange | self._others.number(state)
+            for part, (known, number, shift) in zip(parts, self.columns, strict=True):
+                found = known.get(part)
+                key |= (number(part) if found is None else found) << shift
+        except TypeError as error:
+            if said := changeable(state):
+                raise WrongModel(f"a state must be a value: {state!r} is {said}") from error
+            raise
+        return key
+
+    def unpack(self, key: State) -> Any:
+        """Return the state that `key` represents."""
+        if key & self._strange:
+            return self._others.values[key ^ self._strange]
+        if self._make is None:
+            return self._numbers[0].values[key]
+        return self._make([values[key >> shift & MASK] for values, shift in self.rows])
+
+    def warm(self) -> None:
+        """Do nothing: a system is not known before it runs."""
+
+    def initial(self) -> list[State]:
+        return [self.pack(state) for state in self._first]
+
+    def expand(self, state: State) -> list[State]:
+        pack, within, value = self.pack, self.system.within, self.unpack(state)
+        steps = self._next(value)
+        if not steps and not is_expected(self.system, value) and self.dead_end is None:
+            if not Learning.allowed:
+                raise Unlearnt
+            self.dead_end = state
+        if within is _anything:
+            return [pack(after) for _, after in steps]
+        return [pack(after) for _, after in steps if within(after)]
+
+    def _next(self, state: Any) -> list[tuple[Any, Any]]:
+        """Return the result of the system's `next`; raise Violation when it fails."""
+        try:
+            steps = list(self.system.next(state))
+        except RAISED as error:
+            raise Violation("next works", f"{culprit(error)[1]}, in {state!r}") from error
+        try:
+            for _, _ in steps:
+                pass
+        except (TypeError, ValueError) as error:
+            raise WrongModel(f"`next` yields pairs of label and state, not {steps!r}") from error
+        return steps
+
+    def _steps(self, state: Any) -> list[tuple[Any, Any]]:
+        within = self.system.within
+        return [(label, after) for label, after in self._next(state) if within(after)]
+
+    def inspect(self, state: State) -> None:
+        if self.system.invariants:
+            value = self.unpack(state)
+            for name, invariant in self.system.invariants.items():
+                try:
+                    holds = invariant(value)
+                except RAISED as error:
+                    raise Violation(name, f"{culprit(error)[1]}, in {value!r}") from error
+                if not holds:
+                    raise Violation(name, f"it is false in {value!r}")
+
+    def holds(self, property: Predicate, state: State) -> bool:
+        return ask("sometimes, eventually or leads_to", property, self.unpack(state))
+
+    def doubtful(self) -> bool:
+        return False
+
+    def confirmed(self) -> bool:
+        self.dead_end = None
+        return True
+
+    def richer(self, state: State) -> Sequence[State]:
+        return ()
+
+    def edges(self, state: State) -> list[tuple[object, State | None]]:
+        within = self.system.within
+        return [
+            (label, self.pack(after) if within(after) else None)
+            for label, after in self._next(self.unpack(state))
+        ]
+
+    def grown(self) -> str:
+        count = max(len(numbers.values) for numbers in (self._others, *self._numbers))
+        return f"one part of the state has taken {count:,} values"
+
+    def cautions(self) -> list[str]:
+        return []
+
+    def story(self, path: list[State], violation: Violation, again: int | None = None) -> Run:
+        if not path:
+            assert violation.action is not None
+            return Run([(None, self._first[violation.action])])
+        state = next(first for first in self._first if self.pack(first) == path[0])
+        told = Run([(None, state)])
+        for key in path[1:]:
+            # With symmetry the path holds representatives: follow a real run alongside.
+            told.append(self._step_to(key, state))
+            state = told[-1][1]
+        if violation.action is not None:
+            told.append(self._step_to(self.expand(path[-1])[violation.action], state))
+        return told
+
+    def _step_to(self, key: State, state: Any) -> tuple[Any, Any]:
+        """Return the step from `state` to the one that `key` represents."""
+        for step in self._steps(state):
+            if self.pack(step[1]) == key:
+                return step
+        raise WrongModel(f"`next` says one thing now and another thing later of {state!r}")
+
+
+def refute(system: System, canonical: Callable[[Any], Any], states: int = 300) -> None:
+    """Raise WrongModel when `canonical` is no symmetry for some states of `system`: the first ones,
+    and as many again on random runs.
+
+    A state and its representative must lead to the same representatives, and satisfy the same
+    properties.
+    """
+    judges = {**system.invariants, **system.sometimes, "within": system.within}
+    if system.ends is not None:
+        judges["ends"] = system.ends
+
+    def seen(state: Any) -> tuple[set[Any], dict[str, bool]]:
+        after = {canonical(after) for _, after in system.next(state) if system.within(after)}
+        return after, {name: bool(judge(state)) for name, judge in judges.items()}
+
+    def following(state: Any) -> list[Any]:
+        """Return the successors, compared with the representative's; none where a step fails."""
+        try:
+            twin = canonical(state)
+            known, image = seen(state), seen(twin)
+            again = canonical(twin)
+            after = [after for _, after in system.next(state) if system.within(after)]
+        except RAISED:
+            return []
+        if again != twin or known != image:
+            raise WrongModel(
+                f"`canonical` is no symmetry: it takes {twin!r} for {state!r}, "
+                "which behaves otherwise"
+            )
+        return after
+
+    first = [state for state in system.initial if system.within(state)]
+    waiting = dict.fromkeys(first)
+    for state in (level := list(waiting)):  # grows while it is read
+        for after in following(state):
+            if len(waiting) < states and after not in waiting:
+                waiting[after] = None
+                level.append(after)
+    chance = Random(1)
+    walk: list[Any] = []
+    for _ in range(states):
+        walk = following(chance.choice(walk)) if walk else first

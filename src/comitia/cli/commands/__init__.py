@@ -1,0 +1,1 @@
+"""The subcommands, one module each, grouped by task as in `comitia --help`."""

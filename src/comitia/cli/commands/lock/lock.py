@@ -1,0 +1,66 @@
+"""`comitia lock`: runs a command under a lock, and shows the holders of locks."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from comitia.cli.support.locked_process import Runs, holding_options, run, running_options, session
+from comitia.cli.support.node_options import Unreachable, output_option
+
+
+@click.group(epilog="Example: comitia lock run backup -- pg_dump -f /backup/db shop")
+def command() -> None:
+    """Run a command while holding a lock, or show the locks."""
+
+
+@command.command(
+    "run",
+    cls=Runs,
+    epilog="Example: comitia lock run backup --wait 0 -- pg_dump -f /backup/db shop",
+)
+@click.argument("name")
+@running_options
+def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str) -> None:
+    """Run COMMAND while this program holds lock NAME.
+
+    COMMAND finds its fencing token in COMITIA_FENCING_TOKEN: every system that it writes to should
+    refuse a token lower than one it has seen.  The exit code is that of COMMAND; 69 if it was not
+    run, 75 if COMMAND was ended because the lock was lost.
+    """
+    run(url, ttl, command, lambda held, end: held.lock(name, wait=wait, on_lost=end))
+
+
+@command.command(epilog="Example: comitia lock status -o json")
+@holding_options
+@output_option
+def status(url: str, output: str) -> None:
+    """Show the holders of locks, and the programs that wait.
+
+    The list includes leadership, semaphores, barriers and groups."""
+    from comitia.coordination.errors import CoordinationError
+
+    with session(url) as opened:
+        try:
+            places = opened.places()
+        except CoordinationError as error:
+            raise Unreachable(str(error)) from error
+    if output == "json":
+        click.echo(json.dumps([place._asdict() for place in places]))
+        return
+    if not places:
+        click.echo("nobody holds anything")
+        return
+    from rich.console import Console
+    from rich.table import Table
+
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for name in ("KIND", "NAME", "TOKEN", "HELD BY", "VALUE", "WAITING"):
+        table.add_column(name)
+    for place in places:
+        waiting = str(place.waiting or "-")
+        for token, value, title in place.holders or [(0, "", "-")]:
+            table.add_row(place.kind, place.name, str(token or "-"), title, value, waiting)
+            waiting = ""
+    Console(highlight=False, markup=False).print(table)

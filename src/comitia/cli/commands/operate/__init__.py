@@ -1,0 +1,1 @@
+"""Subcommands that inspect, change, back up and repair a cluster."""

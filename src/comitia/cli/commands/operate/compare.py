@@ -1,0 +1,33 @@
+"""`comitia compare`: how a cluster differs from the source of an import."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from comitia.cli.support.migration_options import Migration, source_options
+from comitia.cli.support.node_options import entry_options, output_option
+
+
+@click.command(epilog="Example: comitia compare zookeeper://10.0.0.9:2181")
+@click.argument("source")
+@source_options
+@entry_options
+@output_option
+def command(**options: Any) -> None:
+    """Compare a cluster with the source of an import.
+
+    The command names the entries that the cluster lacks, those that differ in data or protection,
+    and those that only the cluster has.  It changes no data.
+
+    \b
+    SOURCE is one of:
+      a dump.rdb, an append-only file or the folder appendonlydir of Redis or Valkey
+      the data directory of ZooKeeper, or a snapshot file
+      zookeeper://HOST:PORT[/PATH], a running ZooKeeper
+      a file that `etcdctl snapshot save` has written
+
+    The exit code is 0 only if all of SOURCE was read and nothing differs.
+    """
+    Migration(copying=False, **options).run()

@@ -1,0 +1,71 @@
+"""`comitia export`: the way back to ZooKeeper or etcd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from comitia.cli.support.migration_options import (
+    SCHEME,
+    digest_option,
+    export_snapshot,
+    export_tree,
+)
+from comitia.cli.support.node_options import address, entry_options, output_option
+
+
+@click.command(epilog="Example: comitia export zookeeper://10.0.0.9:2181")
+@click.argument("destination")
+@click.option(
+    "--source",
+    "sources",
+    multiple=True,
+    type=address,
+    metavar="HOST:PORT",
+    help="A ZooKeeper or etcd port of the cluster.  May be given often.  "
+    "[default: those of `comitia up`]",
+)
+@click.option("--replace", is_flag=True, help="Overwrite nodes, or the file, that exist already.")
+@digest_option
+@click.option(
+    "--catch-up",
+    default=1_000_000,
+    show_default=True,
+    type=click.IntRange(0),
+    help="ZooKeeper: raise a node's version or sequence counter by at most this much.",
+)
+@entry_options
+@output_option
+def command(
+    destination: str,
+    sources: tuple[str, ...],
+    replace: bool,
+    digest_file: Path | None,
+    catch_up: int,
+    output: str,
+) -> None:
+    """Copy a cluster's data back to ZooKeeper or etcd.
+
+    DESTINATION is zookeeper://HOST:PORT[/PATH], a running ZooKeeper that gets the tree, or a file
+    that gets the etcd keys with their revisions and leases, for `etcdctl snapshot restore`.
+
+    The exit code is 1 if something was not copied, or a repeated export finds other nodes.
+    """
+    if destination.startswith(SCHEME):
+        export_tree(
+            destination, sources, digest_file=digest_file, replace=replace,
+            catch_up=catch_up, output=output,
+        )  # fmt: skip
+        return
+    file = Path(destination)
+    if "://" in destination or file.suffix in (".rdb", ".aof"):
+        raise click.UsageError(
+            f"{destination}: want {SCHEME}HOST:PORT, or a file for etcd's snapshot; "
+            "docs/migrating-redis.md shows the way back to Redis"
+        )
+    if not file.absolute().parent.is_dir():
+        raise click.ClickException(f"{file.absolute().parent} is not a directory: make it first")
+    if file.exists() and not (replace and file.is_file()):
+        raise click.ClickException(f"{file} exists already: choose another name, or add --replace")
+    export_snapshot(file, sources, output)

@@ -1,0 +1,125 @@
+"""`comitia status`: the cluster at a glance."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+import click
+
+from comitia.cli.support.node_options import node_option, output_option, statuses
+from comitia.node.admin.service_summary import Service, described
+from comitia.node.admin.status import Status
+from comitia.node.service_reports import OUTDATED
+from comitia.ops.cluster_health import Outlook, extensions, judge
+
+
+@click.command(epilog="Example: comitia status -o json")
+@node_option
+@output_option
+@click.option(
+    "--ignore-alarms",
+    is_flag=True,
+    help="Let only the members decide the exit code: for restarts one after the other.",
+)
+def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
+    """Show every node and service, and how many nodes more may fail.
+
+    Exit code 0 when the cluster serves, no service has an alarm, and every member is up, admitted
+    by the others, caught up and has room on its disk; 1 otherwise.
+    """
+    import msgspec
+
+    found, failed, _ = statuses(nodes)
+    outlook = judge(found, failed)
+    if output == "json":
+        report = {
+            "cluster": outlook.lookout.cluster,
+            "verdict": outlook.verdict,
+            "tolerates": max(0, outlook.tolerates),
+            "nodes": [found[id] for id in sorted(found)],
+            "services": outlook.services,
+            "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
+            "troubles": {f"n{id}": reason for id, reason in sorted(outlook.troubles.items())},
+        }
+        click.echo(msgspec.json.encode(report))
+    else:
+        _table(outlook, found, failed)
+    # A script that upgrades member after member waits for 0, and only it can end OUTDATED.
+    alarmed = outlook.alarms - {OUTDATED} and not ignore_alarms
+    sys.exit(0 if outlook.fine and not alarmed else 1)
+
+
+def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -> None:
+    lookout, spare = outlook.lookout, outlook.tolerates
+    last = max(status.committed for status in found.values())
+    rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
+    colour = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
+    verdict = _coloured(outlook.verdict, colour.get(outlook.verdict, "red"))
+    failures = "failure" if spare == 1 else "failures"
+    tolerates = f", tolerates {spare} {failures}" if spare >= 0 else ", no majority is well"
+    click.echo(f"cluster {lookout.cluster} · {lookout.protocol} · {verdict}{tolerates}")
+    rows = [["", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99", "VERSION"]]
+    for id in sorted({*found, *failed, *outlook.members}):
+        status = found.get(id)
+        if status is None:
+            mark = _coloured("✘", "red") if id in outlook.troubles else ""
+            rows.append([mark, f"n{id}", *["-"] * 8])
+            continue
+        leads = id == lookout.leader
+        role = status.role.upper() if leads else status.role
+        if status.outside is not None:
+            role = "outside"
+        elif id not in outlook.members:
+            role = "no member"
+        elif id in lookout.learners:
+            role += " (learner)"
+        follows = status.led and status.outside is None
+        well = id in outlook.members and id not in outlook.troubles and status.outside is None
+        rows.append(
+            [
+                "" if well else _coloured("!", "yellow"),
+                f"n{id}",
+                role,
+                str(status.epoch),
+                str(status.committed) if follows else "-",
+                str(status.applied) if follows else "-",
+                "-" if leads or not follows else str(last - status.applied),
+                "-" if leads or not follows else _ms(rtts.get(id)),
+                _ms(status.sync_p99_ms),
+                status.version,
+            ]
+        )
+    _print_aligned(rows)
+    _print_aligned([_service_row(service) for service in outlook.services])
+    for line in extensions(found):
+        click.echo(line)
+    for note in outlook.notes:
+        click.echo(f"! {note}")
+
+
+def _service_row(service: Service) -> list[str]:
+    counted = {name: count for name, count in service.totals.items() if count}
+    return [
+        _coloured("!", "yellow") if service.alarms else "",
+        service.name,
+        service.addresses[0] if service.addresses else "-",
+        " · ".join(described(service.figures | counted)),
+    ]
+
+
+def _print_aligned(rows: list[list[str]]) -> None:
+    """Print a table; the import of `rich` would take longer than the nodes need to answer."""
+    lengths = [[len(click.unstyle(cell)) for cell in row] for row in rows]
+    widths = [max(column) for column in zip(*lengths, strict=True)]
+    for row, used in zip(rows, lengths, strict=True):
+        cells = (cell + " " * (width - n) for cell, width, n in zip(row, widths, used, strict=True))
+        click.echo(" ".join(cells).rstrip())
+
+
+def _coloured(text: str, colour: str) -> str:
+    return text if os.environ.get("NO_COLOR") else click.style(text, fg=colour)
+
+
+def _ms(value: float | None) -> str:
+    return "-" if value is None else f"{value:.1f} ms"

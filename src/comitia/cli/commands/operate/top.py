@@ -1,0 +1,123 @@
+"""`comitia top`: a live view of a running cluster in the terminal."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.node_options import DEFAULT, node_option, statuses
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+    from comitia.explorer.cluster_monitor import Change, Picture
+
+COLOURS = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
+BARS = " ▁▂▃▄▅▆▇█"
+
+
+@click.command(epilog="Example: comitia top --node 10.0.0.1:7201")
+@node_option
+@click.option("--once", is_flag=True, help="Show it for a second, and end: for scripts.")
+def command(nodes: tuple[str, ...], once: bool) -> None:
+    """Show the load, leader, members and services of a cluster, live.
+
+    `comitia dashboard` shows the same, and more, on a page.
+    """
+    from rich.console import Console
+    from rich.live import Live
+
+    from comitia.explorer.cluster_monitor import WATCHED_S, Watch
+
+    statuses(nodes)  # or report at once that no node answers
+    watch, console = Watch(nodes or DEFAULT), Console(highlight=False)
+    watch.look(time.time_ns() // 1_000_000)
+    if once or not console.is_terminal:
+        time.sleep(WATCHED_S)
+        watch.look(time.time_ns() // 1_000_000)
+        console.print(shown(watch.picture))
+        return
+    with Live(shown(watch.picture), console=console, screen=True, auto_refresh=False) as live:
+        try:
+            while True:
+                time.sleep(WATCHED_S)
+                watch.look(time.time_ns() // 1_000_000)
+                live.update(shown(watch.picture, console.height), refresh=True)
+        except KeyboardInterrupt:
+            return
+
+
+def shown(picture: Picture, height: int = 40) -> RenderableType:
+    """Return `picture` for a terminal of `height` lines."""
+    from rich.console import Group
+    from rich.table import Table
+    from rich.text import Text
+
+    from comitia.node.admin.service_summary import described
+
+    verdict = "NOBODY ANSWERS" if picture.unreachable else picture.verdict
+    rates = [rate for _, rate in picture.rates]
+    head = Text.assemble(
+        f"cluster {picture.cluster} · {picture.protocol} · ",
+        (verdict, COLOURS.get(verdict, "red")),
+        f" · {max(picture.tolerates, 0)} may fail · ",
+        (f"{rates[-1]:,.0f}" if rates else "-", "bold"),
+        f" commands/s  {spark(rates[-40:])}",
+    )
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for name in ("NODE", "ROLE", "TERM", "BEHIND", "RTT", "FSYNC p99", "LOG", "VERSION", ""):
+        table.add_column(name, justify="left" if name in ("NODE", "ROLE", "") else "right")
+    for member in picture.members:
+        if not member.up:
+            table.add_row(f"n{member.id}", Text("down", "red"), *["-"] * 6, Text(member.trouble))
+            continue
+        leads = member.id == picture.leader
+        table.add_row(
+            f"n{member.id}",
+            Text(member.role, "bold" if leads else ""),
+            str(member.epoch),
+            "-" if member.lag is None else f"{member.lag:,}",
+            "-" if member.rtt_ms is None else f"{member.rtt_ms:.1f} ms",
+            "-" if member.sync_ms is None else f"{member.sync_ms:.1f} ms",
+            f"{member.log_bytes / (1 << 20):,.0f} MiB",
+            member.version,
+            Text(member.trouble, "yellow"),
+        )
+    services = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), show_header=False)
+    for service in picture.services:
+        growing = {k: v for k, v in picture.service_rates.get(service.name, {}).items() if v}
+        figures = [*described(service.figures), *described(growing, "/s")]
+        style = "yellow" if service.alarms else "bold"
+        services.add_row(Text(service.name, style), Text(" · ".join(figures)))
+    room = max(height - len(picture.members) - len(picture.services) - len(picture.notes) - 6, 3)
+    return Group(
+        head,
+        Text(),
+        table,
+        Text(),
+        services,
+        *(Text(f"! {note}", "yellow") for note in picture.notes),
+        Text(),
+        *(Text(told(change), "dim") for change in reversed(picture.changes[-room:])),
+    )
+
+
+def spark(rates: list[float]) -> str:
+    """Return `rates` as a row of bars, the newest last."""
+    most = max(rates, default=0) or 1
+    return "".join(BARS[round(rate / most * (len(BARS) - 1))] for rate in rates)
+
+
+def told(change: Change) -> str:
+    """Return an event as one line."""
+    texts = {
+        "leads": f"n{change.who} leads, term {change.epoch}",
+        "nobody": "nobody leads",
+        "joined": f"n{change.who} is a member",
+        "left": f"n{change.who} is no longer a member",
+        "over": f"no more: {change.text}",
+    }
+    at = time.strftime("%H:%M:%S", time.localtime(change.at_ms / 1000))
+    return f"{at}  {texts.get(change.kind, change.text)}"

@@ -1,0 +1,1 @@
+"""Subcommands that configure and start nodes."""

@@ -1,0 +1,106 @@
+"""`comitia config`: checks a configuration, and shows the source of each setting."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import click
+
+from comitia.cli.support.node_options import output_option
+from comitia.node.config import (
+    Config,
+    ConfigError,
+    gathered,
+    invisible_in,
+    load,
+    password_in,
+    passwords_in,
+)
+
+
+@click.group(epilog="Example: comitia config check node1.toml")
+def command() -> None:
+    """Check or show a node's configuration before it starts."""
+
+
+@command.command(epilog="Example: comitia config check /etc/comitia/node.toml")
+@click.argument("file", type=click.Path(path_type=Path))
+def check(file: Path) -> None:
+    """Check FILE as `comitia serve` would read it on this machine.
+
+    The check includes certificates and the password.
+
+    Environment variables count as well.  If a node could not start with these settings, the exit
+    code is 2, and the output names the line.
+    """
+    from comitia.cli.support.object_names import protocol_named
+    from comitia.node.port_protection import check_protected
+    from comitia.node.tls.certificates import Certificates
+    from comitia.node.tls.keyring import name_of
+    from comitia.service.member import options
+
+    try:
+        config = load(file, os.environ, {})
+        protocol = protocol_named(config.protocol)
+        password = password_in(config.password_file, os.environ)
+        if warning := invisible_in(passwords_in(config.password_file, os.environ)):
+            click.echo(f"warning: {warning}", err=True)
+        check_protected(config, password, signed=protocol.keys is not None)
+        certificates = None
+        if config.tls:
+            data = Path(config.data)
+            certificates = Certificates(Path(config.tls), {config.node}, data=data)
+        if protocol.keys is None:
+            protocol.make(config.node, tuple(config.founders()), **options(config, protocol))
+    except (ValueError, TypeError) as error:
+        raise click.UsageError(str(error)) from error
+    click.echo(f"{file}: {name_of(config.node)} of {config.cluster}, {config.protocol}")
+    click.echo(f"  members: {', '.join(f'n{id} {at}' for id, at in config.founders().items())}")
+    for name, at in config.listens().items():
+        click.echo(f"  {name} {at}  for clients")
+    click.echo(f"  peer {config.peer}  for other nodes")
+    click.echo(f"  http {config.http}  for operators")
+    encrypted = "encrypted" if config.tls else "not encrypted"
+    encrypted += ", if others want it" if config.tls and config.tls_optional else ""
+    asked = "no password" if password is None else "a password"
+    click.echo(f"  connections are {encrypted}, clients need {asked}")
+    if certificates is not None:
+        hosts = {at.host for at in (config.served_at(), config.asked_at()) if at is not None}
+        found = [certificates.care, *map(certificates.refusal, sorted(hosts))]
+        for care in dict.fromkeys(filter(None, found)):
+            click.echo(f"! {care}")
+
+
+@command.command(epilog="Example: comitia config show --config node1.toml --origin")
+@click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
+@click.option("--origin", is_flag=True, help="Also tell where each setting comes from.")
+@output_option
+def show(path: Path | None, origin: bool, output: str) -> None:
+    """Print all settings as `comitia serve` would use them."""
+    try:
+        config = load(path, os.environ, {})
+        origins = {name: told for name, (_, told) in gathered(path, os.environ, {}).items()}
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
+    rows = {name: getattr(config, name) for name in Config.__struct_fields__}
+    if output == "json":
+        click.echo(
+            json.dumps(
+                {n: {"value": v, "origin": origins.get(n, "default")} for n, v in rows.items()}
+            )
+        )
+        return
+    for name, value in rows.items():
+        text = f"{name} = {_toml(value)}"
+        click.echo(f"{text:50}  # {origins.get(name, 'default')}" if origin else text)
+
+
+def _toml(value: object) -> str:
+    if isinstance(value, dict):
+        inner = ", ".join(
+            f"{json.dumps(str(name))} = {_toml(each)}" for name, each in value.items()
+        )
+        return f"{{ {inner} }}" if inner else "{}"
+    return json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,110 @@
+"""`comitia gateway`: Redis for applications that trust no single replica."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import click
+
+from comitia.node.config import (
+    SHORTEST_TIMEOUT_MS,
+    TIMEOUT_MS,
+    Config,
+    ConfigError,
+    pairs,
+    password_in,
+)
+from comitia.node.port_protection import check_protected
+from comitia.system.event_loop import run
+
+
+@click.command(
+    epilog="Example: comitia gateway --members 1=one:7101,2=two:7101,3=three:7101,4=four:7101"
+)
+@click.option(
+    "--members", metavar="1=HOST:PORT,...", required=True, envvar="COMITIA_MEMBERS",
+    help="The replicas' peer addresses.",
+)  # fmt: skip
+@click.option(
+    "--keys", default="keys", show_default=True, envvar="COMITIA_KEYS",
+    help="The folder with this client's key and members.pem.",
+)  # fmt: skip
+@click.option(
+    "--client", default="c1", show_default=True, help="The client whose key this gateway uses."
+)
+@click.option(
+    "--cluster",
+    default="comitia",
+    show_default=True,
+    envvar="COMITIA_CLUSTER",
+    help="The name of the cluster.",
+)
+@click.option(
+    "--redis", metavar="HOST:PORT", default="127.0.0.1:7001", show_default=True,
+    envvar="COMITIA_REDIS", help="Where Redis clients are served.",
+)  # fmt: skip
+@click.option(
+    "--timeout-ms", type=click.IntRange(SHORTEST_TIMEOUT_MS), default=TIMEOUT_MS,
+    envvar="COMITIA_TIMEOUT_MS", show_default=True,
+    help="How long a command may wait for the replicas.",
+)  # fmt: skip
+@click.option(
+    "--tls", default="", envvar="COMITIA_TLS", metavar="FOLDER",
+    help="The folder of this gateway's certificate: comitia tls init certs c1=HOST.",
+)  # fmt: skip
+@click.option(
+    "--password-file", default="", envvar="COMITIA_PASSWORD_FILE", metavar="FILE",
+    help="Clients need the password in it; or set COMITIA_PASSWORD.",
+)  # fmt: skip
+@click.option(
+    "--unprotected", is_flag=True, envvar="COMITIA_UNPROTECTED",
+    help="Let other machines in without encryption or password.",
+)  # fmt: skip
+@click.option(
+    "--log", type=click.Choice(["text", "json"]), default="text", help="How log lines are written."
+)
+@click.option(
+    "--log-level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    default="info",
+    help="The least important messages that are logged.",
+)
+def command(client: str, members: str, keys: str, **settings: Any) -> None:
+    """Serve Redis clients from a PBFT cluster.
+
+    Up to f replicas of the cluster may lie.
+
+    Run the gateway beside the application, which must trust it.  It passes a reply on when f + 1
+    replicas have given the same one.  Each running gateway needs its own client key.
+
+    """
+    from comitia.bft.gateway_process import Settings
+    from comitia.bft.gateway_process import run as serve
+    from comitia.cli.commands.run.serve import logs_to_stderr
+    from comitia.node.listen_addresses import PortTaken
+    from comitia.node.tls.keyring import Keyring, KeysError, number_of
+
+    try:
+        config = Config(members=pairs(members), **settings)
+        replicas = config.founders()
+        if len(replicas) < 4:
+            raise ConfigError("members: want all replicas, 4 or more: 1=HOST:PORT,2=HOST:PORT,...")
+        address = config.address("redis", config.redis)
+        password = password_in(config.password_file, os.environ)
+        check_protected(config, password, signed=True)
+        ring = Keyring(Path(keys), number_of(client))
+        if ring.id > 0:
+            raise ConfigError(f"client: {client} is a replica; want c1, c2, ...")
+        told = Settings(
+            ring, replicas, config.cluster, config.timeout_ms, password, config.tls,
+            config.password_file,
+        )  # fmt: skip
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    logs_to_stderr(config)
+    try:
+        run(serve(told, address))
+    except (PortTaken, KeysError, OSError) as error:
+        raise click.ClickException(str(error)) from error

@@ -1,0 +1,86 @@
+"""`comitia keys`: the keys of the members and clients of a PBFT cluster."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import click
+
+from comitia.cli.support.node_options import output_option
+
+
+@click.group(epilog="Example: comitia keys generate keys n1 n2 n3 n4 c1")
+def command() -> None:
+    """Manage the keys of a PBFT cluster's members and clients.
+
+    Every machine gets the file of its own node or client, and members.pem, which is public.
+    """
+
+
+@command.command(epilog="Example: comitia keys generate keys n1 n2 n3 n4 c1")
+@click.argument("directory", type=click.Path(path_type=Path))
+@click.argument("names", nargs=-1, required=True)
+def generate(directory: Path, names: tuple[str, ...]) -> None:
+    """Make a key for each of NAMES that has none.
+
+    n1, n2, ... are members; c1, c2, ... are clients.
+
+    Existing keys in DIRECTORY stay as they are.  Copy members.pem to every machine afterwards.
+    """
+    from comitia.node.tls.keyring import MEMBERS, KeysError, generate, name_of, number_of
+
+    try:
+        ids = [number_of(name) for name in names]
+        made = set(generate(directory, ids))
+    except KeysError as error:
+        raise click.UsageError(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{directory}: {error.strerror}") from error
+    for id in dict.fromkeys(ids):
+        what = "private: for its machine alone" if id in made else "was there already"
+        click.echo(f"{directory / name_of(id)}.pem  {what}")
+    click.echo(f"{directory / MEMBERS}  public: the same on every machine")
+
+
+@command.command(epilog="Example: comitia keys renew keys n2")
+@click.argument("directory", type=click.Path(path_type=Path))
+@click.argument("names", nargs=-1, required=True)
+def renew(directory: Path, names: tuple[str, ...]) -> None:
+    """Replace keys that may have been stolen.
+
+    Then copy members.pem to every machine, start the member with its new key and an empty data
+    folder, and have the others accept that key: comitia members recover NODE.
+    """
+    from comitia.node.tls.keyring import MEMBERS, KeysError, generate, name_of, number_of
+
+    try:
+        made = generate(directory, [number_of(name) for name in names], anew=True)
+    except KeysError as error:
+        raise click.UsageError(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{directory}: {error.strerror}") from error
+    for id in made:
+        click.echo(f"{directory / name_of(id)}.pem  private: for its machine alone")
+    click.echo(f"{directory / MEMBERS}  public: the same on every machine")
+    if clients := ", ".join(name_of(id) for id in made if id < 0):
+        click.echo(f"replicas that run keep the old key of {clients}: restart one after the other")
+
+
+@command.command(epilog="Example: comitia keys show keys")
+@click.argument("directory", type=click.Path(path_type=Path))
+@output_option
+def show(directory: Path, output: str) -> None:
+    """Print the public keys in DIRECTORY."""
+    from comitia.node.tls.keyring import MEMBERS, KeysError, certificates_in, name_of, public_in
+
+    try:
+        found = certificates_in(directory / MEMBERS)
+    except KeysError as error:
+        raise click.ClickException(str(error)) from error
+    keys = {name_of(id): public_in(der).hex() for id, der in sorted(found.items())}
+    if output == "json":
+        click.echo(json.dumps(keys))
+        return
+    for name, key in keys.items():
+        click.echo(f"{name:4} {key}")

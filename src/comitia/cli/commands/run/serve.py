@@ -1,0 +1,209 @@
+"""`comitia serve`: one node of a cluster, in the foreground."""
+
+from __future__ import annotations
+
+import faulthandler
+import logging
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from comitia.cli.support.object_names import protocol_named
+from comitia.node.config import TABLES, Config, ConfigError, load, pairs, password_in
+from comitia.node.port_protection import Unprotected, check_protected
+from comitia.ops.local_cluster import OUTDATED
+from comitia.system import gc as collector
+from comitia.system.event_loop import run
+from comitia.system.nonblocking_stderr import unawaited
+
+
+@click.command(epilog="Example: comitia serve --config node1.toml")
+@click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
+@click.option("--cluster", help="The cluster's name; nodes of another are refused.")
+@click.option("--node", type=int, help="This node's number, from 1.")
+@click.option(
+    "--protocol",
+    help="The name of the protocol: raft, multipaxos, viewstamped, zab, pbft, caspaxos or abd; or "
+    "MODULE:NAME, a log of your own.",
+)
+@click.option("--data", help="The directory of this node's data.")
+@click.option(
+    "--reads",
+    type=click.Choice(["lease", "index", "stale"]),
+    help="How reads are answered: under a lease, after asking a majority, or from the copy that "
+    "is at hand, however old.",
+)
+@click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
+@click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served.")
+@click.option("--zookeeper", metavar="HOST:PORT", help="Where ZooKeeper clients are served.")
+@click.option(
+    "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."
+)
+@click.option("--zookeeper-min-session-timeout-ms", type=int, help="The shortest session timeout.")
+@click.option("--zookeeper-max-session-timeout-ms", type=int, help="The longest session timeout.")
+@click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
+@click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
+@click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
+@click.option(
+    "--etcd-auto-compaction-mode",
+    type=click.Choice(["periodic", "revision"]),
+    help="Whether the retention of etcd's history is a time or a number of revisions.",
+)
+@click.option(
+    "--etcd-auto-compaction-retention",
+    help="How much of etcd's history is kept: 30m, a number of hours or revisions, or 0 for all.",
+)
+@click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
+@click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
+@click.option(
+    "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."
+)
+@click.option("--peer", metavar="HOST:PORT", help="Where other nodes reach this one.")
+@click.option(
+    "--http", metavar="HOST:PORT", help="Where health, metrics, status and operations are served."
+)
+@click.option(
+    "--advertise",
+    metavar="HOST:PORT",
+    help="Where other nodes reach --peer, if that is another address.",
+)
+@click.option(
+    "--advertise-redis",
+    metavar="HOST:PORT",
+    help="Where clients reach --redis, if that is another address.",
+)
+@click.option(
+    "--advertise-doors",
+    metavar="NAME=HOST:PORT,...",
+    help="Where clients reach the front doors, if those are other addresses.",
+)
+@click.option("--members", metavar="1=HOST:PORT,...", help="The founding members' peer addresses.")
+@click.option("--keys", help="The folder of this node's key, for pbft: see `comitia keys`.")
+@click.option("--tls", help="The folder of this node's certificate: see `comitia tls`.")
+@click.option(
+    "--tls-optional", is_flag=True, default=None,
+    help="Accept connections without TLS as well, while a cluster goes over to it.",
+)  # fmt: skip
+@click.option(
+    "--password-file", metavar="FILE", help="The file with the password of clients and operators."
+)
+@click.option(
+    "--unprotected", is_flag=True, default=None,
+    help="Accept other machines without encryption or password; only where all are trusted.",
+)  # fmt: skip
+@click.option("--options", metavar="NAME=VALUE,...", help="Options of the protocol.")
+@click.option(
+    "--trace", metavar="FOLDER", help="Record the node's steps here, for `comitia trace check`."
+)
+@click.option("--log", type=click.Choice(["text", "json"]), help="How log lines are written.")
+@click.option(
+    "--log-level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    help="The least important messages that are logged.",
+)
+def command(path: Path | None, **flags: Any) -> None:
+    """Run one node of a cluster until SIGTERM or Ctrl-C.
+
+    Settings come from the file, then from COMITIA_* variables, then from flags.
+    """
+    with collector.resting():
+        from comitia.frontends.registry import front_of, keeps_log
+        from comitia.node.storage.identity import Outdated
+        from comitia.service.member_process import run as serve
+
+    if not __debug__:
+        raise click.UsageError("python -O removes the checks this program relies on; run without")
+    try:
+        for name in TABLES:
+            flags[name] = None if flags[name] is None else pairs(flags[name])
+        config = load(path, os.environ, flags)
+        protocol = protocol_named(config.protocol)
+        password = password_in(config.password_file, os.environ)
+        check_protected(config, password, signed=protocol.keys is not None)
+    except (ConfigError, Unprotected) as error:
+        raise click.UsageError(str(error)) from error
+    try:
+        made, front = front_of(protocol, config.reads, config.timeout_ms)
+    except LookupError as error:
+        raise click.UsageError(str(error)) from error
+    if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
+        # (Where members may lie, no lease allows one of them to answer alone.)
+        config.options.setdefault("reads", config.reads)
+    logs_to_stderr(config)
+    faulthandler.enable(2)  # code in C that lacks memory may crash: the log then names the place
+    try:
+        run(serve(config, made, front))
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
+    except Outdated as error:
+        raise MustNotGoOn(f"{error}; do not start it again with these data") from error
+    except _damaged() as error:
+        raise click.ClickException(
+            f"{error}\nthis node cannot start from these data: while a majority of the others "
+            f"serves, empty {config.data}, start the node again, and replace it: comitia members "
+            f"replace n{config.node}; else make a new cluster of all data that are left: comitia "
+            "rescue"
+        ) from error
+    except _expected() as error:
+        raise click.ClickException(str(error)) from error
+
+
+class MustNotGoOn(click.ClickException):
+    """Starting this node again without a change would be useless."""
+
+    exit_code = OUTDATED
+
+
+def _damaged() -> tuple[type[Exception], ...]:
+    from comitia.node.storage.snapshots import SnapshotError
+    from comitia.node.storage.wal_segment import Corrupt
+
+    return Corrupt, SnapshotError
+
+
+def _expected() -> tuple[type[Exception], ...]:
+    from comitia.node.listen_addresses import PortTaken
+    from comitia.node.storage.durable_state import Locked
+    from comitia.node.transport.address_book import BookError
+
+    return (
+        BookError,
+        PortTaken,
+        Locked,
+        OSError,
+        ValueError,
+        TypeError,
+    )
+
+
+def logs_to_stderr(config: Config) -> None:
+    """Write structured logs to standard error, as text or one JSON object a line.
+
+    The node continues even if the reader of its logs hangs or ends.
+    """
+    import structlog
+
+    sys.stderr = unawaited(sys.stderr)
+    renderer: Any = (
+        structlog.processors.JSONRenderer()
+        if config.log == "json"
+        else structlog.dev.ConsoleRenderer(
+            colors=sys.stderr.isatty() and not os.environ.get("NO_COLOR")
+        )
+    )
+    structlog.configure(
+        processors=[
+            structlog.contextvars.merge_contextvars,
+            structlog.processors.add_log_level,
+            structlog.processors.TimeStamper(fmt="iso", utc=True),
+            structlog.processors.format_exc_info,
+            renderer,
+        ],
+        wrapper_class=structlog.make_filtering_bound_logger(
+            logging.getLevelNamesMapping()[config.log_level.upper()]
+        ),
+        logger_factory=structlog.WriteLoggerFactory(sys.stderr),
+    )

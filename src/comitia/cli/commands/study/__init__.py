@@ -1,0 +1,1 @@
+"""Subcommands for learning: the explorer, and the analysis of quorum systems."""

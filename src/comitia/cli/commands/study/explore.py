@@ -1,0 +1,128 @@
+"""`comitia explore`: a protocol, a specification or a recording, as an interactive page."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from comitia.cli.support.object_names import protocol_named, refined
+from comitia.cli.support.specification_options import loaded, recording, specification_options
+from comitia.cli.support.web_pages import browser_option, port_option, serve
+from comitia.text_files import TextError, lines_in, text_in
+
+if TYPE_CHECKING:
+    from starlette.applications import Starlette
+
+    from comitia.tla.step_navigation import Recording
+
+USUAL_PORT = 8137
+"""A fixed port, so that links keep working from one day to the next."""
+
+
+@click.command()
+@click.argument("what", metavar="[PROTOCOL | FILE]", default="raft")
+@port_option(USUAL_PORT)
+@click.option(
+    "--seed",
+    type=click.IntRange(0),
+    default=1,
+    show_default=True,
+    help="Another seed, another run.",
+)
+@click.option(
+    "--refines",
+    is_flag=False,
+    flag_value="",
+    metavar="[FILE]",
+    help="Show the state of this TLA+ specification beside that of PROTOCOL, and stop at a step "
+    "that it does not allow.  [default: the one that comes with PROTOCOL]",
+)
+@specification_options
+@browser_option
+def command(
+    what: str,
+    port: int | None,
+    seed: int,
+    refines: str | None,
+    config: str | None,
+    constants: tuple[str, ...],
+    invariants: tuple[str, ...],
+    properties: tuple[str, ...],
+    no_browser: bool,
+) -> None:
+    """Run and break a protocol in your browser, step by step.
+
+    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for one of yours.  FILE is a
+    TLA+ specification, or a trace that `comitia sim` or `comitia check` wrote.
+
+    Example: comitia explore raft
+    """
+    if refines is not None and (what.endswith(".tla") or _is_file(what)):
+        raise click.UsageError(f"--refines wants a protocol, and {what} is a file")
+    if refines and not refines.endswith(".tla"):
+        raise click.UsageError(f"write the protocol first: comitia explore {refines} --refines")
+    if what.endswith(".tla"):
+        wanted = recording(what, config, constants, invariants, properties)
+        app = _of_specification(wanted)
+    else:
+        if config or constants or invariants or properties:
+            raise click.UsageError(f"{what} is no TLA+ specification that could be configured")
+        app = _of_run(what) or _of_protocol(what, seed, refines)
+    serve(app, f"{what} is at", port, USUAL_PORT, not no_browser)
+
+
+def _of_specification(wanted: Recording) -> Starlette:
+    from comitia.explorer.specification_page import Page
+
+    return Page(wanted, loaded(wanted)).app()
+
+
+def _of_run(what: str) -> Starlette | None:
+    """Return the page of a run that `comitia check` found in a specification, if it is one."""
+    from comitia.tla import SpecError
+    from comitia.tla.step_navigation import recorded
+
+    try:
+        text = text_in(Path(what).read_bytes()).encode() if what.endswith(".json") else b""
+        return _of_specification(recorded(text)) if b'"specification"' in text else None
+    except OSError as error:
+        raise click.ClickException(f"{what} cannot be read: {error.strerror}") from error
+    except (SpecError, TextError) as error:
+        raise click.ClickException(f"{what}: {error}") from error
+
+
+def _of_protocol(what: str, seed: int, refines: str | None) -> Starlette:
+    from comitia.explorer.page import of_protocols
+    from comitia.explorer.server import Explorer
+
+    own = None
+    if _is_file(what):
+        about: dict[str, Any] = _of_file(Path(what))
+    else:
+        own = protocol_named(what)
+        if refines is not None:
+            own = refined(own, refines)
+        about = {**of_protocols(own), "scenario": {"protocol": own.name, "seed": seed}}
+        if ":" in what:  # a place where a test finds it
+            path, _, name = what.rpartition(":")
+            about["own"] = [Path(path).stem if path.endswith(".py") else path, name]
+    return Explorer(about, own).app()
+
+
+def _is_file(what: str) -> bool:
+    return what.endswith((".jsonl", ".json")) or ("/" in what and ":" not in what)
+
+
+def _of_file(path: Path) -> dict[str, Any]:
+    from comitia.explorer.page import of_trace
+    from comitia.history.trace import TraceError, read_trace
+
+    try:
+        with path.open("rb") as file:
+            return of_trace(*read_trace(lines_in(file)))
+    except OSError as error:
+        raise click.ClickException(f"{path} cannot be read: {error.strerror}") from error
+    except (TraceError, TextError) as error:
+        raise click.ClickException(f"{path} is no trace: {error}") from error

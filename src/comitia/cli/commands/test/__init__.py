@@ -1,0 +1,1 @@
+"""Subcommands that benchmark, simulate and check."""

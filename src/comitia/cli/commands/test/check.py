@@ -1,0 +1,506 @@
+"""`comitia check`: explore every reachable state of a small configuration."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+import shlex
+import sys
+from collections.abc import Callable
+from contextlib import redirect_stdout
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from types import FunctionType
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
+
+from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
+from comitia.cli.support.object_names import named, protocol_named, refined
+from comitia.cli.support.specification_options import loaded, recording, specification_options
+from comitia.cli.support.trace_directory import traces_folder
+from comitia.system.resource_limits import free_memory, processors
+from comitia.system.signals import stopping_like_ctrl_c
+
+if TYPE_CHECKING:
+    from comitia.check import Limits, Progress, Report, Space, System
+    from comitia.kernel import Codec, Invariant, Model, Protocol, View
+    from comitia.tla import Spec
+    from comitia.tla.step_navigation import Recording
+
+KINDS = {bool: "yes or no", int: "a whole number", float: "a number", str: "a word"}
+REPORT_S = 60
+"""Without a progress line, a line is printed this often."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """The model to check, and the promises that it must keep."""
+
+    name: str
+    what: Model | System | None
+    """None for a TLA+ specification, which brings its own search."""
+    promises: tuple[Callable[[], Invariant], ...]
+    view: Callable[[Any], View] | None
+    codec: Codec | None
+    breaks: str
+    others: tuple[str, ...] = ()
+    """The other models of its protocol."""
+
+
+@click.command(
+    context_settings={"ignore_unknown_options": True},
+    epilog="Example: comitia check paxos --acceptors 3 --ballots 2",
+)
+@click.argument("protocol")
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="[MODEL] [--BOUND N]...")
+@click.option(
+    "--search",
+    type=click.Choice(["breadth", "depth", "walk"]),
+    default="breadth",
+    show_default=True,
+    help="breadth: every state, and the shortest run to what is broken; depth: every state, and "
+    "some run; walk: runs at random.",
+)
+@click.option("--seed", type=int, default=1, show_default=True, help="The seed of --search walk.")
+@click.option(
+    "--jobs", type=click.IntRange(1), help="Processes of --search breadth.  [default: one a core]"
+)
+@on_option
+@click.option(
+    "--folder",
+    type=click.Path(file_okay=False),
+    help="Keep the states in this folder, which all workers see, and not in memory; the same "
+    "command then continues the search.",
+)
+@click.option("--depth", type=click.IntRange(1), help="Follow a run for at most so many steps.")
+@click.option("--states", type=click.IntRange(1), help="Stop after this many distinct states.")
+@click.option("--seconds", type=float, help="Stop after so many seconds.")
+@click.option(
+    "--memory",
+    type=int,
+    metavar="MIB",
+    help="Stop when it uses so much memory.  [default: 80% of what this process may have]",
+)
+@specification_options
+@click.option(
+    "--refines",
+    is_flag=False,
+    flag_value="",
+    metavar="[FILE]",
+    help="Check also that each step of PROTOCOL is allowed by this TLA+ specification.  "
+    "[default: the one that comes with PROTOCOL]",
+)
+@click.option(
+    "--tlc",
+    is_flag=True,
+    help="For a TLA+ specification: let TLC check it as well, and compare the results.",
+)
+@click.option(
+    "--trace",
+    type=click.Path(dir_okay=False),
+    help="Write the counterexample to this file.  [default: one in a temporary folder]",
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["table", "json"]),
+    default="table",
+    help="A table for people, or JSON for programs.",
+)
+def command(
+    protocol: str,
+    arguments: tuple[str, ...],
+    search: str,
+    seed: int,
+    jobs: int | None,
+    on: str,
+    folder: str | None,
+    depth: int | None,
+    states: int | None,
+    seconds: float | None,
+    memory: int | None,
+    config: str | None,
+    constants: tuple[str, ...],
+    invariants: tuple[str, ...],
+    properties: tuple[str, ...],
+    refines: str | None,
+    tlc: bool,
+    trace: str | None,
+    output: str,
+) -> None:
+    """Explore every order of events in a small model of PROTOCOL.
+
+    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for your own Protocol, Model or
+    System, or a function that makes one.  MODEL is one of the models it declares, the first by
+    default; --BOUND N changes one of that model's bounds.
+
+    PROTOCOL can also be the file of a TLA+ specification, such as TwoPhase.tla.
+
+    Exit status: 0 everything holds, or the model breaks the property that it is known to break; 1 a
+    property is broken; 2 wrong usage; 3 a limit ended the search first.
+    """
+    from comitia.check import Limits, Story, WrongModel
+
+    if search == "walk" and states is None and seconds is None:
+        raise click.UsageError("walks never end: give --seconds or --states")
+    if on != PROCESSES and folder is None:
+        raise click.UsageError(f"the workers of {on} need a --folder that they all see")
+    if folder is not None and (search != "breadth" or protocol.endswith(".tla")):
+        raise click.UsageError("--folder serves the breadth-first search of a model in Python")
+    limits = Limits(
+        states=states, depth=depth, seconds=seconds, memory_mib=memory or _most_memory()
+    )
+    if refines and not refines.endswith(".tla"):  # the word after the option is a model
+        refines, arguments = "", (refines, *arguments)
+    if protocol.endswith(".tla"):
+        if refines is not None:
+            raise click.UsageError(
+                f"write the protocol first: comitia check raft --refines {protocol}"
+            )
+        if search == "depth" or arguments:
+            unknown = " ".join(arguments) or f"--search {search}"
+            raise click.UsageError(f"a TLA+ specification is not checked with {unknown}")
+        wanted = recording(protocol, config, constants, invariants, properties)
+        if tlc and search == "walk":
+            raise click.UsageError("--tlc compares whole searches, and not --search walk")
+        _check_specification(
+            wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
+        )
+    if tlc:
+        raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
+    # A model of one's own may have bounds with these names.
+    bounds = [("--config", config)] if config is not None else []
+    bounds += [("--constant", value) for value in constants]
+    bounds += [("--invariant", value) for value in invariants]
+    bounds += [("--property", value) for value in properties]
+    words = [*arguments, *(word for bound in bounds for word in bound)]
+    target = _target(protocol, list(words), refines)
+    refinement: Any = None if refines is None else target.promises[-1]
+    if refinement is not None:
+        refinement.covers = folder is None  # the workers of a folder do not report their actions
+    try:
+        if folder is None:
+            report = _search(target, search, limits, seed, jobs)
+        else:
+            report = _search_on_disk(target, (protocol, words, refines), limits, folder, on, jobs)
+    except WrongModel as error:
+        raise click.UsageError(f"{target.name}: {error}") from error
+    if refinement is not None and not report.property:
+        report.cautions += refinement.left_out()
+        if target.others:
+            report.cautions.append(
+                f"this covers only one model; {protocol} also has {', '.join(target.others)}, as "
+                f"in: comitia check {protocol} {target.others[0]} --refines {refines}".rstrip()
+            )
+    if trace is not None and report.story is not None:
+        _write_trace(trace, protocol, target, report)
+    if output == "json":
+        print(_as_json(target, report))
+    else:
+        print(_as_text(target, report))
+        if isinstance(report.story, Story):
+            if trace is None:
+                trace = _usual_place(target)
+                _write_trace(trace, protocol, target, report)
+            print(f"open: comitia explore {shlex.quote(trace)}")
+    sys.exit(_status(target, report))
+
+
+def _check_specification(
+    wanted: Recording,
+    limits: Limits,
+    jobs: int | None,
+    seed: int | None,
+    tlc: bool,
+    trace: str | None,
+    output: str,
+) -> NoReturn:
+    """`seed`: that of random runs; None for a search of all states."""
+    from comitia.tla import SpecError
+
+    spec = loaded(wanted)
+    target = Target(spec.module.name, None, (), None, None, "")
+    try:
+        with redirect_stdout(sys.stderr), _Display(target.name) as display:
+            if seed is None:
+                report = spec.check(limits, display.show, jobs or processors())
+            else:
+                report = spec.simulate(limits, display.show, seed)
+    except SpecError as error:
+        raise click.UsageError(str(error)) from error
+    other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
+    if output == "json":
+        told = [] if report.story is None else report.story.as_json()
+        print(_as_json(target, report, run=told, **({"tlc": other} if tlc else {})))
+    else:
+        print(_as_text(target, report))
+        if tlc:
+            print(f"✘ TLC differs: {', '.join(other)}" if other else "✔ TLC finds the same")
+    if report.story is not None and (trace is not None or output != "json"):
+        path = Path(trace or _usual_place(target, ".json"))
+        wanted.of(spec, report).write(path)
+        if trace is None:
+            print(f"open: comitia explore {shlex.quote(str(path))}")
+    sys.exit(_status(target, report) or int(bool(other)))
+
+
+def _by_tlc(spec: Spec, path: str, report: Report, seconds: float | None) -> list[str]:
+    """Return what TLC finds otherwise."""
+    from comitia.tla import SpecError
+    from comitia.tla.checking import tlc
+
+    if not all(each.current for each in spec.algorithms):
+        raise click.UsageError("TLC needs a current translation: run comitia translate first")
+    try:
+        return tlc.run(tlc.jar(), Path(path).resolve(), spec.config, seconds).differences(report)
+    except SpecError as error:
+        raise click.ClickException(str(error)) from error
+
+
+def _most_memory() -> int | None:
+    """Return 80% of the free memory, in MiB: an infinite model must not take it all."""
+    from comitia.check.report import resident_bytes
+
+    free = free_memory()
+    return None if free is None else (free + resident_bytes()) * 4 // 5 >> 20
+
+
+def _search(target: Target, search: str, limits: Limits, seed: int, jobs: int | None) -> Report:
+    from comitia.check import depth_first, on_all_cores, random_walks, space_of
+
+    assert target.what is not None
+    space = space_of(target.what, target.promises, target.codec)
+    with _Display(target.name) as display:
+        match search:
+            case "breadth":
+                report = on_all_cores(space, limits, display.show, jobs or processors())
+                if report.cut.endswith("memory"):
+                    report.cautions.append("with --folder, the search keeps its states on disk")
+                return report
+            case "depth":
+                return depth_first(space, limits, display.show)
+            case _:
+                return random_walks(space, limits, seed, display.show)
+
+
+def _search_on_disk(
+    target: Target,
+    named_by: tuple[str, list[str], str | None],
+    limits: Limits,
+    folder: str,
+    on: str,
+    jobs: int | None,
+) -> Report:
+    from comitia import campaigns
+
+    load, bundle = partial(_space, *named_by), bundle_of(named_by[0], named_by[2:])
+    try:
+        with _Display(target.name) as display, stopping_like_ctrl_c():
+            report = campaigns.search(
+                load, folder, limits, display.show, on=on, jobs=slots(on, jobs), bundle=bundle
+            )
+    except campaigns.CampaignError as error:
+        raise click.UsageError(str(error)) from error
+    if report.cut:
+        report.cautions.append(f"with --folder {folder}, a search goes on after its last level")
+    return report
+
+
+def _space(protocol: str, words: list[str], refines: str | None) -> Space:
+    """Return the space that a command line names, in the driver or in a worker."""
+    from comitia.campaigns.code_bundle import shipped
+    from comitia.check import space_of
+
+    target = _target(protocol, list(words), refines and shipped(refines))
+    assert target.what is not None
+    return space_of(target.what, target.promises, target.codec)
+
+
+def _usual_place(target: Target, ending: str = ".jsonl") -> str:
+    return str(traces_folder() / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
+
+
+def _write_trace(path: str, protocol: str, target: Target, report: Report) -> None:
+    from comitia.check import Story
+    from comitia.check.trace_export import trace_of
+    from comitia.history.trace import write_trace
+
+    if not isinstance(report.story, Story):
+        raise click.UsageError("--trace needs the nodes of a protocol, and a System has none")
+    replay = shlex.join(["comitia", *sys.argv[1:]])
+    header, events = trace_of(
+        report.story, protocol, report.property, replay=replay, view=target.view
+    )
+    with open(path, "wb") as file:
+        file.writelines(write_trace(header, events))
+
+
+def _target(protocol: str, arguments: list[str], refines: str | None = None) -> Target:
+    from comitia.check import System
+    from comitia.kernel import Model, Protocol
+    from comitia.kernel.error_origin import RAISED, culprit
+
+    found = named(protocol) if ":" in protocol else protocol_named(protocol)
+    name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
+    promises: tuple[Callable[[], Invariant], ...] = ()
+    view = codec = None
+    others: tuple[str, ...] = ()
+    if refines is not None:
+        found = refined(found, refines, in_model=True)
+    if isinstance(found, Protocol):
+        promises, view, codec = found.promises, found.view, found.codec
+        models: dict[str, Callable[..., Any]] = {}
+        for model in found.models:
+            models.setdefault(_name(found, model), model)
+        if not models:
+            models["three_nodes"] = partial(_three_nodes, found)
+        if name and name not in models:
+            raise click.UsageError(f"{found.name} has no model {name}; try {', '.join(models)}")
+        name = name or next(iter(models))
+        found, others = models[name], tuple(other for other in models if other != name)
+    elif name:
+        raise click.UsageError(f"{protocol} is no protocol that has models, what is {name}?")
+    if callable(found):
+        bounds = _bounds(found, arguments)
+        try:
+            found = found(**bounds)
+        except RAISED as error:
+            raise click.UsageError(f"{protocol} makes no model: {culprit(error)[1]}") from error
+    elif arguments:
+        raise click.UsageError(f"{protocol} has no bounds to turn: {' '.join(arguments)}")
+    if not isinstance(found, Model | System):
+        raise click.UsageError(f"{protocol} is no Protocol, Model or System, and makes none")
+    if refines is not None and isinstance(found, Model):
+        found = replace(found, symmetry=None)  # a specification distinguishes the nodes
+    title = f"{protocol} {name}" if ":" not in protocol else protocol
+    return Target(title, found, promises, view, codec, getattr(found, "breaks", ""), others)
+
+
+def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
+    """Return the model for a protocol that declares none: all possible events, without a bound."""
+    from comitia.kernel import Model
+
+    voters = tuple(range(1, nodes + 1))
+    return Model({id: partial(protocol.make, id, voters) for id in voters}, crashes=crashes)
+
+
+def _name(protocol: Protocol, model: Any) -> str:
+    """Return the name that users type for a model: that of the function that makes it."""
+    function = model.func if isinstance(model, partial) else model
+    if not isinstance(function, FunctionType):
+        raise click.UsageError(
+            f"`models` of {protocol.name} are functions that make a Model, and not {model!r:.60}"
+        )
+    return function.__name__
+
+
+def _bounds(make: Callable[..., Any], arguments: list[str]) -> dict[str, Any]:
+    """Read `--name value` and `--name=value` by the signature of `make`."""
+    parameters = {
+        name: parameter.default
+        for name, parameter in inspect.signature(make).parameters.items()
+        if isinstance(parameter.default, bool | int | float | str)
+    }
+    bounds: dict[str, Any] = {}
+    words = [part for word in arguments for part in word.split("=", 1)]
+    for flag, text in zip(words[::2], [*words[1::2], ""], strict=False):
+        name = flag.removeprefix("--").replace("-", "_")
+        if not flag.startswith("--") or name not in parameters:
+            known = ", ".join(f"--{p.replace('_', '-')}" for p in parameters) or "none"
+            raise click.UsageError(f"the model has no bound {flag}; it has {known}")
+        kind = type(parameters[name])
+        try:
+            bounds[name] = {"yes": True, "no": False}[text] if kind is bool else kind(text)
+        except (ValueError, KeyError) as error:
+            raise click.UsageError(f"{flag} wants {KINDS[kind]}, not {text!r}") from error
+    return bounds
+
+
+class _Display:
+    """Shows the progress of a search on one line; nothing without a terminal."""
+
+    def __init__(self, name: str) -> None:
+        from rich.console import Console
+        from rich.live import Live
+
+        console = Console(stderr=True)
+        # It draws only on request: a thread of its own would be forked along with the search.
+        self._live = Live(console=console, auto_refresh=False, transient=True)
+        self._shown = console.is_terminal
+        self._name, self._due = name, float(REPORT_S)
+
+    def __enter__(self) -> _Display:
+        if self._shown:
+            self._live.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._shown:
+            self._live.stop()
+
+    def show(self, progress: Progress) -> None:
+        if not self._shown and progress.seconds < self._due:
+            return
+        rate = progress.generated / max(progress.seconds, 1e-9)
+        text = (
+            f"{self._name}: {progress.states:,} states, {progress.generated:,} generated, "
+            f"depth {progress.depth}, {progress.waiting:,} waiting, {rate:,.0f}/s"
+        )
+        if self._shown:
+            self._live.update(text, refresh=True)
+        else:
+            self._due = progress.seconds + REPORT_S
+            click.echo(text, err=True)
+
+
+def _as_text(target: Target, report: Report) -> str:
+    lines = [
+        f"{target.name}: {report.states:,} states, {report.generated:,} generated, "
+        f"depth {report.depth}, {report.seconds:.1f} s"
+    ]
+    if report.property:
+        lines += [f"✘ {report.property}: {report.reason}", str(report.story or "")]
+    elif report.cut:
+        lines += [f"nothing broken until {report.cut}", str(report.story or "")]
+    else:
+        lines.append("✔ everything holds")
+    if target.breaks:
+        broken = report.property == target.breaks
+        lines.append(f"{'✔' if broken else '✘'} it is wrong, and must break {target.breaks}")
+    if report.never_taken:
+        when = "never taken" if report.outcome == "holds" else "not taken until then"
+        lines.append(f"{when}: {', '.join(report.never_taken)}")
+    lines += [f"note: {caution}" for caution in report.cautions]
+    return "\n".join(line for line in lines if line)
+
+
+def _as_json(target: Target, report: Report, **more: Any) -> str:
+    return json.dumps(
+        {
+            "model": target.name,
+            "outcome": report.outcome,
+            "states": report.states,
+            "generated": report.generated,
+            "depth": report.depth,
+            "passes": report.passes,
+            "seconds": round(report.seconds, 3),
+            "bytes_per_state": round(report.bytes_per_state),
+            "property": report.property,
+            "reason": report.reason,
+            "must_break": target.breaks,
+            "cut": report.cut,
+            "notes": report.cautions,
+            "never_taken": report.never_taken,
+            "story": str(report.story or "").splitlines(),
+            **more,
+        }
+    )
+
+
+def _status(target: Target, report: Report) -> int:
+    if report.outcome == "cut":
+        return 3
+    return int(report.property != target.breaks)

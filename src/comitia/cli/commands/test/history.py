@@ -1,0 +1,317 @@
+"""`comitia history`: checks whether clients were served correctly."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+import click
+
+from comitia.cli.support.engine_options import PROCESSES, on_option
+from comitia.cli.support.history_files import histories, make_room
+from comitia.cli.support.history_verification import LEVELS, How, Judged, judge, own_model
+from comitia.cli.support.large_histories import judge_in_parts, judge_large, too_large, why_whole
+from comitia.system.resource_limits import processors
+from comitia.system.signals import stopping_like_ctrl_c
+
+MODELS = (
+    "register",
+    "store",
+    "log",
+    "set",
+    "set-full",
+    "queue",
+    "unordered-queue",
+    "stack",
+    "priority-queue",
+    "counter",
+    "lock",
+    "bank",
+)
+CLAIMS = ("linearizable", "sequential", "sessions", *LEVELS)
+
+
+def _known(context: click.Context, option: click.Parameter, name: str) -> str:
+    """Refuse an unknown model before any file is read."""
+    if ":" in name:
+        own_model(name)
+    elif name not in MODELS:
+        raise click.BadParameter(f"no model {name!r}: {', '.join(MODELS)}, or MODULE:CLASS")
+    return name
+
+
+@click.group()
+def command() -> None:
+    """Record what clients see, and check that it is correct.
+
+    Example: comitia history verify run.jsonl --model register --html out.html
+    """
+
+
+@command.command()
+@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, allow_dash=True))
+@click.option(
+    "--model",
+    default="register",
+    show_default=True,
+    callback=_known,
+    metavar="NAME|MODULE:CLASS",
+    help=f"One of {', '.join(MODELS)}; or a class of your own, as my_module:Toggle.",
+)
+@click.option(
+    "--property",
+    "claim",
+    default="linearizable",
+    show_default=True,
+    type=click.Choice(CLAIMS),
+    help="sequential: one order that keeps each client's own; sessions: the four session "
+    "guarantees; the others: isolation of transactions on lists or registers.",
+)
+@click.option("--html", type=click.Path(dir_okay=False), help="Write a picture here.")
+@click.option(
+    "--timeout",
+    default=60.0,
+    show_default=True,
+    type=click.FloatRange(0, min_open=True),
+    help="Seconds a file may take, explanation and picture included; if the file is split, "
+    "each of its keys.",
+)
+@click.option("--jobs", type=click.IntRange(1), help="Files at once; default: one a processor.")
+@on_option
+@click.option(
+    "--folder",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Split the history by key in this folder, which all workers see; the same command then "
+    "continues.  Default: a temporary folder, for a file that is too large for the memory.",
+)
+@click.option("--initial", help="What registers hold at first, as JSON.  Default: null.")
+@click.option("--independent", is_flag=True, help="Values are [key, value] (Jepsen's independent).")
+@click.option(
+    "--echo/--no-echo",
+    default=None,
+    help="Does an ok repeat the argument of its call, or answer?  Default: guessed from the file.",
+)
+@click.option("-o", "--output", default="table", type=click.Choice(("table", "json")))
+def verify(
+    files: tuple[str, ...],
+    model: str,
+    claim: str,
+    html: str | None,
+    timeout: float,
+    jobs: int | None,
+    on: str,
+    folder: Path | None,
+    initial: str | None,
+    independent: bool,
+    echo: bool | None,
+    output: str,
+) -> None:
+    """Check recorded histories.
+
+    Exit code 0: all histories are correct; 1: one is wrong; 2: one is undecided or unreadable.
+
+    Reads JSON (Comitia's lines, elle-cli's arrays), Jepsen's EDN, jepsen.log and history.txt,
+    Porcupine's key-value form and CSV, compressed by gzip or not; of a folder of Jepsen's store,
+    every run.
+
+    Example: comitia history verify run.jsonl other.edn --model register --html out.html
+    """
+    how = How(model, claim, timeout, initial, independent, echo, html is not None)
+    chosen = [file for path in files for file in _files(path)]
+    if html is not None and Path(html).resolve() in {Path(file).resolve() for file in chosen}:
+        raise click.BadParameter(f"{html} is a history: the picture would replace it")
+    if folder is not None and (why := why_whole(claim)):
+        raise click.UsageError(f"this history cannot be split: {why}.  Leave out --folder")
+    if folder is None and on != PROCESSES:
+        raise click.UsageError(f"the workers of {on} need a --folder that they all see")
+    each = _all(chosen, how, jobs) if folder is None else _split(chosen, how, folder, on, jobs)
+    found: list[Judged] = []
+    for judged in _progress(each, len(chosen)):
+        found.append(judged)
+        if output == "table":
+            click.echo(_line(judged), err=bool(judged.error))
+    found.sort(key=lambda judged: chosen.index(judged.file))
+    if html is not None:
+        _write_page(html, found)
+    if output == "json":
+        click.echo(json.dumps([_as_json(judged) for judged in found], indent=2))
+    elif len(found) > 1:
+        click.echo(_summary(found))
+    sys.exit(_exit_code(found))
+
+
+@command.command(context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED, metavar="-- COMMAND")
+@click.option(
+    "--out",
+    default="history.jsonl",
+    show_default=True,
+    type=click.Path(dir_okay=False),
+    help="The file for the history.",
+)
+def record(arguments: tuple[str, ...], out: str) -> None:
+    """Run a command and record what its clients see.
+
+    The variable COMITIA_HISTORY names the file to which the command appends one JSON object per
+    line (type, process, f, value, key, time_ns), for instance with `comitia.history.appending`.
+
+    Example: comitia history record --out run.jsonl -- python my_clients.py
+    """
+    path = Path(out)
+    make_room(path)
+    code = _run(arguments, {**os.environ, "COMITIA_HISTORY": str(path.resolve())})
+    count, notes = _count(path)
+    click.echo(f"{count} operations in {out}; the command ended with {code}", err=True)
+    for note in notes:
+        click.echo(note, err=True)
+    if count:
+        check = f"comitia history verify {shlex.quote(out)} --model register"
+        click.echo(f"check them:  {check}", err=True)
+    sys.exit(code)
+
+
+def _run(arguments: tuple[str, ...], environment: dict[str, str]) -> int:
+    """Run the command to its end and return its exit code, as a shell would."""
+    import subprocess
+
+    try:
+        running = subprocess.Popen(arguments, env=environment)
+    except OSError as error:
+        raise click.ClickException(f"{error.filename}: {error.strerror}") from error
+    while True:
+        try:
+            code = running.wait()
+            return code if code >= 0 else 128 - code
+        except KeyboardInterrupt:
+            continue  # the command got the signal, too; records until its end count
+
+
+def _count(path: Path) -> tuple[int, list[str]]:
+    """Return the number of operations in a file, and remarks about them."""
+    from comitia.history import HistoryError, operations
+    from comitia.history.formats.decoding import text_of
+    from comitia.history.formats.readers import recorded
+
+    if not path.stat().st_size:
+        return 0, ["nothing was noted: clients append events to the file named in COMITIA_HISTORY"]
+    try:
+        text, notes = text_of(path.read_bytes())
+        noted = recorded(text)
+        with noted.placed():
+            return len(operations(noted.events)), [*notes, *noted.notes]
+    except HistoryError as error:
+        raise click.ClickException(f"{path}: {error}") from error
+
+
+def _files(path: str) -> list[str]:
+    """Return the histories that a path names: the file itself, or those of the runs in a folder."""
+    from comitia.history import HistoryError
+
+    try:
+        return [str(file) for file in histories(Path(path))]
+    except HistoryError as error:
+        raise click.BadParameter(f"{path}: {error}") from error
+
+
+def _split(
+    files: Sequence[str], how: How, folder: Path, on: str, jobs: int | None
+) -> Iterator[Judged]:
+    """Judge one file after the other, each in parts and with a folder of its own."""
+    try:
+        with stopping_like_ctrl_c():
+            for number, file in enumerate(files, 1):
+                yield judge_in_parts(file, how, folder / f"history-{number}", on, jobs)
+    except KeyboardInterrupt:
+        click.echo(f"interrupted: the same command goes on with the work in {folder}", err=True)
+        sys.exit(130)
+
+
+def _all(files: Sequence[str], how: How, jobs: int | None) -> Iterator[Judged]:
+    """Judge the files, several at once; yield each result when it is ready."""
+    large = list(filter(too_large, files))
+    yield from (judge_large(file, how, jobs) for file in large)
+    files = [file for file in files if file not in large]
+    workers = min(len(files), jobs or processors())
+    if workers <= 1:
+        yield from (judge(file, how) for file in files)
+        return
+    from concurrent.futures import ProcessPoolExecutor, as_completed  # slow to import
+    from concurrent.futures.process import BrokenProcessPool
+
+    with ProcessPoolExecutor(workers) as pool:
+        waiting = {pool.submit(judge, file, how): file for file in files}
+        for done in as_completed(waiting):
+            try:
+                yield done.result()
+            except BrokenProcessPool:
+                why = "a process that checked was killed; with --jobs 1 less memory is needed"
+                yield Judged(waiting[done], error=why)
+
+
+def _progress(found: Iterable[Judged], total: int) -> Iterator[Judged]:
+    """Show on a terminal how many files are done, if there are several."""
+    if total == 1 or not sys.stderr.isatty():
+        yield from found
+        return
+    from rich.console import Console
+    from rich.progress import Progress
+
+    with Progress(console=Console(stderr=True), transient=True) as bar:
+        task = bar.add_task("checking", total=total)
+        for judged in found:
+            yield judged
+            bar.advance(task)
+
+
+def _line(judged: Judged) -> str:
+    if judged.error:
+        return f"? {judged.file}: {judged.error}"
+    mark = {True: "✔", False: "✘", None: "?"}[judged.ok]
+    notes = "".join(f"\n  ({note})" for note in judged.notes)
+    return f"{mark} {judged.file}: {judged.text}{notes}"
+
+
+def _summary(found: list[Judged]) -> str:
+    count = sum(judged.operations for judged in found)
+    seconds = sum(judged.seconds for judged in found)
+    right = sum(judged.ok is True for judged in found)
+    wrong = sum(judged.ok is False for judged in found)
+    return (
+        f"{len(found)} files: {right} right, {wrong} wrong, {len(found) - right - wrong} unknown; "
+        f"{count} operations in {seconds:.3f} s, {count / max(seconds, 1e-9):,.0f} a second"
+    )
+
+
+def _write_page(path: str, found: list[Judged]) -> None:
+    """Write the picture of the first file that is not correct, or of the first file."""
+    shown = min(found, key=lambda judged: (judged.ok is not False, not judged.page))
+    if not shown.page:
+        click.echo(f"no picture: {shown.file} gave none in its time", err=True)
+        return
+    try:
+        Path(path).write_text(shown.page, encoding="utf-8")
+    except OSError as error:
+        raise click.ClickException(f"{path}: {error.strerror}") from error
+    click.echo(f"picture of {shown.file}: {path}", err=True)
+
+
+def _as_json(judged: Judged) -> dict[str, object]:
+    return {
+        "file": judged.file,
+        "ok": judged.ok,
+        "text": judged.error or judged.text,
+        "operations": judged.operations,
+        "seconds": round(judged.seconds, 6),
+        "engines": list(judged.engines),
+        "notes": list(judged.notes),
+    }
+
+
+def _exit_code(found: list[Judged]) -> int:
+    if any(judged.ok is False for judged in found):
+        return 1
+    return 2 if any(judged.ok is None for judged in found) else 0

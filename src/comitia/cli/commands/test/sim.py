@@ -1,0 +1,397 @@
+"""`comitia sim`: runs many seeds of a protocol under every fault."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
+from comitia.cli.support.object_names import protocol_named, refined
+from comitia.cli.support.trace_directory import traces_folder
+from comitia.system.signals import stopping_like_ctrl_c
+
+if TYPE_CHECKING:
+    from comitia.campaigns.results import Line, Results
+    from comitia.history.trace import Header, TraceEvent
+    from comitia.kernel import Protocol
+    from comitia.sim.run import Settings
+    from comitia.sim.seed_summary import Tally
+
+SUFFIXES = {"jsonl": "jsonl", "shiviz": "shiviz.log", "mermaid": "mmd"}
+FORMS = tuple(SUFFIXES)
+INTERRUPTED = 130
+"""The exit code of a campaign that Ctrl-C ended before any failure was found."""
+ELSEWHERE = 300
+"""The number of further seeds that a campaign searches for a shorter story."""
+REPORT_S = 60
+"""Without a progress bar, a line is printed this often."""
+SHOWN = 20
+"""The most failures that are printed while a campaign runs."""
+NO_PROGRESS = "  note: no node delivered a value or answered a client, so only safety was checked"
+
+
+def _option(text: str) -> tuple[str, Any]:
+    name, separator, value = text.partition("=")
+    if not separator:
+        raise click.UsageError(f"--set {text}: write NAME=VALUE")
+    if value.lower() in ("true", "false"):
+        return name, value.lower() == "true"
+    return name, int(value) if value.lstrip("-").isdigit() else value
+
+
+@click.command()
+@click.argument("protocol")
+@click.option(
+    "--seeds",
+    type=click.IntRange(1),
+    default=1000,
+    show_default=True,
+    metavar="N",
+    help="How many runs.",
+)
+@click.option("--seed", type=click.IntRange(0), help="Run this seed only.")
+@click.option("--first", type=click.IntRange(0), default=0, help="The first seed of --seeds.")
+@click.option(
+    "--faults",
+    default="all",
+    show_default=True,
+    help="Which faults may happen: names and groups; -name takes one away.",
+)
+@click.option(
+    "--nodes", type=click.IntRange(1), help="Voters at the start.  [default: drawn from the seed]"
+)
+@click.option(
+    "--clients", type=click.IntRange(0), help="How many clients.  [default: drawn from the seed]"
+)
+@click.option(
+    "--steps", type=click.IntRange(1), help="How many steps nodes take before everything heals."
+)
+@click.option("--jobs", type=click.IntRange(1), help="Processes.  [default: one a core]")
+@on_option
+@click.option(
+    "--out",
+    type=click.Path(file_okay=False),
+    metavar="FOLDER",
+    help="Append the results to a file in this folder; the same command then runs only the seeds "
+    "that are missing there.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="Report a seed of --seeds that takes longer, and go on.  [default: 60 per 1,000 steps]",
+)
+@click.option(
+    "--trace",
+    type=click.Path(path_type=Path),
+    help="Where traces go: a folder, with --seed a file.  [default: a temporary folder]",
+)
+@click.option("--form", type=click.Choice(FORMS), default="jsonl", help="The format of traces.")
+@click.option(
+    "--set",
+    "options",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="An option of the protocol; may be given often.",
+)
+@click.option(
+    "--liars", type=click.IntRange(0), help="How many members lie.  [default: drawn from the seed]"
+)
+@click.option(
+    "--attacks", default="", metavar="NAMES", help="What liars may do.  [default: everything]"
+)
+@click.option(
+    "--refines",
+    is_flag=False,
+    flag_value="",
+    metavar="[FILE]",
+    help="Check also that each step is allowed by this TLA+ specification.  "
+    "[default: the one that comes with PROTOCOL]",
+)
+@click.option("--twice", is_flag=True, help="Run every seed twice and compare, step by step.")
+def command(
+    protocol: str,
+    seeds: int,
+    seed: int | None,
+    first: int,
+    faults: str,
+    nodes: int | None,
+    clients: int | None,
+    steps: int | None,
+    jobs: int | None,
+    on: str,
+    out: str | None,
+    timeout: float | None,
+    trace: Path | None,
+    form: str,
+    options: tuple[str, ...],
+    refines: str | None,
+    twice: bool,
+    liars: int | None,
+    attacks: str,
+) -> None:
+    """Simulate PROTOCOL under random faults, one run per seed.
+
+    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for one of yours.
+
+    Example: comitia sim raft --seeds 10000 --faults all
+    """
+    from comitia.sim.faults.kinds import parse_faults
+    from comitia.sim.run import DEFAULT_STEPS, Settings
+
+    found = _protocol(protocol, refines)
+    try:
+        chosen = parse_faults(faults)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    settings = Settings(
+        faults=chosen,
+        nodes=nodes,
+        clients=clients,
+        steps=steps or DEFAULT_STEPS,
+        options=dict(map(_option, options)),
+        twice=twice,
+        target=protocol if ":" in protocol else "",
+        hashes=os.environ.get("PYTHONHASHSEED", ""),
+        liars=liars,
+        attacks=tuple(filter(None, attacks.split(","))),
+        refines=refines,
+    )
+    _check(found, settings)
+    if seed is not None and (on != PROCESSES or out is not None):
+        raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
+    span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
+    campaign = _Campaign(protocol, settings, span)
+    code = campaign.on_workers(on, jobs, out, timeout) if seed is None else campaign.here(found)
+    _tell(found, settings, campaign.results.tally, seed, trace, form)
+    sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
+
+
+def _protocol(name: str, refines: str | None) -> Protocol:
+    """Return the protocol `name`, compared with the specification in the file `refines`, if any."""
+    from comitia.campaigns.code_bundle import shipped
+
+    found = protocol_named(name)
+    return found if refines is None else refined(found, shipped(refines))
+
+
+def _check(protocol: Protocol, settings: Settings) -> None:
+    """Raise UsageError if nodes cannot be made this way, or would do nothing in a simulation."""
+    from comitia.kernel import Node
+    from comitia.sim.run import build, conduct, serves
+
+    voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
+    lies = protocol.lies
+    if lies is None and (settings.liars or settings.attacks):
+        raise click.UsageError(f"{protocol.name} bears no member that lies")
+    if settings.liars is not None and settings.liars > len(voters):
+        raise click.UsageError(
+            f"--liars {settings.liars}, but there may be only {len(voters)} nodes"
+        )
+    for name in settings.attacks:
+        if lies is not None and name not in lies.attacks:
+            raise click.UsageError(f"no attack {name!r}; there are: {', '.join(lies.attacks)}")
+    try:
+        node = protocol.make(1, voters, **settings.options)
+    except (TypeError, ValueError) as error:
+        raise click.UsageError(f"{protocol.name} does not take these options: {error}") from error
+    if not serves(protocol, settings):
+        if settings.clients:
+            raise click.UsageError(f"{protocol.name} serves nobody: --clients can only be 0")
+        start = replace(settings, faults=(), steps=0, liveness=False)
+        sim = build(protocol, 0, start)
+        if conduct(protocol, sim, start) is not None or sim.heap:
+            return
+    elif protocol.ask is not None or type(node).on_request is not Node.on_request:
+        return
+    raise click.UsageError(
+        f"nodes of {protocol.name} do nothing that a simulation could ask for; "
+        f"`comitia check {protocol.name}` explores it"
+    )
+
+
+class _Campaign:
+    """Runs seeds, and shows their progress and their results."""
+
+    def __init__(self, name: str, settings: Settings, span: range) -> None:
+        from rich.console import Console
+        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+
+        from comitia.campaigns.results import Results
+        from comitia.sim.seed_summary import Tally
+
+        self._name, self._settings, self._span = name, settings, span
+        self.results = Results()
+        self._new = Tally()
+        """The seeds of this run, without those of earlier runs in the file."""
+        self._console = Console(soft_wrap=True, highlight=False, markup=False)
+        self._began = self._reported = time.monotonic()
+        columns = BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[rates]}")
+        self._bar = Progress(*columns, console=self._console, transient=True)
+        self._task = self._bar.add_task(name, total=len(span), rates="")
+
+    def here(self, protocol: Protocol) -> int:
+        """Run the only seed in this process, where a debugger reaches it; return the exit code."""
+        from comitia.campaigns.results import Line
+        from comitia.sim.determinism import certain
+
+        def run() -> None:
+            line = Line([(self._span.start, self._span.stop)])
+            line.tally.add(certain(protocol, self._span.start, self._settings))
+            self.results.add(line)
+            self._show(self.results, line)
+
+        return self._watch(run, "", None)
+
+    def on_workers(self, on: str, jobs: int | None, out: str | None, timeout: float | None) -> int:
+        """Run the seeds on an engine; return the exit code of a campaign without a failure."""
+        from comitia.campaigns import seeds
+
+        def run() -> None:
+            with self._bar:
+                seeds(
+                    partial(_protocol, self._name, self._settings.refines),
+                    self._span,
+                    self._settings,
+                    on=on,
+                    jobs=slots(on, jobs),
+                    out=out,
+                    timeout_s=timeout,
+                    bundle=bundle_of(self._name, [self._settings.refines]),
+                    on_progress=self._show,
+                )
+
+        given = {"--on": on != PROCESSES and on, "--jobs": jobs, "--timeout": timeout, "--out": out}
+        options = "".join(f" {flag} {shlex.quote(str(it))}" for flag, it in given.items() if it)
+        return self._watch(run, options, out)
+
+    def _watch(self, run: Callable[[], None], options: str, out: str | None) -> int:
+        from comitia.campaigns import CampaignError
+        from comitia.kernel.error_origin import culprit
+
+        say, span, code = self._console.print, self._span, 0
+        try:
+            with stopping_like_ctrl_c():
+                run()
+        except KeyboardInterrupt as error:
+            code = INTERRUPTED
+            who, where = culprit(error)
+            if who is not None:
+                say(f"it was in the middle of a step: {where}")
+            elif not self.results.tally.seeds:
+                say("no seed has ended: with --seed, Ctrl-C names a step that does not")
+            say(f"interrupted after {len(span) - self._missing():,} of {len(span):,} seeds")
+            if "--on" in options.split():
+                say("tasks that have begun on the cluster run to their end, and are not counted")
+        except CampaignError as error:
+            if not self._new.seeds and not self.results.lost:
+                raise click.UsageError(str(error)) from error
+            code = 2
+            say(f"✘ {error}")
+        if gaps := self.results.done.gaps(span):
+            rest = span if out is not None else range(gaps[0].start, span.stop)
+            which = f"--first {rest.start} --seeds {len(rest)}{options}"
+            say(f"go on:   {self._settings.command(self._name, which)}")
+        if self.results.tally.seeds or self.results.lost:
+            self._summary()
+        return code
+
+    def _missing(self) -> int:
+        return sum(map(len, self.results.done.gaps(self._span)))
+
+    def _show(self, results: Results, line: Line) -> None:
+        self.results = results
+        if self._new.failed < SHOWN:
+            for failure in line.tally.first.values():
+                self._console.print(f"✘ {failure}")
+        for seed, why in line.lost.items():
+            self._console.print(f"✘ seed {seed} {why}")
+        self._new.merge(line.tally)
+        missing, now = self._missing(), time.monotonic()
+        rates, done = self._rates(), len(self._span) - missing
+        if self._new.seeds:
+            left = timedelta(seconds=round(missing * (now - self._began) / self._new.seeds))
+            rates += f"  {left} left"
+        self._bar.update(self._task, completed=done, rates=rates)
+        if not self._console.is_terminal and now > self._reported + REPORT_S:
+            self._reported = now
+            self._console.print(f"{done:,} of {len(self._span):,} seeds  {rates}")
+
+    def _rates(self) -> str:
+        took = max(time.monotonic() - self._began, 1e-9)
+        return (
+            f"{self._new.seeds / took:,.0f} seeds/s  {self._new.events / took:,.0f} events/s  "
+            f"{self.results.tally.failed} failures"
+        )
+
+    def _summary(self) -> None:
+        say, tally, lost = self._console.print, self.results.tally, self.results.lost
+        missing = self._missing()
+        mark = "✘" if tally.failed or lost else "!" if missing else "✔"
+        rest = f", {missing:,} not run" if missing else ""
+        say(
+            f"{mark} {tally.seeds - tally.failed:,} of {tally.seeds + len(lost):,} seeds clean"
+            f"{rest}: {tally.events:,} events, {tally.served:,} operations served, "
+            f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
+        )
+        if tally.seeds and not (tally.failed or tally.served or tally.decided):
+            say(NO_PROGRESS)
+        for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
+            say(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
+        if lost:
+            say(f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}")
+            say(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
+
+
+def _tell(
+    protocol: Protocol,
+    settings: Settings,
+    tally: Tally,
+    seed: int | None,
+    trace: Path | None,
+    form: str,
+) -> None:
+    """Shrink and describe one failure of each promise; write traces if requested."""
+    from comitia.sim.replay.counterexample import record, story
+
+    for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
+        told = story(protocol, failure, settings, 0 if seed is not None else ELSEWHERE)
+        failure = told.failure
+        click.echo(f"\n{told}")
+        name = f"{protocol.name}-{failure.seed}.{SUFFIXES[form]}"
+        folder = traces_folder() if trace is None else trace
+        is_file = trace is not None and seed is not None and not trace.is_dir()
+        _write(folder if is_file else folder / name, form, told.header, told.events)
+    if not tally.failed and seed is not None and trace is not None:
+        name = f"{protocol.name}-{seed}.{SUFFIXES[form]}"
+        path = trace / name if trace.is_dir() else trace
+        _write(path, form, *record(protocol, seed, settings))
+
+
+def _write(path: Path, form: str, header: Header, events: list[TraceEvent]) -> None:
+    from comitia.history.trace import write_trace
+    from comitia.history.trace_export import to_mermaid, to_shiviz
+
+    if form == "jsonl":
+        data = b"".join(write_trace(header, events))
+    else:
+        lines = to_shiviz(events) if form == "shiviz" else to_mermaid(header, events)
+        data = ("\n".join(lines) + "\n").encode()
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(data)
+    except OSError as error:
+        raise click.ClickException(f"the trace cannot be written: {error}") from error
+    click.echo(f"trace:   {path}")
+    if form == "jsonl":
+        click.echo(f"open:    comitia explore {shlex.quote(str(path))}")

@@ -1,0 +1,194 @@
+"""`comitia torture`: a real cluster under every fault, and clients that detect lost writes."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from random import SystemRandom
+
+import click
+
+from comitia.cli.support.node_options import output_option
+
+
+@click.command(epilog="Example: comitia torture --protocol raft --minutes 60")
+@click.option(
+    "--protocol",
+    default="raft",
+    show_default=True,
+    help="One protocol, several with commas between them, or all.",
+)
+@click.option(
+    "--door",
+    default="redis",
+    show_default=True,
+    type=click.Choice(["redis", "zookeeper", "etcd"]),
+    help="The front door that the clients use.",
+)
+@click.option(
+    "--minutes",
+    default=2.0,
+    show_default=True,
+    type=click.FloatRange(0.1),
+    help="How long, for each protocol.",
+)
+@click.option(
+    "--nodes", default=3, show_default=True, type=click.IntRange(3, 9), help="How many nodes."
+)
+@click.option("--options", default="", metavar="NAME=VALUE,...", help="Options of the protocol.")
+@click.option("--seed", type=int, help="Repeat the faults of the run that printed this seed.")
+@click.option(
+    "--faults",
+    default="all",
+    show_default=True,
+    help="Which faults may happen, with commas between them: kill,pause.",
+)
+@click.option("--at-leader", is_flag=True, help="Aim every fault at the leader, not only half.")
+@click.option(
+    "--pause",
+    "pause_ms",
+    default=50,
+    show_default=True,
+    type=click.IntRange(0),
+    help="The longest pause of a client between two commands, in ms.",
+)
+@click.option(
+    "--slack",
+    default=1.0,
+    show_default=True,
+    type=click.FloatRange(1),
+    help="On a busy machine: allow everything so many times as long.",
+)
+@click.option("--data", type=click.Path(path_type=Path), help="Keep data and logs in this folder.")
+@output_option
+@click.argument("program", nargs=-1, metavar="[-- PROGRAM ...]")
+def command(
+    protocol: str,
+    door: str,
+    minutes: float,
+    nodes: int,
+    options: str,
+    seed: int | None,
+    faults: str,
+    at_leader: bool,
+    pause_ms: int,
+    slack: float,
+    data: Path | None,
+    output: str,
+    program: tuple[str, ...],
+) -> None:
+    """Break a real cluster in every way, and check its answers.
+
+    The command kills, pauses, stops and disconnects nodes, fills and loses their disks, brings
+    older copies back, moves their ports and sets their clocks wrong. Meanwhile clients read, write,
+    count and take locks.  With ZooKeeper's or etcd's front door they also elect leaders and watch,
+    and the cluster is restored from backups.
+
+    A PROGRAM replaces these clients. It runs again and again until the time is over, and must end
+    with code 0 each time. In its arguments, {addresses} stands for the addresses of all members,
+    with commas between them, and {balancer} for one address that leads to any of them.
+
+    Exit code 1 when an acknowledged write was lost, a lock had two holders, an answer was wrong, or
+    the cluster did not recover.  Everything runs on this machine, on free ports of 127.0.0.1.
+    """
+    import msgspec
+
+    from comitia.cli.support.bench_protocols import chosen
+    from comitia.ops.local_cluster import NodeFailed
+    from comitia.system.event_loop import run
+    from comitia.system.signals import stopping_like_ctrl_c
+    from comitia.torture.campaign import Plan, Report, torture
+
+    names = () if faults == "all" else tuple(faults.split(","))
+    check_faults(names, door)
+    if program and "restore" in names:
+        raise click.UsageError("restore would lose what the program writes after the backup")
+    seed = SystemRandom().randrange(1 << 31) if seed is None else seed
+    reports: list[Report] = []
+    for name in with_door(chosen(protocol, options), door, protocol == "all"):
+        where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
+        plan = Plan(
+            protocol=name,
+            door=door,
+            nodes=nodes,
+            options=options,
+            seconds=60 * minutes,
+            seed=seed,
+            faults=names,
+            data=where,
+            pause_ms=pause_ms,
+            slack=slack,
+            at_leader=at_leader,
+            program=program,
+        )
+        try:
+            with stopping_like_ctrl_c():
+                report = run(torture(plan, lambda text: click.echo(f"  {text}", err=True)))
+        except (NodeFailed, OSError) as error:
+            raise click.ClickException(f"{name}: {error}") from error
+        reports.append(report)
+        if not report.wrong and data is None:
+            shutil.rmtree(where)
+        if output == "table":
+            show(report)
+    if output == "json":
+        click.echo(msgspec.json.encode(reports))
+    sys.exit(1 if any(report.wrong for report in reports) else 0)
+
+
+def check_faults(names: tuple[str, ...], door: str) -> None:
+    """Raise UsageError for an unknown fault."""
+    from comitia.torture.faults import FAULTS, faketime
+
+    for name in names:
+        if name not in FAULTS:
+            raise click.UsageError(f"{name!r} is not a fault; choose from: {', '.join(FAULTS)}")
+    if "wrong-clock" in names and faketime() is None:
+        raise click.UsageError("wrong-clock needs libfaketime: apt install faketime")
+    if "full-disk" in names and sys.platform != "linux":
+        raise click.UsageError("full-disk needs Linux, which can limit another process's files")
+    if "restore" in names and door == "redis":
+        raise click.UsageError("restore needs --door zookeeper or --door etcd")
+
+
+def with_door(names: Sequence[str], door: str, lenient: bool) -> list[str]:
+    """Return the protocols that have `door`; unless `lenient`, raise UsageError for any other."""
+    from comitia import protocols
+    from comitia.frontends.registry import further_doors
+
+    able = [name for name in names if door in ("redis", *further_doors(protocols.load(name)))]
+    if not lenient and (unable := [name for name in names if name not in able]):
+        raise click.UsageError(f"{unable[0]} has no front door for {door}; raft has one")
+    return able
+
+
+def _made(data: Path | None) -> Path | None:
+    if data is not None:
+        data.mkdir(parents=True, exist_ok=True)
+    return data
+
+
+def show(report: object) -> None:
+    """Print the result of a run in two lines, and name the failures."""
+    from comitia.torture.campaign import Report
+
+    assert isinstance(report, Report)
+    broken = ", ".join(f"{count} {name}" for name, count in sorted(report.faults.items()))
+    mark = "✘" if report.wrong else "✔"
+    name = report.protocol + ("" if report.door == "redis" else f" for {report.door}")
+    held = f"; {report.holders} holders of locks and leaders" if report.holders else ""
+    click.echo(f"{mark} {name}, {report.seconds:.0f} s, seed {report.seed}: {broken}")
+    if codes := report.exit_codes:
+        click.echo(f"  the program succeeded in {codes.count(0)} of {len(codes)} runs")
+    else:
+        click.echo(
+            f"  {report.answered} commands answered, {report.refused} refused, "
+            f"{report.unknown} with an unknown outcome{held}"
+        )
+    for line in report.wrong:
+        click.echo(f"  ✘ {line}")
+    if report.wrong:
+        click.echo(f"  data, logs, faults and history: {report.data}")

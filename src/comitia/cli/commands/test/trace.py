@@ -1,0 +1,145 @@
+"""`comitia trace`: compares what a program has recorded with a TLA+ specification."""
+
+from __future__ import annotations
+
+import json
+import sys
+from contextlib import redirect_stdout
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.object_names import protocol_named
+from comitia.cli.support.specification_options import loaded, recording
+from comitia.text_files import TextError, lines_in
+
+if TYPE_CHECKING:
+    from comitia.tla.trace_validation.cluster_traces import Compared
+
+
+@click.group()
+def command() -> None:
+    """Compare what a program did with a TLA+ specification.
+
+    Example: comitia trace check run.jsonl --spec Outbox.tla
+    """
+
+
+@command.command(epilog="Example: comitia trace check run.jsonl --spec Outbox.tla")
+@click.argument("trace", type=click.Path(exists=True, allow_dash=True))
+@click.option(
+    "--spec",
+    "path",
+    metavar="FILE",
+    help="The TLA+ specification that the program should follow.  [default for nodes: their "
+    "protocol's]",
+)
+@click.option(
+    "--protocol", metavar="MODULE:NAME", help="The protocol of the nodes, if it is your own."
+)
+@click.option(
+    "--config",
+    metavar="FILE",
+    help="Its configuration.  [default: the .cfg file beside it]",
+)
+@click.option(
+    "--constant",
+    "constants",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="The value of a constant, before that of the configuration.",
+)
+@click.option(
+    "--invariant",
+    "invariants",
+    multiple=True,
+    metavar="NAME",
+    help="A definition or an expression that must be true after every step, besides those of the "
+    "configuration.",
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["table", "json"]),
+    default="table",
+    help="Text for people, or JSON for programs.",
+)
+def check(
+    trace: str,
+    path: str | None,
+    protocol: str | None,
+    config: str | None,
+    constants: tuple[str, ...],
+    invariants: tuple[str, ...],
+    output: str,
+) -> None:
+    """Check that each step in TRACE is allowed by a specification.
+
+    Each line of TRACE is a step as a JSON object: {"event": "Send", "m": "a", "state": {...}}.
+    "event" names the action, and the other fields its arguments; "state" holds some or all
+    variables after the step.  Each of these may be missing.  TRACE may also be one JSON array of
+    such objects.
+
+    TRACE may also be the folder in which the nodes of a cluster have recorded their steps:
+    see `comitia serve --trace`.
+
+    Exit status: 0 all steps are allowed; 1 one is not, or breaks an invariant; 2 wrong usage.
+    """
+    from comitia.tla import SpecError
+    from comitia.tla.trace_validation.program_traces import follow, read_trace
+
+    if Path(trace).is_dir():
+        if config or constants:
+            raise click.UsageError("the nodes give the constants: omit --config and --constant")
+        if invariants:
+            raise click.UsageError("--invariant serves a file of a program's steps, not a folder")
+        compared = _of_nodes(Path(trace), protocol, path)
+        if output == "json":
+            print(json.dumps(compared.as_json()))
+        else:
+            print(f"{'✔' if compared.refusal is None else '✘'} {compared}")
+        sys.exit(0 if compared.refusal is None else 1)
+    if path is None or protocol is not None:
+        raise click.UsageError(
+            f"{trace} is a file of a program's steps: give only --spec FILE; for the steps of "
+            "nodes, name their folder"
+        )
+    spec = loaded(recording(path, config, constants, invariants, ()))
+    try:
+        # The specification may print.
+        with click.open_file(trace, "rb") as file, redirect_stdout(sys.stderr):
+            found = follow(spec, read_trace(lines_in(file)))
+    except SpecError as error:
+        raise click.UsageError(str(error)) from error
+    except TextError as error:
+        raise click.UsageError(
+            f"{trace} is no text ({error}); for the steps of nodes, name their folder"
+        ) from error
+    if output == "json":
+        print(json.dumps(found.as_json()))
+    else:
+        print(f"{'✔' if found.holds else '✘'} {found}")
+        for name in found.unknown:
+            print(
+                f"note: {name} was not compared: it is no variable, and no argument of its action"
+            )
+        for note in found.notes:
+            print(f"note: {note}")
+    sys.exit(0 if found.holds else 1)
+
+
+def _of_nodes(folder: Path, protocol: str | None, path: str | None) -> Compared:
+    from comitia import protocols
+    from comitia.node.step_trace import Recording, TraceError
+    from comitia.tla import SpecError
+    from comitia.tla.trace_validation.cluster_traces import compare
+
+    try:
+        recorded = Recording(folder)
+        if protocol is None and recorded.protocol not in protocols.names():  # files run no code
+            raise click.UsageError(f"name the protocol of the nodes in {folder} with --protocol")
+        with redirect_stdout(sys.stderr):
+            return compare(recorded, protocol_named(protocol or recorded.protocol), path)
+    except (TraceError, SpecError, OSError) as error:
+        raise click.UsageError(str(error)) from error

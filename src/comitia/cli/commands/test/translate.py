@@ -1,0 +1,51 @@
+"""`comitia translate`: writes the TLA+ of an algorithm in PlusCal into its file."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import click
+
+from comitia.text_files import TextError, decode, encode_like
+
+
+@click.command(epilog="Example: comitia translate Transfer.tla")
+@click.argument(
+    "files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, path_type=Path)
+)
+@click.option("--check", is_flag=True, help="Write nothing; only tell which files would change.")
+def command(files: tuple[Path, ...], check: bool) -> None:
+    """Write the TLA+ of a PlusCal algorithm into its file.
+
+    The translation replaces what stands between the lines BEGIN TRANSLATION and END TRANSLATION,
+    or else follows the comment with the algorithm.  Only other tools need it: `comitia check`
+    translates in memory.
+
+    Exit status: 0 all translations are current; 1 with --check, one is missing or stale; 2 an
+    algorithm has a mistake.
+    """
+    from comitia.tla import SpecError
+    from comitia.tla.pluscal import translate
+
+    stale = False
+    for path in files:
+        try:
+            # All bytes outside the translation stay as they are, whatever their encoding.
+            data = path.read_bytes()
+            text = decode(data, "surrogateescape")
+            made = translate(text, path.name)
+            if made != text and not check:
+                path.write_bytes(encode_like(data, made))
+        except TextError as error:
+            raise click.UsageError(f"{path}, {error}") from error
+        except SpecError as error:
+            raise click.UsageError(str(error)) from error
+        except OSError as error:
+            raise click.UsageError(f"{path}: {error.strerror}") from error
+        if made == text:
+            print(f"{path}: the translation is current")
+        else:
+            print(f"{path}: the translation is {'missing or stale' if check else 'written'}")
+            stale = check
+    sys.exit(int(stale))

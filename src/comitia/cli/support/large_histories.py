@@ -1,0 +1,115 @@
+"""Judges a history in parts for `comitia history verify`, when it is too large for one memory."""
+
+from __future__ import annotations
+
+import gzip
+import tempfile
+import time
+import zlib
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from comitia.cli.support.engine_options import PROCESSES, bundle_of, slots
+from comitia.cli.support.history_verification import LEVELS, How, Judged, judge, model_of, no_states
+from comitia.system.resource_limits import free_memory
+
+if TYPE_CHECKING:
+    from comitia.history import Verdict
+
+GROWTH = 12
+"""A history that is judged as a whole takes about this many bytes of memory per byte of file."""
+BEST_PACKING = 1032
+"""A byte of a gzip file unpacks to at most this many."""
+OPERATION_BYTES = 530
+"""The memory that an operation takes while its object is judged."""
+
+
+def why_whole(claim: str) -> str:
+    """Return the reason why this property cannot be checked key by key; empty if it can."""
+    if claim in LEVELS:
+        return f"an anomaly under {claim} is a circle of transactions that may run through any keys"
+    if claim != "linearizable":
+        return f"under {claim} the history of each key may be correct and the whole one wrong"
+    return ""
+
+
+def too_large(file: str) -> bool:
+    """Return whether the memory would not hold the history in `file`."""
+    free = free_memory()
+    return file != "-" and free is not None and _exceeds(Path(file), free // GROWTH)
+
+
+def _exceeds(file: Path, most: int) -> bool:
+    """Return whether `file` has more than `most` bytes, once it is unpacked."""
+    size = file.stat().st_size
+    if size > most or size * BEST_PACKING <= most:
+        return size > most
+    # The reader of the history explains a damaged file; most files are not compressed at all.
+    with suppress(EOFError, gzip.BadGzipFile, zlib.error), gzip.open(file) as packed:
+        return packed.seek(most + 1) > most
+    return False
+
+
+def judge_large(file: str, how: How, jobs: int | None) -> Judged:
+    """Judge a file that the user did not ask to split: in parts if possible, or else as a whole."""
+    if why_whole(how.claim):
+        return judge(file, how)
+    with tempfile.TemporaryDirectory(prefix="comitia-history-") as folder:
+        return judge_in_parts(file, how, Path(folder), PROCESSES, jobs, or_whole=True)
+
+
+def judge_in_parts(
+    file: str,
+    how: How,
+    folder: Path,
+    on: str,
+    jobs: int | None,
+    *,
+    or_whole: bool = False,
+) -> Judged:
+    """Return the verdict on a file; `or_whole`: do not refuse one that cannot be split."""
+    from comitia.campaigns import CampaignError, Unsplittable, histories
+    from comitia.history import HistoryError, html_report
+
+    began, free = time.monotonic(), free_memory() if on == PROCESSES else None
+    try:
+        verdict = histories(
+            partial(model_of, replace(how, timeout_s=0, picture=False)),  # a later run may differ
+            file,
+            folder,
+            on=on,
+            jobs=slots(on, jobs),
+            timeout_s=how.timeout_s,
+            independent=how.independent,
+            echo=how.echo,
+            largest=None if free is None else free // OPERATION_BYTES,
+            bundle=bundle_of(how.model),
+            remarks=partial(_remarks, how),
+        )
+    except (HistoryError, OSError) as error:
+        if or_whole and isinstance(error, Unsplittable):
+            return judge(file, how)
+        return Judged(file, error=str(error))
+    except CampaignError as error:
+        raise click.UsageError(str(error)) from error
+    return Judged(
+        file,
+        verdict.ok,
+        str(verdict),
+        verdict.operations,
+        time.monotonic() - began,
+        verdict.engines,
+        notes=verdict.notes,
+        page=html_report.page(verdict, Path(file).name) if how.picture else "",
+    )
+
+
+def _remarks(how: How, verdict: Verdict) -> Iterator[str]:
+    if ":" in how.model:
+        yield from no_states(verdict, model_of(how))

@@ -1,0 +1,287 @@
+"""Runs a command while a lock is held, for `comitia lock run` and `comitia elect run`."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from types import FrameType
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
+
+from comitia.system.signals import stopping_like_ctrl_c
+
+if TYPE_CHECKING:
+    from comitia.coordination.locks import Block, OnLost
+    from comitia.coordination.session import Session
+
+TOKEN = "COMITIA_FENCING_TOKEN"
+NOT_RUN, LOST, NO_COMMAND = 69, 75, 127
+"""Exit codes: the command was not run; it was ended when the lock was lost; there is none."""
+GRACE_S = 0.5
+"""How long a terminated command may take to clean up: others may hold the lock soon."""
+LOOK_S = 0.02
+"""How often to check whether it has ended."""
+
+
+class Runs(click.Command):
+    """A verb that runs a command: `--` separates the command's options from ours."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        options = [arg for arg in args if arg.startswith("-") and arg not in ("-h", "--help")]
+        if options and "--" not in args:
+            raise click.UsageError("write -- before the command, as in: NAME -- COMMAND ...", ctx)
+        return super().parse_args(ctx, args)
+
+
+def holding_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options of every verb that has a session."""
+    for option in (
+        click.option(
+            "--url", default="comitia://", envvar="COMITIA_URL", metavar="URL",
+            help="comitia://HOST:PORT,... (Redis ports; default: those of `comitia up`) or "
+            "redis://HOST:PORT,... for independent Redis masters.",
+        ),
+    ):  # fmt: skip
+        function = option(function)
+    return function
+
+
+def running_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options and the argument of a verb that runs a command."""
+    for option in (
+        holding_options,
+        click.option(
+            "--ttl", default=10.0, show_default=True, metavar="SECONDS",
+            help="How soon somebody else gets it when this machine dies or is cut off.",
+        ),
+        click.option(
+            "--wait", type=click.FloatRange(0), metavar="SECONDS",
+            help="Give up after waiting so long; 0: do not wait. Default: wait until it is free.",
+        ),
+        click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED),
+    ):  # fmt: skip
+        function = option(function)
+    return function
+
+
+def session(url: str, ttl: float = 10.0, title: str = "") -> Session:
+    """Return a session; a wrong URL is reported as a wrong option."""
+    from comitia.coordination.urls import connect
+
+    try:
+        return connect(url, ttl=ttl, title=title)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--url") from error
+
+
+def run(
+    url: str,
+    ttl: float,
+    command: Sequence[str],
+    make: Callable[[Session, OnLost], Block],
+) -> NoReturn:
+    """Run `command` inside the block that `make` returns; exit with its exit code."""
+    from comitia.coordination.errors import CoordinationError, Lost
+
+    program = Program(command)
+    title = f"{socket.gethostname()} {os.getpid()} {command[0]}"
+    try:
+        with (
+            stopping_like_ctrl_c(),
+            session(url, ttl, title) as opened,
+            make(opened, program.end) as held,
+        ):
+            code = program.run({TOKEN: str(held.token)})
+    except Lost as error:
+        _fail(LOST, f"{error}; the command was ended" if program.started else str(error))
+    except FileNotFoundError:
+        _fail(NO_COMMAND, f"{command[0]}: no such command")
+    except PermissionError:
+        _fail(NO_COMMAND - 1, f"{command[0]} cannot be executed")
+    except (CoordinationError, ValueError) as error:
+        _fail(NOT_RUN, f"{error}; the command was not run")
+    sys.exit(code)
+
+
+def _fail(code: int, text: str) -> NoReturn:
+    click.echo(f"Error: {text}", err=True)
+    sys.exit(code)
+
+
+class Program:
+    """A command that ends when its lock is lost."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self._command = command
+        self._process: subprocess.Popen[bytes] | None = None
+        self._guard = threading.Lock()
+        self._over = False
+        self._stopping: Sequence[int] = ()  # processes, or a group if negative
+        self._early: list[int] = []  # signals that arrived while the command was being started
+        self._ended = threading.Event()
+        # With a terminal it stays in our group, or it could not read from the terminal.
+        self._apart = not os.isatty(0)
+
+    @property
+    def started(self) -> bool:
+        """Return whether the command was run at all."""
+        return self._process is not None
+
+    def run(self, environment: dict[str, str]) -> int:
+        """Run the command to its end and return its exit code, in the form of a shell.
+
+        Raises FileNotFoundError, PermissionError.
+        """
+        _check(self._command[0])
+        with _dying_with_us() as begin:
+            before = {number: signal.signal(number, self._pass_on) for number in _PASSED}
+            try:
+                with self._guard:
+                    if self._over:
+                        return LOST
+                    process = self._process = begin(
+                        self._command, os.environ | environment, self._apart
+                    )
+                for number in self._early:
+                    self._pass_on(number, None)
+                code = process.wait()
+                for each in self._stopping:  # its child processes may take longer
+                    with suppress(ChildProcessError):
+                        while True:
+                            os.waitpid(each, 0)
+                if self._over:
+                    self._ended.wait()
+            finally:
+                for number, handler in before.items():
+                    signal.signal(number, handler)
+        return code if code >= 0 else 128 - code
+
+    def _pass_on(self, number: int, frame: FrameType | None) -> None:
+        if self._process is None:
+            self._early.append(number)
+            return
+        self._stop_all()
+        if number != signal.SIGINT or self._apart:  # a terminal signals both
+            self._signal(signal.Signals(number))
+
+    def _signal(self, number: signal.Signals) -> None:
+        assert self._process is not None
+        with suppress(ProcessLookupError):
+            if self._apart:
+                os.killpg(self._process.pid, number)
+            else:
+                self._process.send_signal(number)
+
+    def _stop_all(self) -> None:
+        """From this moment, wait for the command's children, too: they may have to clean up."""
+        assert self._process is not None
+        _control(_ADOPT_ORPHANS, 1)
+        process = self._process.pid
+        known = {process, *self._stopping}
+        self._stopping = [-process] if self._apart else list(set(_started_by(list(known))))
+
+    def end(self) -> None:
+        """The lock is lost: end the command and its child processes; called from another thread."""
+        with self._guard:
+            self._over = True
+        if self._process is None:
+            return
+        self._stop_all()
+        _send(self._stopping, signal.SIGTERM)
+        until_s = time.monotonic() + GRACE_S
+        while _send(self._stopping, 0) and time.monotonic() < until_s:
+            time.sleep(LOOK_S)
+        _send(_started_by(self._stopping), signal.SIGKILL)
+        self._ended.set()
+
+
+def _started_by(processes: Sequence[int]) -> list[int]:
+    """Return `processes` and all their descendants, as far as the system shows them (Linux)."""
+    found = list(processes)
+    for process in found:
+        with suppress(OSError):
+            for children in Path(f"/proc/{process}/task").glob("*/children"):
+                found += map(int, children.read_text().split())
+    return found
+
+
+def _send(processes: Sequence[int], number: int) -> bool:
+    """Signal `processes` (groups if negative); return whether any of them existed."""
+    reached = False
+    for process in processes:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(process, number)
+            reached = True
+    return reached
+
+
+_PASSED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_ADOPT_ORPHANS = 36
+
+
+def _control(option: int, value: int) -> None:
+    """Set one of this process's options in Linux."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(option, value, 0, 0, 0)
+
+
+def _check(program: str) -> None:
+    """Raise FileNotFoundError or PermissionError if `program` cannot be run."""
+    if shutil.which(program) is None:
+        raise PermissionError if os.path.exists(program) else FileNotFoundError
+
+
+_Begin = Callable[[Sequence[str], dict[str, str], bool], "subprocess.Popen[bytes]"]
+_WATCH = "read target && { read _; kill -s KILL -- $target; }"
+"""Reads until this process is gone."""
+_COMMAND = 'read _ <"$0" && exec "$@"'
+"""Starts the command once the watch knows it.  `preexec_fn` may hang in a process with threads."""
+
+
+@contextmanager
+def _dying_with_us() -> Iterator[_Begin]:
+    """Yield the words that start a command, in a process group of its own or not.
+
+    If this process dies within the block, the command is killed, with its group if it has one.
+    """
+    with subprocess.Popen(
+        ["/bin/sh", "-c", _WATCH],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as watch:
+        assert watch.stdin is not None
+        pipe = watch.stdin.fileno()
+
+        def begin(
+            command: Sequence[str], environment: dict[str, str], apart: bool
+        ) -> subprocess.Popen[bytes]:
+            reading, writing = os.pipe()
+            try:
+                process = subprocess.Popen(
+                    ["/bin/sh", "-c", _COMMAND, f"/dev/fd/{reading}", *command],
+                    env=environment,
+                    process_group=0 if apart else None,
+                    pass_fds=[reading],
+                )
+                os.write(pipe, b"%d\n" % (-process.pid if apart else process.pid))
+                os.write(writing, b"\n")
+            finally:
+                os.close(reading)
+                os.close(writing)
+            return process
+
+        yield begin
+        watch.kill()  # an exception closes the pipe instead

@@ -1,0 +1,88 @@
+"""The common part of verbs that read TLA+ specifications."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import redirect_stdout
+from functools import reduce
+from typing import TYPE_CHECKING, TypeVar
+
+import click
+
+if TYPE_CHECKING:
+    from comitia.tla import Spec
+    from comitia.tla.step_navigation import Recording
+
+F = TypeVar("F", bound=Callable[..., None])
+
+OPTIONS = [
+    click.option(
+        "--config",
+        metavar="FILE",
+        help="For a TLA+ specification: its configuration.  [default: the .cfg file beside it]",
+    ),
+    click.option(
+        "--constant",
+        "constants",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="For a TLA+ specification: the value of a constant, before that of the configuration.",
+    ),
+    click.option(
+        "--invariant",
+        "invariants",
+        multiple=True,
+        metavar="NAME",
+        help="For a TLA+ specification: a definition or an expression that must be true in every "
+        "state.",
+    ),
+    click.option(
+        "--property",
+        "properties",
+        multiple=True,
+        metavar="NAME",
+        help="For a TLA+ specification: a definition or a formula that must be true of every run.",
+    ),
+]
+
+
+def specification_options(command: F) -> F:
+    """Declare the options that choose what is checked of a specification."""
+    return reduce(lambda made, option: option(made), reversed(OPTIONS), command)
+
+
+def recording(
+    path: str,
+    config: str | None,
+    constants: tuple[str, ...],
+    invariants: tuple[str, ...],
+    properties: tuple[str, ...],
+) -> Recording:
+    """Return what the options say of a specification.  Raises UsageError."""
+    from comitia.tla.step_navigation import Recording
+
+    values = {}
+    for text in constants:
+        name, equals, value = text.partition("=")
+        if not equals:
+            raise click.UsageError(f"--constant wants NAME=VALUE, not {text}")
+        values[name.strip()] = value.strip()
+    return Recording(
+        specification=path,
+        config=config,
+        constants=values,
+        invariants=list(invariants),
+        properties=list(properties),
+    )
+
+
+def loaded(wanted: Recording) -> Spec:
+    """Return the specification, ready to use.  Raises UsageError."""
+    from comitia.tla import SpecError
+
+    try:
+        with redirect_stdout(sys.stderr):  # what the specification prints
+            return wanted.load()
+    except SpecError as error:
+        raise click.UsageError(str(error)) from error

@@ -1,0 +1,1 @@
+"""The project's own clients, one for each protocol that a node serves."""

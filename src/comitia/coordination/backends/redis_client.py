@@ -1,0 +1,56 @@
+"""One server that speaks Redis' protocol, asked once: the caller decides about repetitions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import redis.asyncio
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+from redis.exceptions import RedisError, ResponseError
+
+from comitia.coordination.endpoints import Server
+
+
+class NoAnswer(Exception):
+    """It is unknown whether the command was executed, or will be."""
+
+
+class Refused(Exception):
+    """The server answered with this error."""
+
+
+class Master:
+    """Connections to one server, as many as are needed at a time."""
+
+    def __init__(self, server: Server, patience_s: float) -> None:
+        self.server = server
+        self._client: Any = redis.asyncio.Redis(
+            host=server.host,
+            port=server.port,
+            username=server.user,
+            password=server.password,
+            ssl=server.authority is not None,
+            ssl_ca_certs=server.authority_file,
+            ssl_certfile=server.certificate,
+            ssl_keyfile=server.key,
+            socket_timeout=patience_s,
+            socket_connect_timeout=patience_s,
+            retry=Retry(NoBackoff(), 0),
+        )
+
+    def __str__(self) -> str:
+        return str(self.server)
+
+    async def call(self, *args: str | int) -> Any:
+        """Return the reply to a command.  Raises NoAnswer, Refused."""
+        try:
+            return await self._client.execute_command(*args)
+        except ResponseError as error:
+            raise Refused(str(error)) from error
+        except (RedisError, OSError, TimeoutError) as error:
+            raise NoAnswer(str(error) or type(error).__name__) from error
+
+    async def close(self) -> None:
+        """Disconnect."""
+        await self._client.aclose()

@@ -1,0 +1,117 @@
+"""The servers that keep locks, and the program's identity there, as a URL gives them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+SYSTEM = "system"
+"""In place of a file: the authorities that this machine trusts by default."""
+FILES = ("ca", "cert", "key")
+"""Options of a URL that ask for encryption."""
+
+
+class Server(NamedTuple):
+    """The address of one server, and our identity there."""
+
+    host: str
+    port: int
+    user: str | None = None
+    password: str | None = None
+    authority: str | None = None
+    """With encryption: the authority that vouches for it, as the path of ca.crt, or SYSTEM."""
+    certificate: str | None = None
+    """The path of our certificate, if the server asks for one; its key is in `key`."""
+    key: str | None = None
+
+    @property
+    def authority_file(self) -> str | None:
+        """Return the path of `authority`, or None for the system's authorities."""
+        return None if self.authority == SYSTEM else self.authority
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Address(NamedTuple):
+    """A parsed URL."""
+
+    servers: Sequence[Server]
+    ttl_s: float
+
+
+def address_of(url: str, port: int, nowhere: str, ttl_s: float) -> Address:
+    """Parse `url`.  Servers without a port get `port`; a URL without any server means `nowhere`.
+
+    Raises ValueError, whose text contains no password.
+    """
+    parts = urlsplit(url)
+    shown = shown_of(url)
+    if parts.path.strip("/") or parts.fragment:
+        raise ValueError(f"{shown!r}: behind the servers nothing but ?OPTION=VALUE can stand")
+    options = dict(parse_qsl(parts.query, keep_blank_values=True))
+    if unknown := set(options) - {"ttl", *FILES}:
+        known = ", ".join(("ttl", *FILES))
+        raise ValueError(f"{shown!r}: there is no option {min(unknown)!r}, only {known}")
+    if "ttl" in options:
+        try:
+            ttl_s = float(options["ttl"])
+        except ValueError as error:
+            given = options["ttl"]
+            raise ValueError(f"{shown!r}: ttl is a number of seconds, not {given!r}") from error
+    files = _files(options, shown)
+    found = [_server(each, port, shown) for each in (parts.netloc or nowhere).split(",")]
+    if len({(each.host, each.port) for each in found}) < len(found):
+        raise ValueError(f"{shown!r} names a server twice")
+    return Address([Server(*each[:4], *files) for each in found], ttl_s)
+
+
+def of_one_cluster(servers: Sequence[Server]) -> Sequence[Server]:
+    """Return `servers`, all with the user and password that the URL gives only for the first."""
+    first, *others = servers
+    if any(each.user or each.password for each in others):
+        return servers
+    return [each._replace(user=first.user, password=first.password) for each in servers]
+
+
+def shown_of(url: str) -> str:
+    """Return `url` without its passwords, for display."""
+    scheme, colon, rest = url.partition("://")
+    if not colon:
+        scheme, rest = "", url
+    where, mark, options = rest.partition("?")
+    parts = [each.rpartition("@") for each in where.split(",")]
+    hidden = ",".join(f"{who.partition(':')[0]}{at}{host}" for who, at, host in parts)
+    return f"{scheme}{colon}{hidden}{mark}{options}"
+
+
+def _files(options: dict[str, str], shown: str) -> tuple[str | None, str | None, str | None]:
+    authority, certificate, key = (options.get(name) for name in FILES)
+    if (certificate is None) != (key is None):
+        raise ValueError(f"{shown!r}: cert and key belong together: give both")
+    if certificate is not None and authority is None:
+        authority = SYSTEM
+    if authority is not None and authority != SYSTEM:
+        from comitia.node.tls.certificates import authority_in
+
+        authority = str(authority_in(Path(authority)))
+    for name, path in zip(FILES, (authority, certificate, key), strict=True):
+        if path is not None and (name, path) != ("ca", SYSTEM) and not os.access(path, os.R_OK):
+            raise ValueError(f"{shown!r}: {name}: {path!r} cannot be read")
+    return authority, certificate, key
+
+
+def _server(text: str, port: int, shown: str) -> Server:
+    parts = urlsplit(f"//{text}")
+    where = text.rpartition("@")[2]
+    try:
+        host, chosen = parts.hostname, parts.port
+    except ValueError as error:
+        raise ValueError(f"{shown!r}: {where!r} is no HOST:PORT: {error}") from error
+    if not host:
+        raise ValueError(f"{shown!r}: {where!r} is no HOST:PORT")
+    password = None if parts.password is None else unquote(parts.password)
+    return Server(host, chosen or port, unquote(parts.username or "") or None, password)

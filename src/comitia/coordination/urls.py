@@ -1,0 +1,127 @@
+"""From a URL to a session."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+
+from comitia.coordination.backends.interface import Backend
+from comitia.coordination.endpoints import Server, address_of, of_one_cluster, shown_of
+from comitia.coordination.session import Session
+
+TTL_S = 10.0
+"""How long a program may be silent before its locks go to others."""
+SHORTEST_S = 0.5
+
+
+Make = Callable[[], Backend]
+"""Returns a backend that has not connected yet.  All its modules are imported beforehand: if
+another thread is importing a module while a process is forked, the child can never import it.
+"""
+
+
+def _cluster(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
+    from comitia.coordination.backends.cluster import Cluster
+    from comitia.coordination.backends.redis_client import Master
+    from comitia.node.config import password_in
+    from comitia.node.tls.certificates import authority_in
+
+    def let_in(server: Server) -> Server:
+        """Add the settings of COMITIA_TLS and COMITIA_PASSWORD_FILE, or _PASSWORD, to `server`."""
+        authority = os.environ.get("COMITIA_TLS")
+        if server.password is None:
+            secret = password_in(os.environ.get("COMITIA_PASSWORD_FILE", ""), os.environ)
+            server = server._replace(password=secret)
+        if server.authority is None and authority:
+            server = server._replace(authority=str(authority_in(Path(authority))))
+        return server
+
+    def make() -> Backend:
+        found = [let_in(each) for each in of_one_cluster(servers)]
+        return Cluster(lambda patience_s: [Master(at, patience_s) for at in found], ttl_s, title)
+
+    return make
+
+
+def _object(handle: object, ttl_s: float, title: str) -> Make:
+    from comitia.coordination.backends.cluster import Cluster
+    from comitia.coordination.backends.embedded import Inside
+
+    return lambda: Cluster(lambda patience_s: [Inside(handle, patience_s)], ttl_s, title)
+
+
+def _redlock(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
+    from comitia.coordination.backends.redlock import Redlock
+
+    return lambda: Redlock(servers, ttl_s)
+
+
+def _queues(name: str) -> Callable[[Sequence[Server], float, str], Make]:
+    def make(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
+        try:
+            module = import_module(f"comitia.coordination.backends.{name}")
+        except ModuleNotFoundError as error:
+            raise ModuleNotFoundError(f"{error}: pip install 'comitia[{name}]'") from error
+        return lambda: module.backend(of_one_cluster(servers), ttl_s)
+
+    return make
+
+
+_SCHEMES: dict[str, tuple[Callable[[Sequence[Server], float, str], Make], int, str]] = {
+    "comitia": (_cluster, 7001, "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"),
+    "redis": (_redlock, 6379, "127.0.0.1"),
+    "zookeeper": (_queues("zookeeper"), 2181, "127.0.0.1"),
+    "etcd": (_queues("etcd"), 2379, "127.0.0.1"),
+}
+"""By scheme: the function that makes the backend, the port, and the default address."""
+
+
+def connect(url: object = "", *, ttl: float = TTL_S, title: str = "") -> Session:
+    """Return a session on the servers that `url` names; it connects when it is first used.
+
+    - `comitia://host:port,host:port,...`: the Redis ports of a Comitia cluster; without any host
+      the one that `comitia up` runs on this machine.
+    - `redis://host:port,host:port,...`: independent Redis masters, five of them say (Redlock).
+    - `zookeeper://host:port,...`, `etcd://host:port,...`: one cluster of those.
+    - an object from `comitia.open`: its members keep the locks; no server is needed.
+    - nothing: the URL in the variable COMITIA_URL, or `comitia://`.
+
+    After the servers may follow `?ttl=SECONDS`; and for encrypted connections `ca=FILE`, the
+    authority that vouches for the servers (`ca=system`: any that this machine trusts), with
+    `cert=FILE&key=FILE` if they ask for a certificate.  `USER:PASSWORD@` goes before the first
+    server.
+
+    The locks of this program go to others if it is cut off, stopped or dead for `ttl` seconds.
+    `title` tells people who holds a lock: host, process and program unless you say otherwise.
+    """
+    again = partial(connect, url, ttl=ttl, title=title)
+    if not isinstance(url, str):
+        from comitia.embedded.proxy import access_to
+
+        access_to(url)  # raises TypeError
+        _check(ttl)
+        return Session(_object(url, ttl, title or _title()), again)
+    url = url or os.environ.get("COMITIA_URL") or "comitia://"
+    scheme, _, _ = url.partition("://")
+    if scheme not in _SCHEMES:
+        known = ", ".join(f"{name}://" for name in _SCHEMES)
+        raise ValueError(f"{shown_of(url)!r} begins with none of {known}")
+    make, port, nowhere = _SCHEMES[scheme]
+    servers, ttl = address_of(url, port, nowhere, ttl)
+    _check(ttl)
+    return Session(make(servers, ttl, title or _title()), again)
+
+
+def _check(ttl_s: float) -> None:
+    if not SHORTEST_S <= ttl_s < 1e6:
+        raise ValueError(f"ttl={ttl_s:g}: want {SHORTEST_S} s or more: machines pause as long")
+
+
+def _title() -> str:
+    program = os.path.basename(sys.argv[0]) if sys.argv and sys.argv[0] else "python"
+    return f"{socket.gethostname()} {os.getpid()} {program}"

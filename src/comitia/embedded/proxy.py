@@ -1,0 +1,166 @@
+"""The object that `comitia.open` returns: it looks like yours, and calls reach all members."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from functools import partial, update_wrapper
+from typing import Any, NoReturn
+
+from comitia.embedded.call import Ask, Tell, Unanswered, Way, answer
+from comitia.embedded.decorators import Command, Mark, Question, marks
+from comitia.embedded.determinism import is_inside
+from comitia.embedded.machine import MAX_BYTES
+from comitia.embedded.member_access import Access
+from comitia.embedded.serialization import Values
+from comitia.embedded.timeouts import left_s
+from comitia.machines.reply import Reply
+
+Again = tuple[Callable[..., Any], tuple[Any, ...]]
+"""A function and its arguments that return the same object in another process."""
+
+
+class Remote(Question[Any, Any]):
+    """A marked method of the replicated object."""
+
+    def __init__(
+        self, access: Access, values: Values, name: str, mark: Mark[..., Any], again: Again | None
+    ) -> None:
+        self._access, self._values, self._name, self._again = access, values, name, again
+        self._word = b"." + name.encode()
+        self._way: Way = "command" if isinstance(mark, Command) else "query"
+        self._signature = inspect.signature(mark.function)
+        kinds = [parameter.kind for parameter in self._signature.parameters.values()]
+        plain = all(kind == inspect.Parameter.POSITIONAL_OR_KEYWORD for kind in kinds)
+        self._count = len(kinds) - 1 if plain else -1
+        update_wrapper(self, mark.function)
+        shown = self._signature.replace(parameters=[*self._signature.parameters.values()][1:])
+        self.__signature__ = shown
+        for name in ("aio", "local"):  # each shows its parameters, as the method itself does
+            way: Any = partial(getattr(self, name))
+            way.__signature__ = shown
+            self.__dict__[name] = way
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self._wait(self._way, args, kwargs)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _method, (_passed(self._again), self._name)
+
+    async def aio(self, *args: Any, **kwargs: Any) -> Any:
+        within_s = left_s()
+        try:
+            reply = await answer(lambda tell: self._ask(self._way, args, kwargs, within_s, tell))
+        except Unanswered as late:
+            raise self._access.given_up(late.ask) from late
+        return self._result(reply)
+
+    def local(self, *args: Any, **kwargs: Any) -> Any:
+        if self._way == "command":
+            raise AttributeError(f"{self._name} is a command: only queries have .local")
+        return self._wait("local", args, kwargs)
+
+    def _wait(self, way: Way, args: Any, kwargs: Any) -> Any:
+        try:
+            reply = self._ask(way, args, kwargs, left_s()).wait()
+        except Unanswered as late:
+            raise self._access.given_up(late.ask) from late
+        return self._result(reply)
+
+    def _ask(
+        self, way: Way, args: Any, kwargs: Any, within_s: float, tell: Tell | None = None
+    ) -> Ask:
+        if is_inside() or self._access.is_here:
+            raise RuntimeError(
+                f"{self._name} was called on the replicated object by one of its own methods, "
+                f"which would wait for itself: write self.{self._name}(...) there"
+            )
+        if kwargs or len(args) != self._count:
+            self._signature.bind(None, *args, **kwargs)  # raises TypeError, as Python does
+        words = [self._word, self._values.pack(args), self._values.pack(kwargs or None)]
+        if (size := sum(map(len, words))) > MAX_BYTES:
+            raise ValueError(f"{self._name}: arguments of {size:,} bytes; at most {MAX_BYTES:,}")
+        return self._access.ask(way, words, within_s, tell)
+
+    def _result(self, reply: Reply) -> Any:
+        assert isinstance(reply, bytes)
+        try:
+            value = self._values.unpack(reply[1:])
+        except (LookupError, TypeError, ValueError, AttributeError) as error:
+            raise TypeError(
+                f"{self._name} was executed, but this process does not know its result: {error}"
+            ) from error
+        if reply.startswith(b"!"):
+            raise value
+        return value
+
+
+def _method(again: Again, name: str) -> Any:
+    """In another process: return a method of the object."""
+    open, arguments = again
+    return getattr(open(*arguments), name)
+
+
+def _passed(again: Again | None) -> Again:
+    """Return the data that represent the object among the arguments for another process."""
+    if again is None:
+        raise TypeError("a replica of a test cannot be passed to another process")
+    return again
+
+
+class Handle:
+    """Represents the replicated object: it has the commands and queries, and nothing else."""
+
+    def __init__(self, access: Access, kind: type, again: Again | None = None) -> None:
+        """`again` creates the handle in another process when this one is passed there."""
+        own, values = self.__dict__, Values(kind)
+        own["_comitia"] = access, kind, again
+        access.users.add(self)
+        for name, mark in marks(kind).items():
+            own[name] = Remote(access, values, name, mark, again)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _passed(self.__dict__["_comitia"][2])
+
+    def __getattr__(self, name: str) -> NoReturn:
+        kind = self.__dict__["_comitia"][1]
+        if not name.startswith("__") and callable(getattr(kind, name, None)):
+            raise AttributeError(
+                f"{kind.__qualname__}.{name} is not replicated: mark it @comitia.command if it "
+                "changes the object, @comitia.query if it only looks"
+            )
+        raise AttributeError(
+            f"a replicated {kind.__qualname__} shows no {name!r}, only its commands and queries: "
+            "write a @comitia.query that returns it"
+        )
+
+    def __setattr__(self, name: str, value: object) -> NoReturn:
+        raise AttributeError(
+            f"{name!r} cannot be set from outside, other members would not know: write a "
+            "@comitia.command that sets it"
+        )
+
+    def __repr__(self) -> str:
+        return f"<replicated {self.__dict__['_comitia'][1].__qualname__}>"
+
+    def __enter__(self) -> Handle:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        access_to(self).close(self)
+
+    async def __aenter__(self) -> Handle:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await asyncio.to_thread(access_to(self).close, self)
+
+
+def access_to(handle: object) -> Access:
+    """Return the access behind an object from `comitia.open`.  Raises TypeError."""
+    found = getattr(handle, "__dict__", {}).get("_comitia")
+    if found is None:
+        raise TypeError(f"{handle!r} was not returned by comitia.open")
+    access: Access = found[0]
+    return access

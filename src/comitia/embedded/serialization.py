@@ -1,0 +1,643 @@
+"""Python values as bytes, and back: the result behaves like the original.
+
+MessagePack alone would turn tuples into lists, and an object that is referenced twice into two
+objects: a restored member would then behave differently from the others.  So every value other than
+text or a number is written as a list that begins with its kind, and a second reference to the same
+object as a reference to the first.  Objects are taken apart in the same way as by `copy`.
+
+Fields are saved with their names, even where Python keeps them by position, as in a `NamedTuple`:
+see `record_fields.py`.
+
+Bytes from elsewhere build values and run no other code: only classes are called, and only those of
+the program itself and the standard library's value types.
+"""
+
+from __future__ import annotations
+
+import enum
+import importlib
+import math
+import sys
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from comitia.embedded.record_fields import assumed, fields, fill
+
+_REF, _LIST, _TUPLE, _SET, _FROZEN, _MAP, _DICT = range(7)
+_SHAPE, _OBJECT, _MADE, _CLASS, _INT, _TEXT = range(7, 13)
+
+_PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
+"""Types that are written unchanged."""
+_BUILTINS = frozenset({"bytearray", "complex", "dict", "frozenset", "list", "object", "range"})
+_BUILTINS |= {"bool", "bytes", "float", "int", "set", "slice", "str", "tuple"}
+_LIBRARY = frozenset(
+    {"collections", "datetime", "decimal", "fractions", "ipaddress", "pathlib", "uuid", "zoneinfo"}
+)
+_LIBRARY |= {"pathlib._local"}  # some versions of Python define paths there
+_NEW, _CALL, _NAMED = range(3)  # cls.__new__(cls, *args), cls(*args), cls(**args)
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+
+
+UNREADABLE = (LookupError, TypeError, ValueError, AttributeError)
+"""Reading raises these if the classes of this program differ from those of the saved value."""
+
+
+class Unkept(TypeError):
+    """A value cannot be saved; the text names its type."""
+
+
+class Large(Exception):
+    """A value has more entries than allowed."""
+
+
+Field = tuple[str, str]
+"""The name of a class, and of one of its fields."""
+
+
+class Look:
+    """Collects the names found in a value while it is read."""
+
+    def __init__(self) -> None:
+        self.met: set[tuple[str, ...]] = set()
+        """Classes with their fields, and enum values."""
+        self.strange: set[Field] = set()
+        """Fields that the classes lack here."""
+
+
+class Values:
+    """Writes and reads the values of one program."""
+
+    def __init__(self, root: type) -> None:
+        """`root` is the replicated class.
+
+        Its name may change, and its module differs in other processes, as with `__main__`: so
+        neither is saved.
+        """
+        self._root, self._home = root, root.__module__
+        self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
+
+    def pack(
+        self,
+        value: Any,
+        entries: float = math.inf,
+        without: Collection[Field] = (),
+        by_value: bool = False,
+    ) -> bytes:
+        """Return `value` as bytes, `without` some fields, which must have their defaults.
+
+        Written `by_value`, equal values on two members give equal bytes, even if only one of the
+        members has been restored.  Raises Unkept, and Large if the value has more than `entries`.
+        """
+        ways = entries, without, by_value
+        as_is = type(value) in _PLAIN
+        try:
+            return _encode(value if as_is else _Writing(self, *ways).plain(value))
+        except (OverflowError, UnicodeEncodeError):  # large numbers, invalid Unicode
+            return _encode(_Writing(self, *ways, careful=True).plain(value))
+
+    def unpack(self, data: bytes, look: Look | None = None) -> Any:
+        """Return the value in `data`.
+
+        Raises `UNREADABLE` if this program lacks a class or a field; with a `look`, a missing field
+        is left out.
+        """
+        plain = _decode(data)
+        return _Reading(self, look).value(plain) if type(plain) is list else plain
+
+    def name(self, kind: type) -> str:
+        """Return the name of `kind` in every process of this program.  Raises Unkept."""
+        if kind is self._root:
+            return ":"
+        module, name = kind.__module__, kind.__qualname__
+        if "<locals>" in name:
+            if not issubclass(kind, BaseException):
+                raise Unkept(
+                    f"{name} is defined inside a function, where a process that starts "
+                    "later does not find it: define it in a module"
+                )
+            self._inner[name] = kind
+        return f"{'' if module == self._home else module}:{name}"
+
+    def named(self, name: str) -> type:
+        """Return the class with this `name`.  Raises LookupError."""
+        if name == ":":
+            return self._root
+        module, _, path = name.partition(":")
+        module = module or self._home
+        if path in self._inner:
+            return self._inner[path]
+        try:
+            found: Any = sys.modules.get(module) or importlib.import_module(module)
+            for part in path.split("."):
+                found = getattr(found, part)
+        except (ImportError, AttributeError) as error:
+            raise LookupError(f"{module}.{path} is not there any more: {error}") from error
+        if not isinstance(found, type):
+            raise LookupError(f"{module}.{path} is no class")
+        return found
+
+    def may_call(self, kind: type) -> bool:
+        """Return whether `kind` is a class that may be called with arguments from saved bytes."""
+        module = kind.__module__
+        return (
+            (module == "builtins" and kind.__name__ in _BUILTINS)
+            or module in _LIBRARY
+            or module.partition(".")[0] == self._home.partition(".")[0]
+            or issubclass(kind, (enum.Enum, msgspec.Struct))
+        )
+
+
+class _Writing:
+    """One value on its way to bytes."""
+
+    def __init__(
+        self,
+        values: Values,
+        entries: float,
+        without: Collection[Field],
+        by_value: bool,
+        careful: bool = False,
+    ) -> None:
+        """If `careful`, each number and text is checked."""
+        self._values, self._left, self._without = values, entries, without
+        self._by_value = by_value
+        self._places: dict[int, int] = {}  # by id
+        self._held: list[Any] = []  # keeps the objects alive, so that no id is used twice
+        self._shapes: dict[tuple[type, tuple[str, ...]], int] = {}
+        self._notes: dict[tuple[str, ...], int] = {}
+        self._as_is = frozenset({float, bool, bytes, type(None)}) if careful else _PLAIN
+
+    def plain(self, value: Any) -> Any:
+        """Return `value` in terms of MessagePack's types."""
+        kind: Any = type(value)
+        if kind in self._as_is:
+            return value
+        if kind is int:
+            return value if -(1 << 63) <= value < 1 << 64 else [_INT, hex(value)]
+        if kind is str:
+            return value if value.isascii() else [_TEXT, value.encode("utf-8", "surrogatepass")]
+        if kind is tuple:
+            return [_TUPLE, self._each(value)]
+        if kind is frozenset:
+            return [_FROZEN, self._sorted(value)]
+        place = self._places.get(id(value))
+        if place is not None and not (self._by_value and _is_constant(kind)):
+            return [_REF, place]
+        self._places[id(value)] = len(self._held)
+        self._held.append(value)
+        if kind is list:
+            return [_LIST, self._each(value)]
+        if kind is dict:
+            self._count(len(value))
+            if set(map(type, value)) <= self._as_is >= set(map(type, value.values())):
+                return [_MAP, value]
+            return [_DICT, self._each(list(value)), self._each(list(value.values()))]
+        if _is_simple(kind):
+            if self._by_value and fields(kind):
+                return self._object(kind, _complete(value))
+            return self._object(kind, self._kept(value, value.__dict__))
+        if kind is set:
+            return [_SET, self._sorted(value)]
+        if isinstance(value, type):
+            return [_CLASS, self._values.name(value)]
+        return [_MADE, *self._parts(value)]
+
+    def _count(self, entries: int) -> None:
+        self._left -= entries
+        if self._left < 0:
+            raise Large
+
+    def _each(self, values: Any) -> Any:
+        self._count(len(values))
+        kinds = set(map(type, values))
+        if kinds <= self._as_is:
+            return values  # written in one go, without checking each
+        plainly = not self._without and not self._by_value
+        if len(kinds) == 1 and plainly and _is_simple(kind := kinds.pop()):
+            return self._alike(kind, values)
+        plain = self.plain
+        return [plain(value) for value in values]
+
+    def _alike(self, kind: type, values: Any) -> list[Any]:
+        """Do the same as `plain` for many objects of one class, in half the time."""
+        places, held, shapes, as_is = self._places, self._held, self._shapes, self._as_is
+        found = []
+        for value in values:
+            attributes = value.__dict__
+            row = list(attributes.values())
+            number = shapes.get((kind, tuple(attributes)))
+            if number is None or id(value) in places or not set(map(type, row)) <= as_is:
+                found.append(self.plain(value))
+            else:
+                places[id(value)] = len(held)
+                held.append(value)
+                self._count(len(row))
+                found.append([_OBJECT, number, row])
+        return found
+
+    def _sorted(self, values: Iterable[Any]) -> Any:
+        """Sort the elements of a set, whose order differs between processes."""
+        values = list(values)
+        self._count(len(values))
+        kinds = set(map(type, values))
+        if len(kinds) == 1 and kinds <= {int, str, bytes}:
+            return self._each(sorted(values))
+        return self._each(sorted(values, key=self._values.pack))
+
+    def _object(self, kind: type, attributes: dict[str, Any]) -> Any:
+        """Write an object; the attributes that most objects of its class share are named once."""
+        shape = kind, tuple(attributes)
+        if (number := self._shapes.get(shape)) is not None:
+            return [_OBJECT, number, self._each(list(attributes.values()))]
+        self._shapes[shape] = len(self._shapes)
+        name = self._values.name(kind)
+        return [_SHAPE, name, shape[1], self._each(list(attributes.values()))]
+
+    def _parts(self, value: Any) -> list[Any]:
+        """Return how to make `value` again: the way, the class, arguments, state, items, pairs."""
+        kind: Any = type(value)
+        try:
+            told = value.__reduce_ex__(4)
+        except Exception as error:  # any exception of its own methods
+            raise _unkept(kind, error) from error
+        if isinstance(told, str):
+            raise _unkept(kind)
+        function: Any
+        arguments: Any
+        function, arguments, state, items, pairs = (*told, None, None, None)[:5]
+        way, name = _CALL, getattr(function, "__name__", "")
+        names: tuple[str, ...] = ()
+        if name == "__newobj__":
+            way, (function, *arguments) = _NEW, arguments
+        elif isinstance(value, BaseException):
+            way, function = _NEW, kind  # __init__ may expect other arguments than it passed on
+        elif name == "rebuild" and isinstance(value, msgspec.Struct):
+            way, (function, arguments) = _NAMED, arguments
+            arguments = self._kept(value, arguments)
+        elif function is getattr and isinstance(value, enum.Enum):  # Python before 3.11.4
+            function, arguments = kind, (value.value,)
+        elif name == "_unpickle" and kind.__module__ == "zoneinfo":
+            function, arguments = kind, arguments[:1]
+        if not isinstance(function, type) or (way != _NEW and not self._values.may_call(function)):
+            raise _unkept(kind)
+        if way != _NAMED and _is_row(kind) and len(arguments) == len(fields(kind)):
+            names, arguments = self._row(value, arguments)
+        elif isinstance(state, list | tuple) and _lists_fields(kind):
+            names, state = self._row(value, state)
+        elif state is not None and fields(kind):
+            state = self._kept_state(value, state)
+        arguments = arguments if isinstance(arguments, dict) else list(arguments)
+        parts = [way, self._values.name(function), self.plain(arguments)]
+        if state is not None or items or pairs or names:
+            parts.append(self.plain(state))
+        if names:
+            parts += self._noted(names), b""
+        elif items or pairs:
+            parts += self.plain(list(items or ())), self.plain(list(pairs or ()))
+        return parts
+
+    def _row(self, value: Any, row: Sequence[Any]) -> tuple[tuple[str, ...], list[Any]]:
+        """Return the names and values of the fields that `row` holds by position."""
+        kind: Any = type(value)
+        kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
+        return tuple(kept), list(kept.values())
+
+    def _noted(self, names: tuple[str, ...]) -> Any:
+        """Return a note that the values have these `names`, in place of the items of a list.
+
+        Released versions, which know values by position only, find no items there: a deque of the
+        names with room for none.
+        """
+        if (place := self._notes.get(names)) is not None:
+            return [_REF, place]
+        self._notes[names] = len(self._held)
+        self._held += [None] * _NOTE_PLACES
+        return [_MADE, _CALL, "collections:deque", [_LIST, [[_LIST, list(names)], 0]]]
+
+    def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields of `value` to write, out of those `given`."""
+        if not self._without:
+            return given
+        kind: Any = type(value)
+        name, kept = self._values.name(kind), {}
+        for field, each in given.items():
+            if (name, field) not in self._without:
+                kept[field] = each
+            elif (default := fields(kind).get(field)) is None or default(value) != each:
+                raise Unkept(f"{kind.__qualname__}.{field}")
+        return kept
+
+    def _kept_state(self, value: Any, state: Any) -> Any:
+        """Do the same for fields in a `state`, as slots, attrs and pydantic store them."""
+        if not self._without:
+            return state
+        if isinstance(state, tuple):
+            return tuple(each and self._kept(value, each) for each in state)
+        if isinstance(own := state.get("__dict__"), dict):
+            kept = self._kept(value, own)
+            told = {name: each for name, each in state.items() if name.endswith("fields_set__")}
+            told = {name: {field for field in each if field in kept} for name, each in told.items()}
+            return {**state, **told, "__dict__": kept}
+        return self._kept(value, state)
+
+
+_NOTE_PLACES = 3
+"""The deque, its arguments and the names: this many objects that others may refer to."""
+
+
+@cache
+def _is_row(kind: Any) -> bool:
+    """Return whether objects of `kind` are made from the values of their fields, by position."""
+    if issubclass(kind, tuple):
+        return getattr(getattr(kind, "__getnewargs__", None), "__module__", "") == "collections"
+    return issubclass(kind, msgspec.Struct)
+
+
+@cache
+def _lists_fields(kind: Any) -> bool:
+    """Return whether the state of a `kind` holds the values of its fields by position.
+
+    This is so for frozen dataclasses with slots, and in attrs before 22.2.
+    """
+    state = kind.__getstate__
+    module = getattr(state, "__module__", None)
+    return module == "dataclasses" or (
+        hasattr(kind, "__attrs_attrs__") and state.__name__ == "slots_getstate"
+    )
+
+
+@cache
+def _is_simple(kind: Any) -> bool:
+    """Return whether the attributes of an object of `kind` are its whole state."""
+    ways = ("__reduce_ex__", "__reduce__", "__getstate__", "__new__")
+    others = ("__setstate__", "__getnewargs__", "__getnewargs_ex__")
+    if (
+        any("__slots__" in vars(base) for base in kind.__mro__)
+        or any(getattr(kind, way, None) is not getattr(object, way, None) for way in ways)
+        or any(hasattr(kind, way) for way in others)
+    ):
+        return False
+    try:
+        one: Any = object.__new__(kind)
+        one.__reduce_ex__(4)  # raises for types with a state in C
+    except TypeError:
+        return False
+    return hasattr(one, "__dict__")
+
+
+def _complete(value: Any) -> dict[str, Any]:
+    """Return the attributes of `value`: its fields first, with the defaults of its class."""
+    kind: Any = type(value)
+    declared = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
+    return {**declared, **value.__dict__}
+
+
+@cache
+def _is_constant(kind: Any) -> bool:
+    """Return whether references to one object of `kind` or to two equal ones make no difference."""
+    frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+    frozen |= getattr(getattr(kind, "__struct_config__", None), "frozen", False)
+    library = kind.__module__ in _LIBRARY and kind.__module__ != "collections"
+    return bool(frozen) or library or issubclass(kind, (enum.Enum, tuple, complex, range))
+
+
+def _unkept(kind: type, why: Exception | None = None) -> Unkept:
+    reason = "" if why is None or isinstance(why, TypeError) else f": {type(why).__name__}: {why}"
+    return Unkept(f"a {kind.__module__}.{kind.__qualname__} cannot be written down{reason}")
+
+
+class _Reading:
+    """Bytes on their way to one value."""
+
+    def __init__(self, values: Values, look: Look | None) -> None:
+        self._values, self._look = values, look
+        self._places: list[Any] = []
+        self._shapes: list[tuple[str, Any, list[str], bool]] = []
+
+    def value(self, plain: Any) -> Any:
+        """Return the value from which `plain` was made."""
+        if type(plain) is not list:
+            return plain
+        return _READ[plain[0]](self, *plain[1:])
+
+    def _each(self, plain: list[Any]) -> list[Any]:
+        if list in set(map(type, plain)):
+            value = self.value
+            return [value(each) for each in plain]
+        return plain
+
+    def _keep(self, value: Any) -> Any:
+        self._places.append(value)
+        return value
+
+    def _ref(self, place: int) -> Any:
+        return self._places[place]
+
+    def _list(self, plain: list[Any]) -> list[Any]:
+        made: list[Any] = self._keep([])
+        made += self._each(plain)
+        return made
+
+    def _tuple(self, plain: list[Any]) -> tuple[Any, ...]:
+        return tuple(self._each(plain))
+
+    def _set(self, plain: list[Any]) -> set[Any]:
+        made: set[Any] = self._keep(set())
+        made.update(self._each(plain))
+        return made
+
+    def _frozen(self, plain: list[Any]) -> frozenset[Any]:
+        return frozenset(self._each(plain))
+
+    def _map(self, plain: dict[Any, Any]) -> dict[Any, Any]:
+        made: dict[Any, Any] = self._keep(plain)
+        return made
+
+    def _shape(self, name: str, attributes: list[str], plain: list[Any]) -> Any:
+        kind = self._values.named(name)
+        if self._look is not None:
+            self._look.met.add((name, *attributes))
+        same = not (declared := fields(kind)) or declared.keys() == set(attributes)
+        self._shapes.append((name, kind, attributes, same))
+        return self._object(len(self._shapes) - 1, plain)
+
+    def _object(self, number: int, plain: list[Any]) -> Any:
+        name, kind, attributes, same = self._shapes[number]
+        made = self._keep(kind.__new__(kind))
+        given = zip(attributes, self._each(plain), strict=True)
+        if same:
+            made.__dict__.update(given)
+        else:
+            made.__dict__.update(self._adapted(name, kind, dict(given)))
+            fill(made, kind)
+        return made
+
+    def _adapted(
+        self, name: str, kind: Any, given: dict[str, Any], keeps: bool = True
+    ) -> dict[str, Any]:
+        """Return the `given` fields in the form of this version of `kind`.
+
+        A class that `keeps` unknown fields has a place for any attribute.  Raises LookupError.
+        """
+        declared = fields(kind)
+        if given.keys() <= declared.keys():
+            return given
+        if (upgrade := getattr(kind, "__upgrade__", None)) is not None:
+            given = upgrade(dict(given))
+        if strange := given.keys() - declared.keys():
+            if self._look is not None:
+                self._look.strange.update((name, field) for field in strange)
+            elif not keeps:
+                raise LookupError(
+                    f"{kind.__qualname__} has no field {min(strange)!r}; if it was renamed or "
+                    f"removed, let {kind.__qualname__}.__upgrade__ say what becomes of it"
+                )
+            if not keeps:
+                return {field: value for field, value in given.items() if field not in strange}
+        return given
+
+    def _dict(self, keys: list[Any], values: list[Any]) -> dict[Any, Any]:
+        made: dict[Any, Any] = self._keep({})
+        keys = self._each(keys)
+        made.update(zip(keys, self._each(values), strict=True))
+        return made
+
+    def _class(self, name: str) -> type:
+        found: type = self._keep(self._values.named(name))
+        return found
+
+    def _int(self, text: str) -> int:
+        return int(text, 16)
+
+    def _text(self, data: bytes) -> str:
+        return data.decode("utf-8", "surrogatepass")
+
+    def _made(
+        self,
+        way: int,
+        name: str,
+        plain: Any,
+        state: Any = None,
+        items: Any = None,
+        pairs: Any = None,
+    ) -> Any:
+        place = len(self._places)
+        self._places.append(None)
+        kind, arguments = self._values.named(name), self.value(plain)
+        if way != _NEW and not self._values.may_call(kind):
+            raise LookupError(f"{kind.__qualname__} is no class of values")
+        names = self._names(items) if pairs == b"" else None
+        make: Callable[..., Any] = kind
+        if _is_row(kind):
+            given = arguments if way == _NAMED else self._row(kind, names, arguments)
+            given = self._adapted(name, kind, given, keeps=False)
+            made = _tuple_of(kind, given) if issubclass(kind, tuple) else make(**given)
+        elif way == _NEW:
+            made = kind.__new__(kind, *arguments)
+        else:
+            made = make(**arguments) if way == _NAMED else make(*arguments)
+        self._places[place] = made
+        if self._look is not None:
+            told = (made.name or "",) if isinstance(made, enum.Enum) else names or ()
+            self._look.met.add((name, *told))
+        if state is not None:
+            state = self.value(state)
+            if isinstance(state, list | tuple) and _lists_fields(kind):
+                given = self._adapted(name, kind, self._row(kind, names, state), keeps=False)
+                for field, value in given.items():
+                    object.__setattr__(made, field, value)
+            else:
+                _set_state(made, self._adapted_state(name, kind, state))
+        if names is not None:
+            self._note(items, names)
+        elif items is not None:
+            for item in self.value(items):
+                made.append(item)
+            for key, value in self.value(pairs):
+                made[key] = value
+        fill(made, kind)
+        return made
+
+    def _row(self, kind: type, names: Sequence[str] | None, row: Sequence[Any]) -> dict[str, Any]:
+        """Return the fields of a `kind` whose values are in `row`."""
+        return assumed(kind, row) if names is None else dict(zip(names, row, strict=True))
+
+    def _names(self, noted: list[Any]) -> Sequence[str]:
+        """Return the names that `_Writing._noted` has written."""
+        if noted[0] == _REF:
+            names: Sequence[str] = self._places[noted[1]]
+        else:
+            names = noted[3][1][0][1]
+        return names
+
+    def _note(self, noted: list[Any], names: Sequence[str]) -> None:
+        if noted[0] != _REF:
+            self._places += [names] * _NOTE_PLACES
+
+    def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
+        """Return the `state` of an object in the form of `kind`: see `_Writing._kept_state`."""
+        if self._look is not None:
+            self._look.met.add((name, *_names_in(state)))
+        if not fields(kind):
+            return state
+        if isinstance(state, tuple):
+            attributes, slots = state
+            return attributes, slots and self._adapted(name, kind, slots, keeps=False)
+        if isinstance(own := state.get("__dict__"), dict):
+            return {**state, "__dict__": self._adapted(name, kind, own)}
+        return self._adapted(name, kind, state, keeps=False)
+
+
+def _tuple_of(kind: Any, given: dict[str, Any]) -> Any:
+    """Return a `NamedTuple` with the `given` fields, and the defaults of the others."""
+    row = []
+    for name, default in fields(kind).items():
+        if name not in given and default is None:
+            raise LookupError(
+                f"{kind.__qualname__}.{name} has no default, and was not written down"
+            )
+        row.append(given[name] if name in given else default(None))  # type: ignore[misc]
+    return kind.__new__(kind, *row)
+
+
+def _names_in(state: Any) -> list[str]:
+    """Return the names of the fields in the state of an object."""
+    if isinstance(state, tuple):
+        return [name for each in state for name in each or ()]
+    if isinstance(state, dict):
+        own = state.get("__dict__")
+        return [*(own if isinstance(own, dict) else state)]
+    return []
+
+
+def _set_state(made: Any, state: Any) -> None:
+    if hasattr(made, "__setstate__"):
+        made.__setstate__(state)
+        return
+    attributes, slots = state if isinstance(state, tuple) else (state, None)
+    if attributes:
+        made.__dict__.update(attributes)
+    for name, value in (slots or {}).items():
+        object.__setattr__(made, name, value)
+
+
+_READ: dict[int, Callable[..., Any]] = {
+    _REF: _Reading._ref,
+    _LIST: _Reading._list,
+    _TUPLE: _Reading._tuple,
+    _SET: _Reading._set,
+    _FROZEN: _Reading._frozen,
+    _MAP: _Reading._map,
+    _DICT: _Reading._dict,
+    _SHAPE: _Reading._shape,
+    _OBJECT: _Reading._object,
+    _MADE: _Reading._made,
+    _CLASS: _Reading._class,
+    _INT: _Reading._int,
+    _TEXT: _Reading._text,
+}

@@ -1,0 +1,87 @@
+"""Finds the threads and methods that keep a member from its work.
+
+A method may take long, or C code in another thread may keep Python blocked: meanwhile this member
+answers nobody, and after some time the others elect another leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from pathlib import Path
+from types import FrameType
+
+from comitia.embedded.machine import ObjectMachine
+from comitia.system.logging import Journal
+
+LOOK_S = 0.25
+NOTE = 8
+"""After this many checks, the processor time of each thread is noted."""
+STALL_S = 0.5
+"""A standstill of this length is reported."""
+
+log = Journal("comitia.embedded")
+
+
+class Stalls:
+    """Checks often whether its own thread was delayed."""
+
+    def __init__(self, machine: ObjectMachine) -> None:
+        """Begin, in the running event loop."""
+        self._machine = machine
+        self._loop = asyncio.get_running_loop()
+        self._looks = 0
+        self._used_s: dict[int, float] = {}
+        self._look_later()
+
+    def _look_later(self) -> None:
+        self._machine.longest = (0.0, "")
+        if self._looks % NOTE == 0:
+            self._used_s = _used_s()
+        self._looks += 1
+        self._due_s = self._loop.time() + LOOK_S
+        self._loop.call_later(LOOK_S, self._look)
+
+    def _look(self) -> None:
+        late_s = self._loop.time() - self._due_s
+        if late_s > STALL_S:
+            log.warning(f"the member stood still for {late_s:.1f} s: {self._why(late_s)}")
+        self._look_later()
+
+    def _why(self, late_s: float) -> str:
+        took_s, method = self._machine.longest
+        if took_s > late_s / 2:
+            return f"{method} took {took_s:.1f} s, during which nobody else is served"
+        used_s = {id: used_s - self._used_s.get(id, 0.0) for id, used_s in _used_s().items()}
+        thread = max(
+            (each for each in threading.enumerate() if each is not threading.current_thread()),
+            key=lambda each: used_s.get(each.native_id or 0, 0.0),
+            default=None,
+        )
+        if thread is None or used_s.get(thread.native_id or 0, 0.0) < late_s / 10:
+            return "the machine was busy with others, or the process was stopped"
+        frame = sys._current_frames().get(thread.ident or 0)
+        return (
+            f"thread {thread.name!r} did not let other threads run{_where(frame)}; such work had "
+            "better be done in a process of its own"
+        )
+
+
+def _where(frame: FrameType | None) -> str:
+    if frame is None:
+        return ""
+    code = frame.f_code
+    return f", in {code.co_name} ({Path(code.co_filename).name}:{frame.f_lineno})"
+
+
+def _used_s() -> dict[int, float]:
+    """Return how long each thread of this process has worked, if the system shows it."""
+    found = {}
+    for thread in threading.enumerate():
+        try:
+            with open(f"/proc/self/task/{thread.native_id}/schedstat", "rb", 0) as file:
+                found[thread.native_id or 0] = int(file.read().split()[0]) / 1e9
+        except OSError:  # the thread has ended, or this is another system
+            continue
+    return found

@@ -1,0 +1,155 @@
+"""The contents of a cluster: some of its keys, and holders of locks.
+
+Redis is read like any client, with the user's permissions.  The other services give operators an
+excerpt: see `comitia.node.service_reports`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+import hiredis
+import msgspec
+
+from comitia.clients.admin import call
+from comitia.clients.redis import PortClient
+from comitia.node.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
+from comitia.node.transport.address_book import Address
+
+PATIENCE_S: Final = 3.0
+LOOKS: Final = 20
+"""How often another thousand keys are searched for some with the wanted prefix."""
+SIZES: Final = {
+    b"string": b"STRLEN",
+    b"list": b"LLEN",
+    b"hash": b"HLEN",
+    b"set": b"SCARD",
+    b"zset": b"ZCARD",
+    b"stream": b"XLEN",
+}
+
+
+class Contents(Excerpt, kw_only=True):
+    """The result of a search in Redis."""
+
+    services: dict[str, Excerpt] = msgspec.field(default_factory=dict)
+    """The results of the other services, by name."""
+
+
+class Asking:
+    """A client whose commands somebody counts: nodes count them as load."""
+
+    def __init__(self, client: PortClient, count: Callable[[int], None]) -> None:
+        self._client, self._count = client, count
+
+    async def ask(self, *commands: Sequence[bytes]) -> list[Any]:
+        """Return the replies, as `PortClient.ask` does."""
+        self._count(len(commands))  # before: a node may be asked for its load meanwhile
+        replies = await self._client.ask(*commands)
+        self._count(-sum(isinstance(reply, hiredis.ReplyError) for reply in replies))
+        return replies
+
+
+async def contents(
+    addresses: Iterable[str], prefix: str, count: Callable[[int], None] = lambda commands: None
+) -> Contents:
+    """Return keys that begin with `prefix`, and all locks, from the first node that answers.
+
+    `count` receives how many commands this takes; those that are refused are taken back.
+    """
+    error = "no node serves clients"
+    for at in addresses:
+        try:
+            client = await PortClient.open(Address.parse(at), PATIENCE_S)
+            try:
+                return await _looked(
+                    Asking(client, count), prefix.encode("utf-8", "surrogateescape")
+                )
+            finally:
+                client.close()
+        except (OSError, ValueError) as failure:
+            error = f"{at}: {failure}"
+    return Contents(error=error)
+
+
+def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
+    """Return the excerpts of `services` from the first of the HTTP addresses that gives them."""
+    error = "no node answers"
+    for at in nodes:
+        try:
+            code, said = call("POST", at, "/excerpts", {"prefix": prefix}, PATIENCE_S)
+            if code == 200:
+                found = msgspec.convert(said, dict[str, Excerpt])
+                return {name: found[name] for name in services if name in found}
+        except (OSError, msgspec.ValidationError) as failure:
+            error = f"{at}: {failure}"
+            continue
+        error = said.get("error", str(code))
+        if code != 404:  # a node of an earlier version; all others refuse alike
+            break
+    return {name: Excerpt(error=error) for name in services}
+
+
+async def _looked(client: Asking, prefix: bytes) -> Contents:
+    pattern = re.sub(rb"([*?\[\]\\])", rb"\\\1", prefix) + b"*"
+    names: list[bytes] = []
+    cursor = b"0"
+    for _ in range(LOOKS):
+        [reply] = await client.ask([b"SCAN", cursor, b"MATCH", pattern, b"COUNT", b"1000"])
+        if isinstance(reply, hiredis.ReplyError):
+            return Contents(error=str(reply))
+        cursor = reply[0]
+        names += reply[1]
+        if cursor == b"0" or len(names) >= MOST:
+            break
+    more = cursor != b"0" or len(names) > MOST
+    names = sorted(set(names))[:MOST]
+    return Contents(keys=await _keys(client, names), more=more, held=await _held(client))
+
+
+async def _keys(client: Asking, names: Sequence[bytes]) -> list[Key]:
+    """Return the keys that the user may see.  Raises ValueError, with the reason, if none."""
+    types = await _asked(client, b"TYPE", names)
+    if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
+        raise ValueError(types[0])
+    ttls = await _asked(client, b"PTTL", names)
+    sizes = await client.ask(
+        *([SIZES.get(kind, b"EXISTS"), name] for kind, name in zip(types, names, strict=True))
+    )
+    strings = [name for kind, name in zip(types, names, strict=True) if kind == b"string"]
+    found = await client.ask(*([b"GETRANGE", name, b"0", b"%d" % (LENGTH - 1)] for name in strings))
+    starts = dict(zip(strings, found, strict=True))
+    return [
+        Key(
+            name=text_of(name),
+            type=kind.decode(),
+            size=size if isinstance(size, int) else 0,
+            ttl_ms=ttl if isinstance(ttl, int) else -1,
+            text=beginning(start) if isinstance(start := starts.get(name), bytes) else "",
+        )
+        for name, kind, ttl, size in zip(names, types, ttls, sizes, strict=True)
+        if isinstance(kind, bytes) and kind != b"none"  # its time came meanwhile
+    ]
+
+
+async def _asked(client: Asking, word: bytes, names: Sequence[bytes]) -> list[Any]:
+    return await client.ask(*([word, name] for name in names))
+
+
+async def _held(client: Asking) -> list[Held]:
+    [places] = await client.ask([b"COORDINATION.ASK", b"PLACES"])
+    if isinstance(places, hiredis.ReplyError):
+        return []  # no log, or some member does not know of locks yet
+    return [
+        Held(
+            name=text_of(name),
+            size=size,
+            waiters=waiters,
+            holders=[text_of(title) for _, _, title in holders],
+            tokens=[number for number, _, _ in holders],
+        )
+        for name, size, waiters, holders in places
+        if holders or waiters
+    ]

@@ -1,0 +1,460 @@
+"""The simulator, one event at a time, under manual control.
+
+Apart from the network faults chosen in the options, nothing goes wrong by itself: a person crashes
+nodes, cuts links and delays messages.  A *moment* is one event with all its immediate consequences;
+a person's action is a moment as well.  Equal seeds with equal actions give equal moments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from copy import deepcopy
+from dataclasses import dataclass, replace
+from functools import partial
+from hashlib import shake_128
+from heapq import heapify
+from typing import Any, Final, Self
+
+from comitia.history import Register, Verdict, check, operations
+from comitia.history.trace import plain
+from comitia.kernel import Lies, NodeId, Protocol, Request
+from comitia.kernel.error_origin import RAISED
+from comitia.sim.client import Client
+from comitia.sim.events import CLIENT, FORWARD, MESSAGE, SNAPSHOT, SYNC, TIMER
+from comitia.sim.host import Host, Received
+from comitia.sim.log_invariants import Violation
+from comitia.sim.rng import Dice, threshold
+from comitia.sim.run import Settings, build, corrupt
+from comitia.sim.simulation import Simulation
+from comitia.sim.tracing import Telling
+from comitia.sim.workload import Op
+
+FOREVER: Final = 1 << 60
+SLOW: Final = 200_000
+"""The additional delay of a slow link, in microseconds."""
+PATIENCE: Final = 3_000_000
+"""How long a client waits for one node before it asks another."""
+Ask = Callable[[int, str, str, bytes], Request]
+ON_WIRES: Final = (MESSAGE, FORWARD, SNAPSHOT)
+
+
+class Impossible(ValueError):
+    """The action is impossible at this moment; the text gives the reason."""
+
+
+class CopiedDice(Dice):
+    """Dice with which a copy of the run continues from the present position."""
+
+    __slots__ = ("drawn", "text")
+
+    def __init__(self, seed: int, purpose: str) -> None:
+        self.text, self.drawn = f"{purpose}/{seed}/", 0
+        self.bits = self.draw
+
+    def draw(self) -> int:
+        """Return the next 32 bits."""
+        self.drawn += 1
+        return int.from_bytes(shake_128(f"{self.text}{self.drawn}".encode()).digest(4), "little")
+
+
+@dataclass(frozen=True)
+class Choice:
+    """A possible next event."""
+
+    kind: str
+    """deliver, fire, sync or client."""
+    node: NodeId | None
+    due: int
+    """When the event happens if nobody interferes."""
+    what: str
+    """The type of the message, or the name of the timer."""
+    peer: NodeId | None = None
+    message: int | None = None
+    """The event that sent it."""
+
+
+class Stage(Telling, Simulation):
+    """One run up to the present moment."""
+
+    def __init__(self, *arguments: Any) -> None:
+        *_, view, _, _, _ = arguments
+        super().__init__(*arguments, view=view)
+        self.dice = CopiedDice(self.seed, "network")
+        self.client_dice = CopiedDice(self.seed, "clients")
+        self.node_dice = CopiedDice(self.seed, "nodes")
+        self.chaos.dice = CopiedDice(self.seed, "chaos")
+        self.laws = False
+        self.starts = [0]
+        """The first event of every moment."""
+        self.broken: Violation | None = None
+        """The broken invariant; no further events happen after it."""
+        self.sends: dict[int, int] = {}
+        """The messages on the wires: by number in the heap, the event that sent each."""
+        self.arriving: int | None = None
+        self.was: dict[str, Any] = {}
+        self.written = 0
+        self.jitter = self.least = 0
+        self.worn: dict[tuple[NodeId, NodeId], str] = {}
+        """Links that do not cut messages off, but are slow, lossy or double."""
+        self.carried: dict[tuple[NodeId, NodeId], int] = {}
+        """The number of messages that each of these carried: a lossy link loses every other one."""
+
+    @property
+    def moment(self) -> int:
+        """Return the number of moments since the start."""
+        return len(self.starts) - 1
+
+    def copy(self) -> Self:
+        """Return a copy of the run that continues independently."""
+        shared = [self.make, self.workload, self.codec, self.plan, self.broken]
+        shared += [part for host in self.hosts.values() for part in (host.restore, host.values)]
+        memo: dict[int, Any] = {id(part): part for part in shared}
+        memo[id(self.told)] = list(self.told)
+        memo[id(self.starts)] = list(self.starts)
+        return deepcopy(self, memo)
+
+    # Events that happen by themselves.
+
+    def keep_pace(self, unit: int) -> None:
+        super().keep_pace(unit)
+        self.delay, self.delay_tail = self.least, self.jitter
+
+    def open(self) -> None:
+        """Start the cluster: this is moment 0."""
+        self.delay, self.delay_tail = self.least, self.jitter
+        self.guard(self.begin)
+        for id in sorted(self.liars):
+            self.tell("note", id, what="liar", text="lies")
+
+    def go_on(self) -> bool:
+        """Let the next event happen; return False if there will be none."""
+        while self.broken is None and (event := self._next()) is not None:
+            before = len(self.told)
+            self._happen(event)
+            if len(self.told) > before:
+                self.starts.append(before)
+                return True
+        return False
+
+    def _next(self) -> tuple[Any, ...] | None:
+        """Return the first event that is not held back by a stopped process."""
+        free = [event for event in self.heap if not self._held(event)]
+        return min(free, key=lambda event: event[:2]) if free else None
+
+    def _held(self, event: tuple[Any, ...]) -> bool:
+        host = event[3]
+        if event[0] >= FOREVER:  # a disk that takes no writes
+            return True
+        return host is not None and host.node is not None and self.stopped[host.id] > self.time
+
+    def _happen(self, event: tuple[Any, ...]) -> None:
+        self.heap.remove(event)
+        heapify(self.heap)
+        self.arriving = self.sends.pop(event[1], None)
+        # An event that was held back, or left behind by a choice, is late.
+        late = (max(event[0], self.time), *event[1:])
+        self.guard(lambda: self.take(late))
+        self.arriving = None
+
+    def guard(self, act: Callable[[], object]) -> None:
+        """Report every exception of a node, an invariant or a law as a finding."""
+        try:
+            act()
+        except Impossible:
+            raise
+        except RAISED as error:
+            node = None
+            if self.step is not None and (node := self.told[self.step].node) is not None:
+                started = self.told[self.step].kind == "start"
+                self._end(self.hosts[node], {} if started else self.was)
+            self.broken = self.name(error)
+            self.tell("violation", node, text=str(self.broken))
+
+    # The report of each event.
+
+    def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
+        self.was = super()._begin(kind, host, **fields)
+        return self.was
+
+    def _sent_at(self, src: NodeId, to: NodeId, message: Any) -> int | None:
+        return self.arriving
+
+    def post(self, src: NodeId, to: NodeId, message: Any, kind: int = MESSAGE) -> None:
+        Simulation.post(self, src, to, message, kind)
+
+    def transmit(self, src: NodeId, to: NodeId, message: Any, kind: int) -> None:
+        sent = self.tell("send", src, peer=to, what=_body(message))
+        before = self.number
+        super().transmit(src, to, message, kind)
+        for number in range(before + 1, self.number + 1):
+            self.sends[number] = sent.i
+        if (src, to) in self.worn and self.number > before:
+            self._wear(src, to, before, sent.i)
+        if before == self.number:
+            self.tell("drop", to, peer=src, what=_body(message), cause=sent.i)
+
+    def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
+        super().lost(kind, host, event)
+        if kind in ON_WIRES:
+            src, message = event[4], event[5]
+            text = "nobody is there"
+            self.tell(
+                "drop", host.id, peer=src, what=_body(message), cause=self.arriving, text=text
+            )
+
+    def take_forwarded(self, host: Host, op: Op) -> None:
+        self.step = self.tell("recv", host.id, what=_body(op), cause=self.arriving).i
+        super().take_forwarded(host, op)
+
+    # Clients do one thing each, when a person wants it.
+
+    def completed(self, op: Op) -> None:
+        self.by_process.pop(op.client).attempt += 1
+
+    def give_up(self, client: Client, op: Op) -> None:
+        self.end(op, "info")
+        del self.by_process[client.process]
+
+    def client_asks(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
+        """Let a new client ask `host` for `f`, and then other hosts if there is no answer."""
+        client = Client(len(self.clients) + 1)
+        self.clients.append(client)
+        self.by_process[client.process] = client
+        self.written += f == "write"
+        value = self.written if f == "write" else None
+        data = b"" if value is None else b"%s=%d" % (key.encode(), value)
+        op = Op(client.process, 1, f, key, value, data)
+        if (ask := protocol.ask) is not None:
+            data = b"" if value is None else b"%d" % value
+            request = partial(_request, ask, f, key, data)
+            op = replace(op, value=data or None, data=data, ask=request)
+        client.op, client.tries, client.attempt, client.refused = op, 1, 1, False
+        self.invoke(op)
+        self.step = len(self.told) - 1
+        self.at(PATIENCE, CLIENT, None, client, client.attempt)
+        if host.node is not None and self.stopped[host.id] <= self.time:
+            self.attempt(op, host)
+        else:
+            client.refused = True
+        self.step = None
+
+    # The possible events, and a person's choice among them.
+
+    def choices(self) -> list[Choice]:
+        """Return the possible next events, in their order if nobody interferes."""
+        found = [
+            choice
+            for event in sorted(self.heap, key=lambda event: event[:2])
+            if not self._held(event) and (choice := self._choice(event)) is not None
+        ]
+        return [] if self.broken is not None else sorted(found, key=lambda choice: choice.due)
+
+    def _choice(self, event: tuple[Any, ...]) -> Choice | None:
+        due, number, kind, host, a, b = event
+        due = max(due, self.time)
+        if kind in ON_WIRES and host.node is not None:
+            name = _name(b)
+            return Choice("deliver", host.id, due, name, a, self.sends.get(number))
+        if kind == TIMER and host.timers.get(a) is b:
+            return Choice("fire", host.id, max(b[0], self.time), a)
+        if kind == SYNC and a == host.incarnation:
+            return Choice("sync", host.id, due, "")
+        if kind == CLIENT and b == a.attempt:
+            return Choice("client", None, due, f"client {a.process}")
+        return None
+
+    def on_wire(self, message: int) -> tuple[Any, ...]:
+        """Return the event in the heap that delivers the message sent by event `message`."""
+        for event in sorted(self.heap, key=lambda event: event[:2]):
+            if self.sends.get(event[1]) == message:
+                return event
+        raise Impossible(f"no message {message} is under way")
+
+    def deliver_now(self, message: int) -> None:
+        """Deliver the message of event `message` at once."""
+        event = self.on_wire(message)
+        if self._held(event):
+            raise Impossible(f"n{event[3].id} is paused")
+        self._happen(self._move(event, self.time))
+
+    def fire_now(self, host: Host, timer: str) -> None:
+        """Let `timer` fire before any other event; postpone the others accordingly."""
+        entry = host.timers.get(timer)
+        for event in self.heap:
+            mine = event[2] == TIMER and event[3] is host and event[5] is entry
+            if entry is not None and mine and not self._held(event):
+                self._put_off(max(0, entry[0] - self.time), event)
+                self._happen(self._move(event, entry[0]))
+                return
+        raise Impossible(f"n{host.id} has no timer {timer} that could fire")
+
+    def sync_now(self, host: Host) -> None:
+        """The disk of `host` has taken what it was given."""
+        for event in self.heap:
+            if event[2] == SYNC and event[3] is host and event[4] == host.incarnation:
+                self._happen(self._move(event, self.time))
+                return
+        raise Impossible(f"the disk of n{host.id} has nothing to write")
+
+    def _put_off(self, by: int, but: tuple[Any, ...]) -> None:
+        for n, event in enumerate(self.heap):
+            if event is not but:
+                self.heap[n] = (event[0] + by, *event[1:])
+                if event[2] == TIMER:
+                    event[5][:] = [at + by for at in event[5]]
+        heapify(self.heap)
+
+    def _move(self, event: tuple[Any, ...], due: int) -> tuple[Any, ...]:
+        """Move `event` to another time; return its new form in the heap."""
+        moved = (due, *event[1:])
+        self.heap[self.heap.index(event)] = moved
+        heapify(self.heap)
+        return moved
+
+    def drop(self, message: int) -> None:
+        """Lose the message of event `message`."""
+        self._remove(self.on_wire(message), "")
+
+    def _remove(self, event: tuple[Any, ...], text: str) -> None:
+        self.heap.remove(event)
+        heapify(self.heap)
+        sent = self.sends.pop(event[1], None)
+        src, message = event[4], event[5]
+        if event[2] == SNAPSHOT:
+            self.streaming.discard((src, event[3].id))
+        self.tell("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
+
+    def repeat(self, message: int) -> None:
+        """Deliver the message of event `message` twice."""
+        event = self.on_wire(message)
+        self.at(event[0] - self.time + self.least, *event[2:])
+        self.sends[self.number] = message
+        self.tell("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
+
+    def hold_up(self, message: int, by: int) -> None:
+        """Deliver the message of event `message` `by` microseconds later."""
+        event = self.on_wire(message)
+        self._move(event, event[0] + by)
+        what, text = _body(event[5]), f"arrives {by // 1000} ms later"
+        self.tell("note", event[3].id, peer=event[4], what=what, cause=message, text=text)
+
+    # Hosts.
+
+    def pause(self, host: Host, stop: bool) -> None:
+        """Pause the process of `host`, or let it continue as if nothing had happened."""
+        if (self.stopped[host.id] > self.time) == stop:
+            raise Impossible(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
+        self.stopped[host.id] = FOREVER if stop else 0
+        self.tell("pause", host.id, what=stop, text="" if stop else "it goes on")
+
+    def stall(self, host: Host, stop: bool) -> None:
+        """Stall the disk of `host`, or let it accept all waiting writes."""
+        if (self.disk_free_at[host.id] > self.time) == stop:
+            raise Impossible(f"the disk of n{host.id} {'takes no' if stop else 'takes'} writes")
+        self.disk_free_at[host.id] = FOREVER if stop else 0
+        text = "the disk takes no writes" if stop else "the disk takes writes again"
+        self.tell("note", host.id, what="stalled" if stop else "flushed", text=text)
+        if not stop and host.id in self.syncing:
+            del self.syncing[host.id]
+            self.heap = [event for event in self.heap if event[2] != SYNC or event[3] is not host]
+            heapify(self.heap)
+            self.begin_sync(host)
+
+    def turn(self, host: Host, lies: Lies) -> None:
+        """End the process of `host`, and let a lying one take over its disk."""
+        if host.id in self.liars:
+            raise Impossible(f"n{host.id} lies already")
+        if host.node is not None:
+            self.crash(host, len(host.pending))
+        corrupt(self, lies, host.id)
+        self.stopped[host.id] = 0
+        self.guard(lambda: self.start(host))
+        self.tell("note", host.id, what="liar", text="lies")
+
+    # Links.
+
+    def cut(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
+        """Cut these links, and lose the messages on them."""
+        self.chaos.pairs |= set(links)
+        self._link("partition")
+        for event in list(self.heap):
+            if event[2] in ON_WIRES and (event[4], event[3].id) in links:
+                self._remove(event, "the link is cut")
+
+    def wear(self, links: Sequence[tuple[NodeId, NodeId]], how: str) -> None:
+        """Make these links slow, lossy, double, or normal again, as `how` says."""
+        for link in links:
+            self.carried[link] = 0
+            self.worn[link] = how
+        self.worn = {link: how for link, how in sorted(self.worn.items()) if how != "fine"}
+        text = ", ".join(f"n{src} to n{to} is {how}" for (src, to), how in self.worn.items())
+        self.tell("note", None, what="links", text=text or "every link is fine")
+
+    def _wear(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
+        """Apply the state of the link to the messages put on it since number `before`."""
+        how = self.worn[src, to]
+        self.carried[src, to] += 1
+        for event in [event for event in self.heap if event[1] > before]:
+            if how == "slow":
+                self._move(event, event[0] + SLOW)
+            elif how == "double":
+                self.at(event[0] - self.time + self.least, *event[2:])
+                self.sends[self.number] = sent
+            elif self.carried[src, to] % 2 == 0:
+                self._remove(event, "the link loses every other message")
+
+    def mend(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
+        """Mend these links, or all of them if none is named."""
+        self.chaos.pairs -= set(links) if links else self.chaos.pairs
+        self._link("heal")
+
+    def _link(self, kind: str) -> None:
+        self.chaos.link()
+        cut = sorted(self.chaos.pairs)
+        text = ", ".join(f"n{src} to n{to}" for src, to in cut) or "every link works"
+        self.tell(kind, None, what=cut, text=text)
+
+    # The requests of clients.
+
+    def roles(self) -> dict[NodeId, str]:
+        """Return the role of every honest node that is up."""
+        return {id: self.view(node).role for id, node in self.nodes.items()}
+
+    def verdict(self) -> Verdict:
+        """Judge the answers that clients have seen so far."""
+        return check(operations(self.ledger.history), Register())
+
+
+def _request(ask: Ask, f: str, key: str, data: bytes, token: int) -> Request:
+    return ask(token, f, key, data)
+
+
+def _body(message: Any) -> Any:
+    if isinstance(message, Op):
+        value = {} if message.value is None else {"value": plain(message.value)}
+        return {"type": "Forward", "f": message.f, "key": message.key, **value}
+    return plain(message.message if isinstance(message, Received) else message)
+
+
+def _name(message: Any) -> str:
+    if isinstance(message, Op):
+        return "Forward"
+    return type(message.message if isinstance(message, Received) else message).__name__
+
+
+def staged(
+    protocol: Protocol,
+    seed: int,
+    settings: Settings,
+    delay_ms: int,
+    loss: int,
+) -> Stage:
+    """Return the stage of `seed`, opened.  Messages take `delay_ms` and a little more; `loss` in
+    100 get lost.
+    """
+    stage = build(replace(protocol, stress={}), seed, settings, Stage)
+    assert isinstance(stage, Stage)
+    stage.least, stage.jitter = delay_ms * 1000, delay_ms * 300
+    stage.plan = replace(stage.plan, loss=threshold(loss, 100))
+    stage.open()
+    return stage

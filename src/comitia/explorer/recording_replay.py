@@ -1,0 +1,93 @@
+"""From a recording to a live run: the actions that make a cluster do what was recorded.
+
+A recording knows nothing of seeds and delays, so every step is done by hand: a message is delivered
+when it was, a timer fires when it did.  Events that cannot happen here are left out, as in
+`sim.replay`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from comitia.explorer.manual_simulation import ON_WIRES, Stage
+from comitia.explorer.session import Action, Scenario, Session, act
+from comitia.history.trace import Header, TraceEvent, plain
+from comitia.sim.host import Received
+
+
+def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list[Action], bool]:
+    """Return a scenario with actions that repeat `events`, and whether all nodes end as they did.
+
+    Raises ValueError when no such cluster can be made.
+    """
+    options = header.settings.get("options", {})
+    scenario = Scenario(protocol=header.protocol, nodes=len(header.nodes), options=options)
+    session = Session(scenario)
+    stage, done = session.at(0), list[Action]()
+    views: dict[int, dict[str, Any]] = {}
+    op = ("write", "x")
+    for event in events:
+        if event.kind == "invoke":
+            op = (event.what["f"], event.what["key"])
+        if event.node is None:
+            continue
+        if event.kind in ("start", "crash"):
+            views[event.node] = {}
+        views.setdefault(event.node, {}).update(event.view or {})
+        for text in _deeds(stage, event, op):
+            action = Action.parse(f"{stage.moment} {text}")
+            try:
+                act(stage, session.protocol, action)
+            except ValueError:
+                continue  # it makes no sense here
+            done.append(action)
+        if stage.broken is not None:
+            break
+    return scenario, done, all(_alike(stage, id, view) for id, view in views.items())
+
+
+def _alike(stage: Stage, id: int, view: dict[str, Any]) -> bool:
+    now = stage.views.get(id, {})
+    return all(now.get(name) == view[name] for name in ("role", "epoch", "leader") if name in view)
+
+
+def _deeds(stage: Stage, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
+    """Yield what to do so that `event` happens."""
+    node = event.node
+    assert node is not None
+    match event.kind:
+        case "start" if stage.hosts[node].node is None:
+            yield f"start {node}"
+        case "crash":
+            yield f"{'lose' if event.text else 'crash'} {node}"
+        case "timer":
+            yield f"fire {node} {event.what}"
+        case "request" if _fields(event.what)["type"] != "Compact":
+            kind = _fields(event.what)["type"]
+            verb = {"Propose": "write", "Read": "read"}.get(kind, op[0])
+            yield f"{verb} {node} {op[1]}"
+        case "sync":
+            yield f"sync {node}"
+        case "recv":
+            if (message := _sent(stage, event)) is None:
+                yield f"sync {event.peer}"  # the message waits for its sender's disk
+                message = _sent(stage, event)
+            if message is not None:
+                yield f"deliver {message}"
+
+
+def _sent(stage: Stage, event: TraceEvent) -> int | None:
+    """Return the event that sent what `event` receives, or the message most like it."""
+    found, wanted = [], _fields(event.what)
+    for number, kind, host, src, message in (entry[1:6] for entry in stage.heap):
+        if kind in ON_WIRES and host.id == event.node and src == event.peer:
+            body = _fields(plain(message.message if isinstance(message, Received) else message))
+            if body["type"] == wanted["type"] and number in stage.sends:
+                alike = sum(body.get(name) == value for name, value in wanted.items())
+                found.append((-alike, number))
+    return stage.sends[min(found)[1]] if found else None
+
+
+def _fields(message: Any) -> dict[str, Any]:
+    return message if isinstance(message, dict) and "type" in message else {"type": str(message)}

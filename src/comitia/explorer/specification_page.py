@@ -1,0 +1,198 @@
+"""The page of a TLA+ specification: a run that a person makes, one step after the other."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from functools import partial
+from threading import Lock
+from typing import Any, Final
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.concurrency import run_in_threadpool
+from starlette.middleware import Middleware
+from starlette.middleware.trustedhost import TrustedHostMiddleware
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, Response
+from starlette.routing import Route
+
+from comitia import __version__
+from comitia.explorer.page import page
+from comitia.explorer.server import LOOPBACK, answered
+from comitia.tla import Function, Spec, SpecError, step_navigation
+from comitia.tla.compiler.expressions import IMPURE
+from comitia.tla.stdlib.files import drawing, svg_text
+from comitia.tla.values import EvalError, show
+
+SPECS: Final = 4
+"""The number of specifications, with other constants each, that stay compiled."""
+MOST_STEPS: Final = 300
+"""The page offers no more steps at once."""
+PICTURES: Final = ("AnimDoc", "AnimView")
+"""Definitions that draw a state with the module SVG, as other tools know them."""
+AREA: Final = (0, 0, 800, 600)
+MOST_PARTS: Final = 60
+"""Functions with more elements are shown as one text."""
+
+
+class Where(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """A request of the page: a run, and the state at which a person looks."""
+
+    steps: list[str] = []
+    """The names of the steps, the initial state first."""
+    at: int = 0
+    constants: dict[str, str] = {}
+    expressions: list[str] = []
+
+
+class Page:
+    """Answers the page of one specification."""
+
+    def __init__(self, recording: step_navigation.Recording, spec: Spec) -> None:
+        """`recording` says what `spec` was loaded from, and with which run the page opens."""
+        self._recording, self.spec = recording, spec
+        self._specs: OrderedDict[bytes, Spec] = OrderedDict()
+        self._lock = Lock()
+
+    def app(self) -> Starlette:
+        """Return the application, which answers only pages of this machine."""
+        return Starlette(
+            routes=[Route("/", self.page), Route("/walk", self.walk, methods=["POST"])],
+            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=[LOOPBACK, "localhost"])],
+        )
+
+    async def page(self, request: Request) -> Response:
+        """Return everything that a browser needs."""
+        spec, run = self.spec, self._recording
+        about = {
+            "version": __version__,
+            "name": spec.module.name,
+            "constants": {name: show(value) for name, value in spec.config.values.items()},
+            "run": {"steps": run.steps, "at": max(0, len(run.steps) - 1), "again": run.again},
+            "broken": {"property": run.property, "reason": run.reason} if run.property else None,
+        }
+        return HTMLResponse(await run_in_threadpool(page, about, "specification"))
+
+    async def walk(self, request: Request) -> Response:
+        """Return the states of a run, and the steps that are possible at one of them."""
+        return await answered(request, Where, self.told)
+
+    def _spec(self, constants: Mapping[str, str]) -> Spec:
+        if not constants:
+            return self.spec
+        key = msgspec.json.encode(constants, order="deterministic")
+        if key not in self._specs:
+            self._specs[key] = self._recording.load(constants)
+            if len(self._specs) > SPECS:
+                self._specs.popitem(last=False)
+        self._specs.move_to_end(key)
+        return self._specs[key]
+
+    def told(self, where: Where) -> dict[str, Any]:
+        """Return what the page shows of a run."""
+        with self._lock:
+            spec = self._spec(where.constants)
+            run = step_navigation.follow(spec, where.steps)
+            judges = {name: partial(_judged, spec, test) for name, test in spec.invariants.items()}
+            asked = {text: _asks(spec, text) for text in where.expressions}
+            draw = next(
+                (spec.predicate(name) for name in PICTURES if name in spec.scope.names), None
+            )
+            told = [
+                {
+                    "state": {name: _value(value) for name, value in spec.shown(state).items()},
+                    "broken": [name for name, judge in judges.items() if judge(state) is not True],
+                    "expressions": {text: ask(state) for text, ask in asked.items()},
+                }
+                for state in run
+            ]
+            at = min(where.at, len(run) - 1)
+            return {
+                "states": told,
+                "picture": _picture(spec, draw, run[at], at + 1) if draw and run else "",
+                "at": max(at, 0),
+                "invariants": list(judges),
+                **self._next(spec, run[at] if run else None, judges),
+            }
+
+    def _next(
+        self, spec: Spec, state: Any, judges: Mapping[str, Callable[[Any], Any]]
+    ) -> dict[str, Any]:
+        """Return the steps that are possible in `state`, or the initial states."""
+        try:
+            found = (
+                step_navigation.begins(spec)
+                if state is None
+                else step_navigation.steps(spec, state)
+            )
+        except SpecError as error:
+            return {"next": [], "more": 0, "error": str(error)}
+        before = None if state is None else spec.shown(state)
+        whole = [name for name, judge in judges.items() if state is None or judge(state) is True]
+        return {
+            "next": [
+                {
+                    "name": name,
+                    "changes": step_navigation.changes(before, spec.shown(after))
+                    if before is not None
+                    else [f"{variable} = {show(v)}" for variable, v in spec.shown(after).items()],
+                    "breaks": [name for name in whole if judges[name](after) is not True],
+                }
+                for name, after in list(found.items())[:MOST_STEPS]
+            ],
+            "more": max(0, len(found) - MOST_STEPS),
+            "error": "",
+        }
+
+
+def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> str:
+    """Return what the specification draws of a state, as SVG, or why it cannot."""
+    with spec.running as now:
+        now.level = level
+        try:
+            drawn = spec.run(draw, state)
+            whole = drawn if drawn["name"] == "svg" else drawing(drawn, *AREA, ())
+            return svg_text(whole)
+        except (SpecError, EvalError, TypeError, KeyError) as error:
+            return str(error)
+
+
+def _judged(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool | str:
+    """Return whether an invariant is true in `state`, or why it has no value."""
+    try:
+        return bool(spec.run(test, state))
+    except SpecError as error:
+        return str(error)
+
+
+def _asks(spec: Spec, text: str) -> Callable[[Any], str]:
+    """Return what says the value of an expression in a state.
+
+    Links carry expressions, so one that acts, for example by writing a file, is refused.
+    """
+    try:
+        if spec.compiler.traits(spec.named(text).node, spec.scope) & IMPURE:
+            raise SpecError("this would do more than say a value")
+        asked = spec.predicate(text)
+    except SpecError as error:
+        problem = str(error)
+        return lambda _: problem
+
+    def ask(state: Any) -> str:
+        try:
+            return show(spec.run(asked, state))
+        except SpecError as error:
+            return str(error)
+
+    return ask
+
+
+def _value(value: Any) -> str | list[tuple[str, str]]:
+    """Return a value as text; a function part by part."""
+    if isinstance(value, Function) and len(value) <= MOST_PARTS:
+        record = all(isinstance(key, str) for key in value)
+        return [(key if record else show(key), show(item)) for key, item in value.items()]
+    if isinstance(value, tuple) and 0 < len(value) <= MOST_PARTS:
+        return [(str(number), show(item)) for number, item in enumerate(value, 1)]
+    return show(value)

@@ -1,0 +1,58 @@
+"""Looks after the history, at every member: also at one that has no port for etcd's clients."""
+
+from __future__ import annotations
+
+import asyncio
+
+from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.etcd.requests import Policy
+from comitia.machines.etcd.users import OPERATOR
+from comitia.service.machine_backend import Beside
+from comitia.system.periodic import Regularly
+
+LOOK_S = 1.0
+HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
+"""Without a setting, the history may have this size, or one part of the quota if that is less."""
+
+
+class Compactor:
+    """Puts the leader's retention into the log, and frees compacted records."""
+
+    def __init__(self, backend: Beside, machine: Etcd) -> None:
+        self._backend, self._machine = backend, machine
+        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._freeing: asyncio.Handle | None = None
+        self._proposing = False
+
+    def start(self) -> None:
+        """Begin the regular checks."""
+        self._looking.start()
+
+    def stop(self) -> None:
+        """End all work."""
+        self._looking.stop()
+        if self._freeing is not None:
+            self._freeing.cancel()
+
+    def _look(self) -> None:
+        backend, machine = self._backend, self._machine
+        if self._freeing is None:
+            self._free()
+        if machine.store.revision == 1 or self._proposing or not backend.leads:
+            return
+        if backend.usable >= 3 and (policy := self._policy()) != machine.retention.policy:
+            self._proposing = True
+            backend.write([[b"RETAIN", OPERATOR, encode(policy)]], 64, self._proposed)
+
+    def _proposed(self, outcome: object) -> None:
+        self._proposing = False  # after a failure, the next check tries again
+
+    def _policy(self) -> Policy:
+        if (given := self._backend.settings.etcd_retention()) is not None:
+            return Policy(*given)
+        part = self._backend.quota.limit // QUOTA_PARTS
+        return Policy(size=min(part or HISTORY_BYTES, HISTORY_BYTES))
+
+    def _free(self) -> None:
+        more = self._machine.store.free()
+        self._freeing = asyncio.get_running_loop().call_soon(self._free) if more else None

@@ -1,0 +1,324 @@
+"""One connection: its first bytes tell whether the client speaks HTTP/2 or HTTP/1.1.
+
+Calls are independent of each other, so the connection goes on reading while some await replies.
+The commands in one piece of input go to the log together, and their replies leave in one write.
+
+A call whose response will be large waits while the client has much to read (backpressure).  Only
+the member's budget disconnects a client for unread responses: see `comitia.service.client_budget`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Protocol
+
+from comitia.frontends.etcd.call import NOT_SENT, UNFINISHED_S, Call, status_of
+from comitia.frontends.etcd.http1 import Http1
+from comitia.frontends.etcd.http2 import Http2
+from comitia.frontends.etcd.request_limits import expected
+from comitia.machines.etcd import errors
+from comitia.machines.state_machine import Command
+from comitia.service.batching.pending import MAX_BATCH
+from comitia.service.connection import Connection
+from comitia.system.logging import Journal
+from comitia.wire.etcd.protobuf import Values
+from comitia.wire.http2.connection import PREFACE
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services
+
+LISTS = 8
+"""The number of long lists that are sent to one client at a time."""
+LARGE, BACKLOG = 4 << 10, 8 << 20
+"""A call with a `LARGE` response waits while responses of `BACKLOG` bytes are due or unread."""
+GROWTH = 16
+"""It waits only if its response is this much longer than its request, which takes memory too."""
+CLOGGED = 2 << 20
+"""A client of HTTP/2 is read until this many bytes wait in the transport, beside the queues."""
+CHECK_S, SOONEST_S = 10.0, 0.02
+"""How soon after input a connection looks for unfinished requests, and how often at most."""
+_REPLY = (tuple, list)
+
+log = Journal("comitia")
+
+
+class Speech(Protocol):
+    """The protocol of a connection."""
+
+    @property
+    def unfinished(self) -> int:
+        """Return the bytes of input that belong to no call yet."""
+
+    @property
+    def unread(self) -> int:
+        """Return the bytes of output that the transport does not have yet."""
+
+    @property
+    def backlog(self) -> int:
+        """Return the part of `unread` that belongs to calls which the client is reading."""
+
+    def feed(self, data: bytes) -> bool:
+        """Handle the client's bytes; return whether there may be something to `flush`."""
+
+    def flush(self) -> None:
+        """Write what the client can take."""
+
+    def check(self, now_s: float) -> float:
+        """End the calls whose time is over; return when to check again."""
+
+    def leave(self) -> None:
+        """Accept no more calls."""
+
+    def close(self) -> None:
+        """The connection has ended, and with it all calls."""
+
+
+class Client(Connection):
+    """A connection with its calls."""
+
+    __slots__ = (
+        "_check_s", "_expected", "_first", "_held", "_portions", "_sizes", "_speech", "_timer",
+        "answering", "blocked", "buffered", "certified", "choked", "due", "known", "lasting",
+        "lists", "services", "to_read",
+    )  # fmt: skip
+
+    def __init__(self, services: Services) -> None:
+        super().__init__(services.door)
+        self.services = services
+        self.certified = b""
+        """The common name of the client's certificate, if it has shown one."""
+        self.known = False
+        """Whether the member has accepted the credentials of any call."""
+        self.choked = False
+        """Whether the transport takes no more responses."""
+        self.buffered = 0
+        """The bytes of requests that calls hold."""
+        self.lasting: dict[Call, None] = {}
+        """The calls that wait for something other than the reply to a command."""
+        self.blocked: dict[Call, Callable[[], None]] = {}
+        """The congested calls, each with the function that continues it."""
+        self.answering = False
+        """Whether `flush` follows the responses that are being sent."""
+        self.lists = asyncio.Semaphore(LISTS)
+        self._speech: Speech | None = None
+        self._first = b""
+        # The commands that go to the backend together, and their calls, by whether they write.
+        self._portions: dict[int, tuple[list[Command], list[Call]]] = {}
+        self._sizes = [0, 0, 0]  # the bytes of each portion
+        self.due = 0
+        """The number of portions that await their replies."""
+        self._expected = 0  # the estimated bytes of the large responses that are due
+        self.to_read = 0
+        """Once the client has read this many bytes, one held call goes on despite the backlog."""
+        self._held: dict[Call, tuple[Values, int]] = {}  # by backpressure: requests, their sizes
+        self._timer: asyncio.TimerHandle | None = None
+        self._check_s = inf  # when it fires
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if certificate := transport.get_extra_info("peercert"):
+            subject = dict(pair for part in certificate["subject"] for pair in part)
+            self.certified = subject.get("commonName", "-").encode()
+        self.services.welcome()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        speech, self._speech = self._speech, None
+        if speech is not None:
+            speech.close()
+        if self._timer is not None:
+            self._timer.cancel()
+        super().connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self.choked = True
+        if isinstance(self._speech, Http2) and not (self.closing or self._ended):
+            self._choked = False  # renewals and cancellations must not wait for large responses
+
+    def resume_writing(self) -> None:
+        self.choked = False
+        super().resume_writing()
+
+    # -- for the budget --
+
+    @property
+    def unfinished(self) -> int:
+        return super().unfinished + self.buffered + (self._speech.unfinished if self._speech else 0)
+
+    @property
+    def unread(self) -> int:
+        return super().unread + (self._speech.unread if self._speech else 0)
+
+    @property
+    def stranger(self) -> bool:
+        services = self.services
+        guarded = services.backend.guard.protected or bool(services.machine.users.secret)
+        return guarded and not self.known
+
+    # -- requests --
+
+    def take(self, data: bytes) -> None:
+        if self._check_s == inf:
+            self.check_at(self.last_s + CHECK_S)
+        if self._speech is None:
+            data, self._first = self._first + data, b""
+            if len(data) < 4 and PREFACE.startswith(data):
+                self._first = data
+                return
+            self._speech = Http2(self) if data[:4] == PREFACE[:4] else Http1(self)
+        unwritten = self._speech.feed(data)
+        if self._portions:
+            self.hand_in()
+        if unwritten or self.blocked:
+            self.flush()
+
+    def begin(self, call: Call, request: Values, size: int) -> None:
+        """Serve a request of `size` bytes, at once unless backpressure holds it."""
+        services = self.services
+        response = expected(services.machine.store, call.method.name, request)
+        if response > LARGE + GROWTH * size:
+            call.expected = response
+            if self._held or self._is_behind():
+                self._held[call] = request, size
+                self.buffered += size
+                return
+            self._expect(call)
+        services.handle(call, request, size)
+
+    def _is_behind(self) -> bool:
+        if self._speech is None:
+            return True
+        full = self._expected + self._speech.backlog > BACKLOG
+        return full and (self._expected > 0 or self.to_read > 0)
+
+    def _expect(self, call: Call) -> None:
+        self._expected += call.expected
+        self.to_read = 2 * call.expected  # so the backlog shrinks, and no call waits for ever
+
+    def settle(self, call: Call) -> None:
+        """The response of `call` is no longer `expected`."""
+        if (held := self._held.pop(call, None)) is None:
+            self._expected -= call.expected
+        else:
+            self.buffered -= held[1]
+        call.expected = 0
+
+    def _release(self) -> None:
+        """Serve the calls that were held, as far as the client has read."""
+        while self._held and not self._is_behind():
+            call = next(iter(self._held))
+            request, size = self._held.pop(call)
+            self.buffered -= size
+            self._expect(call)
+            self.services.handle(call, request, size)
+        self.hand_in()
+
+    def submit(self, call: Call, command: Command, size: int, writes: int) -> None:
+        """Note a command for `hand_in`; its reply goes to the client.
+
+        `writes` is False, True or `RENEWS`, and names the portion that the command joins.
+        """
+        call.due += 1
+        if writes in self._portions:
+            commands, calls = self._portions[writes]
+            commands.append(command)
+            calls.append(call)
+            self._sizes[writes] += size
+        else:
+            self._portions[writes] = [command], [call]
+            self._sizes[writes] = size
+        if self._sizes[writes] > MAX_BATCH:
+            self.hand_in()
+
+    def hand_in(self) -> None:
+        """Give the noted commands to the backend."""
+        backend = self.services.backend
+        while self._portions:
+            writes, (commands, calls) = self._portions.popitem()
+            self.due += 1
+            done = partial(self.answer, calls, bool(writes))
+            if writes:
+                backend.write(commands, self._sizes[writes], done)
+            else:
+                backend.read(commands, self._sizes[False], done)
+
+    def answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
+        """Respond to the `calls` of one portion."""
+        services, self.answering = self.services, True
+        for at, call in enumerate(calls):
+            call.due -= 1
+            if isinstance(outcome := outcomes[at], _REPLY):
+                if call.expected:
+                    self.settle(call)
+                services.respond(call, outcome)
+                if call.complete and call.method.many_requests and not call.due:
+                    call.end()
+            else:
+                call.end(status_of(outcome, writes))
+        self.due -= 1
+        self.answering = False
+        self.flush()
+        if self.busy and not self.due:
+            self.busy = False
+            asyncio.get_running_loop().call_soon(self.proceed)
+
+    def flush(self) -> None:
+        if self._speech is not None:
+            self._speech.flush()
+        if self.choked:
+            self._choked = self._choked or super().unread > CLOGGED
+        if self.blocked:
+            for call in [call for call in self.blocked if not call.congested]:
+                self.blocked.pop(call)()
+        if self._held and not self._is_behind():  # later: the backend may be giving replies
+            asyncio.get_running_loop().call_soon(self._release)
+
+    # -- time limits --
+
+    @property
+    def ignored(self) -> bool:
+        """Return whether input waits because of the member, so that its time does not count."""
+        return self._kept > 0
+
+    def check_at(self, time_s: float) -> None:
+        """Check the deadlines of all calls at this time, or earlier."""
+        if time_s < self._check_s:
+            if self._timer is not None:
+                self._timer.cancel()
+            wait_s = max(time_s - (now_s := time.monotonic()), SOONEST_S)
+            self._check_s = min(time_s, now_s) if wait_s == SOONEST_S else time_s
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._check)
+
+    def _check(self) -> None:
+        self._timer, self._check_s, now_s = None, inf, time.monotonic()
+        if self._speech is not None:
+            self.check_at(self._speech.check(now_s))
+        if self._first or (self._speech is not None and self._speech.unfinished):
+            waits = self.ignored or self.choked or self.due or self.lasting
+            if waits or now_s - self.last_s < UNFINISHED_S:
+                self.check_at(now_s + CHECK_S)
+            else:
+                self.disconnect(f"it has not finished its request for {UNFINISHED_S:g} s")
+        self.flush()
+
+    # -- the end --
+
+    def disconnect(self, reason: str) -> None:
+        """Close at once, and log why."""
+        log.warning("client disconnected", client=self.address, reason=reason)
+        self.abort()
+
+    def left(self) -> None:
+        """End the calls that could last for ever; the others get their replies first."""
+        if self._speech is not None:
+            self._speech.leave()
+        for call in list(self.lasting):
+            call.end(errors.STOPPED)
+        for call in list(self._held):
+            call.end(NOT_SENT)
+        self.busy, self._choked = self.due > 0, self.choked
+        self.flush()

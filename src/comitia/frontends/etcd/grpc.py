@@ -1,0 +1,217 @@
+"""gRPC: the calls on streams of HTTP/2, and the standard health service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from math import inf
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from comitia.frontends.etcd import call_stats
+from comitia.frontends.etcd.call import BAD_TIMEOUT, CONGESTED, Call, timeout_s
+from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, Code, Refused, Status
+from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
+from comitia.machines.varints import number
+from comitia.wire.etcd.messages import HEALTH, METHODS
+from comitia.wire.etcd.protobuf import Malformed
+from comitia.wire.http2 import hpack
+from comitia.wire.http2.connection import FRAME, Session, Stream
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.connection import Client
+
+ALL_CONGESTED = 16 << 20
+"""The bytes that may wait in all streams that a client reads before each of them is congested."""
+CONTENT_TYPE = b"application/grpc"
+HEADERS = hpack.encode((b":status", b"200"), (b"content-type", CONTENT_TYPE))
+OK = hpack.encode((b"grpc-status", b"0"))
+RENEWAL = METHODS["LeaseKeepAlive"]
+SERVING, SERVICE_UNKNOWN = 1, 3
+
+_BY_PATH = {method.path: method for method in METHODS.values()}
+_PRINTABLE = bytes(range(0x20, 0x7F)).replace(b"%", b"")
+_PREFIX = 5  # a byte that marks compression, and the length
+
+
+@lru_cache(64)
+def _trailers(status: Status) -> bytes:
+    text = quote(status.text[:1000].encode(errors="replace"), _PRINTABLE)
+    return hpack.encode((b"grpc-status", b"%d" % status.code), (b"grpc-message", text.encode()))
+
+
+def _undecodable(error: Malformed) -> Status:
+    return Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
+
+
+def congested(session: Session, stream: Stream) -> bool:
+    """Return whether `stream` should get no more data; streams that nobody reads stop no other."""
+    return stream.queued > CONGESTED or session.queued - session.stalled > ALL_CONGESTED
+
+
+def accept(client: Client, session: Session, headers: dict[bytes, bytes]) -> Stream:
+    """Return the stream for a request of gRPC."""
+    path = headers.get(b":path", b"")
+    if (method := _BY_PATH.get(path)) is not None:
+        call = GrpcCall()
+    elif (method := HEALTH.get(path)) is not None:
+        call = HealthCall()
+    else:
+        unknown = f"unknown method {path.decode('latin-1')}"
+        return Rejected(session, Status(Code.UNIMPLEMENTED, unknown))
+    call.session, call.client, call.method = session, client, method
+    if (timeout := headers.get(b"grpc-timeout")) is not None:
+        if (within_s := timeout_s(timeout)) is None:
+            return Rejected(session, BAD_TIMEOUT)
+        call.deadline_s = client.last_s + within_s
+        client.check_at(call.deadline_s)
+    token = headers.get(b"token") or headers.get(b"authorization", b"")
+    if token or client.certified or client.services.backend.guard.protected:
+        call.identify(token)
+    if method.many_responses:
+        call.needs_leader = headers.get(b"hasleader") == b"true"
+        call.urgent = method is RENEWAL
+    return call
+
+
+class Rejected(Stream):
+    """A call whose headers decide that it fails."""
+
+    def __init__(self, session: Session, status: Status) -> None:
+        self._session, self._status = session, status
+
+    def received(self, data: bytes, last: bool) -> None:
+        self._session.end(self, HEADERS + _trailers(self._status))
+
+    def check(self, now_s: float) -> float:
+        """As `Call.check`: the client has sent nothing but the headers."""
+        self.received(b"", False)
+        return inf
+
+
+class GrpcCall(Stream, Call):
+    """A call by gRPC."""
+
+    session: Session
+    _begun = False  # the headers of the response have left
+    _wanted = 0  # the bytes of the message whose prefix has been checked, with that prefix
+
+    def received(self, data: bytes, last: bool) -> None:
+        if self.over:
+            return
+        whole = last and self._partial is None and not self.method.many_requests
+        if whole and int.from_bytes(data[:_PREFIX]) == len(data) - _PREFIX:  # the usual request
+            self._request(data[_PREFIX:])  # one frame, and so `SMALL`
+        elif self.method.many_requests or not self.asked:
+            self._keep(data, last)
+
+    def _parse(self) -> None:
+        while (data := self._partial) is not None and len(data) >= _PREFIX:
+            if not (self._wanted or self._admits(data[0], int.from_bytes(data[1:_PREFIX]))):
+                return
+            if len(data) < (end := self._wanted):
+                break
+            message, self._wanted = bytes(memoryview(data)[_PREFIX:end]), 0
+            self._taken(end if self.method.many_requests else len(data))
+            self._request(message)
+        if self.over or not self._last:
+            return
+        if self._partial or not (self.asked or self.method.many_requests):
+            self.end(Status(Code.INTERNAL, "grpc: the request is cut off"))
+        elif self.method.many_requests:
+            self.client.services.completed(self)
+
+    def _admits(self, compressed: int, size: int) -> bool:
+        """Judge a message by its prefix; return whether it may be decoded once it is whole."""
+        if (refusal := self.client.services.limits.too_large(self.method, size)) is not None:
+            self.end(refusal)
+        elif compressed:
+            self.end(Status(Code.UNIMPLEMENTED, "grpc: this server takes no compression"))
+        elif self._may_decode(size):
+            self._wanted = _PREFIX + size
+        return self._wanted > 0
+
+    def _request(self, message: bytes) -> None:
+        self.asked = True
+        try:
+            request = self.client.services.limits.decode(self.method, message)
+        except Refused as refusal:
+            self.end(refusal.status)
+        except Malformed as error:
+            self.end(_undecodable(error))
+        else:
+            if len(self.session.streams) > 1:
+                self.client.begin(self, request, len(message))
+            else:  # no other response is due or unread
+                self.client.services.handle(self, request, len(message))
+
+    def check(self, now_s: float) -> float:
+        if self.deadline_s <= now_s and self.queued:  # the status would wait behind these bytes
+            self.session.cancel(self)
+            return inf
+        return super().check(now_s)
+
+    def _write(self, data: bytes) -> None:
+        if not self._begun:
+            self._begun = True
+            self.session.begin(self, HEADERS)
+        self.session.send(self, data)
+        if not self.client.answering:
+            self.client.services.touch(self.client)
+
+    def send(self, message: bytes) -> None:
+        if self.over:
+            return
+        if (size := len(message)) > FRAME:  # its queue refers to the message, without a copy
+            for data in self._framed([message], size):
+                self._write(data)
+            if not self.method.many_responses:
+                self.end()
+        elif self.method.many_responses:
+            self._write(size.to_bytes(_PREFIX) + message)
+        else:
+            self.session.respond(self, HEADERS, size.to_bytes(_PREFIX) + message, OK)
+            self.ended(call_stats.OK)
+            if not self.client.answering:
+                self.client.services.touch(self.client)
+
+    def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
+        if size > LONGEST_RESPONSE:
+            self.end(RESPONSE_TOO_LARGE)
+        else:
+            yield size.to_bytes(_PREFIX)
+            yield from parts
+
+    def end(self, status: Status | None = None) -> None:
+        if self.over:
+            return
+        trailers = OK if status is None else _trailers(status)
+        self.session.end(self, trailers if self._begun else HEADERS + trailers)
+        self.client.services.touch(self.client)
+        self.ended(call_stats.OK if status is None else status.code)
+
+    def reset(self) -> None:
+        self.ended()
+
+    @property
+    def congested(self) -> bool:
+        return congested(self.session, self)
+
+
+class HealthCall(GrpcCall):
+    """As in etcd, a member is SERVING while it runs, even without a leader, and tells anybody."""
+
+    def _request(self, message: bytes) -> None:
+        self.asked = True
+        try:
+            named = self.method.request.decode(message).get("service")
+        except Malformed as error:
+            self.end(_undecodable(error))
+            return
+        if self.method.many_responses:
+            self.last(lambda: None)  # until the member stops
+            self.send(number(1, SERVICE_UNKNOWN if named else SERVING))
+        elif named:
+            self.end(Status(Code.NOT_FOUND, "unknown service"))
+        else:
+            self.send(number(1, SERVING))

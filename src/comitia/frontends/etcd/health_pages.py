@@ -1,0 +1,109 @@
+"""The pages of etcd 3.5: /version, /metrics, and the health checks /health, /livez and /readyz."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cached_property
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qs
+
+import msgspec
+
+from comitia.frontends.etcd.status_report import CLUSTER_VERSION, VERSION, alarm_name, alarms
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Refused
+from comitia.node.admin.fault_tolerance import full_disk
+from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services
+
+JSON, TEXT = "application/json", "text/plain; charset=utf-8"
+CHECKS = {
+    "/livez": ("serializable_read",),
+    "/readyz": ("data_corruption", "serializable_read", "linearizable_read", "disk_space"),
+}
+"""The checks of each probe.  etcd has no `disk_space`: its process ends when the disk is full."""
+
+Answer = Callable[[int, bytes, str], None]
+"""Sends a page: the status, the body and its type."""
+Query = dict[str, list[str]]
+
+_json = msgspec.json.encode
+
+
+class Pages:
+    """The pages of one member; they need no credentials, and show no keys."""
+
+    def __init__(self, services: Services) -> None:
+        self._services, self._host = services, services.door.host
+
+    @cached_property
+    def _metrics(self) -> Metrics:
+        return Metrics(self._host)
+
+    def serve(self, path: str, query: str, answer: Answer) -> None:
+        """Answer a request for anything but a method, at once or later."""
+        options = parse_qs(query, keep_blank_values=True)
+        if path == "/version":
+            answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
+        elif path == "/metrics":
+            answer(200, self._metrics.text(), CONTENT_TYPE)
+        elif path == "/health":
+            self._services.spawn(self._health(options, answer))
+        elif checks := _checks_at(path):
+            self._services.spawn(self._probe(checks, options, answer))
+        else:
+            answer(404, b"404 page not found\n", TEXT)
+
+    async def _health(self, options: Query, answer: Answer) -> None:
+        names = [alarm_name(kind) for _, kind in alarms(self._services.door)]
+        reasons = [f"ALARM {name}" for name in names if name not in options.get("exclude", ())]
+        if not reasons and options.get("serializable") != ["true"]:
+            error = await self._failure("linearizable_read")
+            if error == errors.NO_LEADER.text:
+                reasons.append("RAFT NO LEADER")
+            elif error:
+                reasons.append(f"RANGE ERROR:{error}")
+        if reasons:
+            answer(503, _json({"health": "false", "reason": reasons[0]}), JSON)
+        else:
+            answer(200, _json({"health": "true", "reason": ""}), JSON)
+
+    async def _probe(self, checks: tuple[str, ...], options: Query, answer: Answer) -> None:
+        excluded = options.get("exclude", ())
+        failures = {name: await self._failure(name) for name in checks if name not in excluded}
+        lines = "".join(
+            f"[-]{name} failed: {error}\n" if error else f"[+]{name} ok\n"
+            for name, error in failures.items()
+        )
+        if any(failures.values()):
+            answer(503, f"{lines}\n".encode(), TEXT)
+        else:
+            answer(200, f"{lines if 'verbose' in options else ''}ok\n".encode(), TEXT)
+
+    async def _failure(self, check: str) -> str | None:
+        """Return why a check fails; None if it passes."""
+        if check == "linearizable_read":
+            return await self._read_failure()
+        if check == "data_corruption":
+            corrupt = any(alarm_name(kind) == "CORRUPT" for _, kind in alarms(self._services.door))
+            return "alarm activated: CORRUPT" if corrupt else None
+        if check == "disk_space":  # the reason has paths, and is for `comitia status`
+            return None if full_disk(self._host) is None else "the disk takes no writes"
+        return errors.STOPPED.text if self._host.failure.done() else None
+
+    async def _read_failure(self) -> str | None:
+        if self._host.view.leader is None:  # a probe would give up before the read does
+            return errors.NO_LEADER.text
+        try:
+            await self._services.sync()
+        except Refused as refused:
+            return refused.status.text
+        return errors.NOT_CAPABLE.text if self._services.backend.outdated else None
+
+
+def _checks_at(path: str) -> tuple[str, ...]:
+    """Return the checks of a probe, or the one check at a path like /readyz/linearizable_read."""
+    probe, _, check = path.rpartition("/")
+    return (check,) if check in CHECKS.get(probe, ()) else CHECKS.get(path, ())

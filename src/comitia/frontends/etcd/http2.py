@@ -1,0 +1,252 @@
+"""A connection of HTTP/2: each stream is a call by gRPC, a call by JSON, or a request for a page.
+
+With the extension, a plain Put or Range of one key that arrives *alone* goes straight to the
+backend.  It becomes a `GrpcCall` only if more input comes before its reply, or if that is unusual.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from comitia.extension import USED, native
+from comitia.frontends.etcd import call_stats, grpc
+from comitia.frontends.etcd.call import NOT_SENT, Call, timeout_s
+from comitia.frontends.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
+from comitia.frontends.etcd.json_gateway import Exchange
+from comitia.service.connection import NOTED
+from comitia.wire.etcd.messages import METHODS
+from comitia.wire.http2 import hpack
+from comitia.wire.http2.connection import Session, Stream, Violation
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.connection import Client
+
+PORTIONS = 8
+"""The most writes to one client in a turn."""
+
+_FRAMING = 27 + len(HEADERS) + len(OK)  # the bytes of a response besides its data
+_PUT, _RANGE = METHODS["Put"].path, METHODS["Range"].path
+_WRITES = {_PUT: True, _RANGE: False}
+_ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
+
+
+def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
+    """Return whether an anonymous Put or Range writes, and its timeout; None for other requests."""
+    if (
+        headers.get(b"content-type") != CONTENT_TYPE
+        or headers.get(b":method") != b"POST"
+        or b"token" in headers
+        or b"authorization" in headers
+    ):
+        return None, None
+    within_s = None
+    if b"grpc-timeout" in headers and (within_s := timeout_s(headers[b"grpc-timeout"])) is None:
+        return None, None
+    return _WRITES.get(headers.get(b":path", b"")), within_s
+
+
+class Http2:
+    """The `Speech` of a connection that began with the preface of HTTP/2."""
+
+    __slots__ = (
+        "__weakref__", "_alone", "_call", "_deadline_s", "_headers", "_plain", "_writes", "client",
+        "session",
+    )  # fmt: skip
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.session = Session(self._accept)
+        self._alone = 0  # the stream of a call that has arrived alone, until its reply comes
+        self._writes = False  # whether it is a Put
+        self._deadline_s = inf
+        self._call: GrpcCall | None = None  # its object, once it has one
+        self._headers: dict[bytes, bytes] = {}  # of the last request that has arrived alone
+        self._plain = _plain(self._headers)
+
+    @property
+    def unfinished(self) -> int:
+        return self.session.unfinished
+
+    @property
+    def unread(self) -> int:
+        return self.session.queued
+
+    @property
+    def backlog(self) -> int:
+        return self.session.queued - self.session.stalled
+
+    def _accept(self, headers: dict[bytes, bytes]) -> Stream:
+        kind = headers.get(b"content-type", b"")
+        is_grpc = kind == CONTENT_TYPE or kind.startswith(_ALSO_GRPC)
+        if is_grpc and headers.get(b":method") == b"POST":
+            return grpc.accept(self.client, self.session, headers)
+        return PlainStream(self.client, self.session, headers)
+
+    def feed(self, data: bytes) -> bool:
+        client = self.client
+        try:
+            if self._alone:
+                self._call_alone()
+            elif USED and (whole := native.whole_stream(data)):
+                id, block, body = whole
+                if (headers := self.session.admit(id, block, len(body))) is not None:
+                    return self._take_alone(id, headers, body)
+            unwritten = self.session.feed(data)
+        except Violation as violation:
+            self.session.leave(violation.code, str(violation))
+            self.session.close()
+            client.finish()
+            return True
+        if client.buffered + self.session.unfinished > NOTED:
+            client.port.budget.unfinished.note(client)
+        return unwritten
+
+    def _take_alone(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
+        """Begin a call that the session has admitted; return whether there may be output."""
+        client = self.client
+        services = client.services
+        if headers is not self._headers:  # the decoder returns the same object for the same block
+            self._headers, self._plain = headers, _plain(headers)
+        backend, (writes, within_s) = services.backend, self._plain
+        if (
+            writes is None
+            or client.certified
+            or backend.guard.protected
+            or services.machine.users.secret
+            or len(body) > services.limits.request_bytes
+            or not (request := native.key_request(body, writes))
+        ):
+            self.session.open(id, stream := self._accept(headers))
+            stream.received(body, True)
+            return self.session.has_output
+        self._alone, self._writes, self._deadline_s = id, writes, inf
+        if within_s is not None:
+            self._deadline_s = client.last_s + within_s
+            client.check_at(self._deadline_s)
+        client.due += 1
+        if writes:
+            backend.write([[b"PUT", b"", request]], len(body), self._answer_alone)
+        else:
+            backend.read([[b"RANGE", b"", request]], len(body), self._answer_alone)
+        return False
+
+    def _call_alone(self) -> GrpcCall:
+        """Return the object for the call that has arrived alone."""
+        if (call := self._call) is None:
+            call = self._call = GrpcCall()
+            call.session, call.client, call.request = self.session, self.client, {}
+            call.deadline_s = self._deadline_s
+            call.method, call.asked, call.due = METHODS["Put" if self._writes else "Range"], True, 1
+            self.session.open(self._alone, call)
+        return call
+
+    def _answer_alone(self, outcomes: Sequence[Any]) -> None:
+        client, reply = self.client, outcomes[0]
+        if self._call is None and not (client.busy or client.choked):
+            frames = native.response(self._alone, client.services.who, reply, HEADERS, OK)
+            if frames and self.session.respond_alone(len(frames) - _FRAMING):
+                self._alone = 0
+                client.due -= 1
+                client.write(frames)
+                client.services.counts.ended[_PUT if self._writes else _RANGE][call_stats.OK] += 1
+                return
+        call, self._alone, self._call = self._call_alone(), 0, None
+        client.answer([call], self._writes, outcomes)
+
+    def flush(self) -> None:
+        session, client = self.session, self.client
+        if not (queued := session.queued):
+            if data := session.output():
+                client.write(data)
+            session.choked = client.choked
+            return
+        for _ in range(PORTIONS):
+            session.choked = client.choked
+            if data := session.output():
+                client.write(data)
+            if not (data and session.queued):
+                break
+        else:
+            asyncio.get_running_loop().call_soon(client.flush)
+        session.choked, pool = client.choked, client.port.budget.unread
+        if session.queued < queued:
+            pool.progressed(client)
+            client.to_read -= queued - session.queued
+        if session.queued > NOTED:
+            pool.note(client)
+
+    def check(self, now_s: float) -> float:
+        if self._alone:
+            self._call_alone()
+        streams: list[Any] = list(self.session.streams.values())
+        return min([stream.check(now_s) for stream in streams], default=inf)
+
+    def leave(self) -> None:
+        self.session.leave()
+        for stream in list(self.session.streams.values()):
+            call = stream.call if isinstance(stream, PlainStream) else stream
+            if isinstance(call, Call) and not call.asked:  # the rest will not be read
+                call.end(NOT_SENT)
+
+    def close(self) -> None:
+        if self._alone:
+            self._call_alone()
+        self.session.close()
+        del self.session  # they refer to each other, and a member collects no old garbage
+
+
+class PlainStream(Stream, Exchange):
+    """A request that is no call of gRPC."""
+
+    def __init__(self, client: Client, session: Session, headers: dict[bytes, bytes]) -> None:
+        self.client, self._session = client, session
+        self._headers: dict[bytes, bytes] | None = headers  # until the request is routed
+        self._over = False
+
+    def _route(self) -> None:
+        if (headers := self._headers) is not None:
+            self._headers = None
+            self.route(headers.get(b":method", b""), headers.get(b":path", b""), headers)
+            self.urgent = self.call is not None and self.call.method is grpc.RENEWAL
+
+    def received(self, data: bytes, last: bool) -> None:
+        self._route()
+        if self.call is not None:
+            self.call.received(data, last)
+
+    def check(self, now_s: float) -> float:
+        """As `Call.check`."""
+        self._route()
+        return inf if self.call is None else self.call.check(now_s)
+
+    def reset(self) -> None:
+        self._over = True
+        if self.call is not None:
+            self.call.ended()
+
+    def head(self, code: int, kind: str, size: int | None = None) -> None:
+        if not self._over:
+            headers = [(b":status", b"%d" % code), (b"content-type", kind.encode())]
+            if size is not None:
+                headers.append((b"content-length", b"%d" % size))
+            self._session.begin(self, hpack.encode(*headers))
+
+    def body(self, data: bytes, last: bool = False) -> None:
+        if not self._over:
+            self._session.send(self, data)
+            if last:
+                self._over = True
+                self._session.end(self)
+            self.client.services.touch(self.client)
+
+    def cut_off(self) -> None:
+        if not self._over:
+            self._session.cancel(self)
+            self.client.services.touch(self.client)
+
+    @property
+    def congested(self) -> bool:
+        return congested(self._session, self)

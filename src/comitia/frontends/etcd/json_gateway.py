@@ -1,0 +1,222 @@
+"""JSON as etcd's gateway speaks it, over either version of HTTP."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from comitia.frontends.etcd import call_stats
+from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE, Call, timeout_s
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.wire.etcd.messages import HEALTH, METHODS, Method
+from comitia.wire.etcd.protobuf import Malformed
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.connection import Client
+
+JSON = "application/json"
+
+_BY_PATH = {
+    f"/{version}/{path}": method
+    for version in ("v3", "v3beta", "v3alpha")
+    for method in METHODS.values()
+    for path in method.json_paths
+}
+_GRPC_PATHS = {*HEALTH, *(method.path for method in METHODS.values())}
+_HTTP = {
+    Code.INVALID_ARGUMENT: 400,
+    Code.OUT_OF_RANGE: 400,
+    Code.FAILED_PRECONDITION: 400,
+    Code.UNAUTHENTICATED: 401,
+    Code.PERMISSION_DENIED: 403,
+    Code.NOT_FOUND: 404,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.UNKNOWN: 500,
+    Code.INTERNAL: 500,
+    Code.UNIMPLEMENTED: 501,
+    Code.UNAVAILABLE: 503,
+    Code.DEADLINE_EXCEEDED: 504,
+}
+_FROM_A_PAGE = Status(Code.PERMISSION_DENIED, "comitia: web pages may not call this port")
+_NO_GRPC = Status(
+    Code.INVALID_ARGUMENT, "comitia: gRPC needs HTTP/2, POST and the content type application/grpc"
+)
+_SPACE = re.compile(r"\s*")
+_decode = json.JSONDecoder().raw_decode
+_encode = msgspec.json.Encoder().encode
+
+
+class Exchange:
+    """A request that is no call of gRPC, and its response; each version of HTTP derives its own."""
+
+    client: Client
+    call: JsonCall | None = None
+    """Takes the body of the request, until the call is over."""
+    _bodiless = False  # the request is a HEAD
+
+    def head(self, code: int, kind: str, size: int | None = None) -> None:
+        """Begin the response, whose body has `size` bytes if that is known."""
+        raise NotImplementedError
+
+    def body(self, data: bytes, last: bool = False) -> None:
+        """Send a part of the body."""
+        raise NotImplementedError
+
+    def cut_off(self) -> None:
+        """End a response that has begun, so that it does not look complete."""
+        raise NotImplementedError
+
+    @property
+    def congested(self) -> bool:
+        """Return whether the client has so much to read that it should get no more."""
+        raise NotImplementedError
+
+    def route(self, verb: bytes, target: bytes, headers: dict[bytes, bytes]) -> None:
+        """Begin to serve a request."""
+        path, _, query = target.decode("latin-1").partition("?")
+        self._bodiless = verb == b"HEAD"
+        if b"origin" in headers:  # any page that a browser on this machine shows could send it
+            self.refuse(_FROM_A_PAGE)
+        elif target in _GRPC_PATHS:
+            self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
+        elif path not in _BY_PATH:
+            self.client.services.pages.serve(path, query, self.answer)
+        elif verb != b"POST":
+            self.refuse(Status(Code.UNIMPLEMENTED, "Method Not Allowed"))
+        else:
+            self.call = JsonCall(self, _BY_PATH[path])
+            self.call.open(headers)
+
+    def answer(self, code: int, body: bytes, kind: str = JSON) -> None:
+        """Send a whole response."""
+        self.head(code, kind, len(body))
+        self.body(b"" if self._bodiless else body, last=True)
+
+    def refuse(self, status: Status, code: int = 0) -> None:
+        """Send an error as the whole response."""
+        error = {"error": status.text, "message": status.text, "code": int(status.code)}
+        self.answer(code or _HTTP[status.code], _encode(error))
+
+
+class JsonCall(Call):
+    """A call whose requests and responses are JSON."""
+
+    def __init__(self, exchange: Exchange, method: Method) -> None:
+        self._exchange, self.client, self.method = exchange, exchange.client, method
+        self._begun = False  # the head of the response has left
+        self._amid = False  # a part of a long response has left
+        self._closing = False  # a brace has arrived since the last attempt to parse
+
+    def open(self, headers: dict[bytes, bytes]) -> None:
+        """Take the headers of the request."""
+        self.identify(headers.get(b"authorization") or headers.get(b"grpc-metadata-token", b""))
+        self.needs_leader = headers.get(b"grpc-metadata-hasleader") == b"true"
+        if (timeout := headers.get(b"grpc-timeout")) is None:
+            return
+        if (within_s := timeout_s(timeout)) is None:
+            self.end(BAD_TIMEOUT._replace(code=Code.INVALID_ARGUMENT))
+        else:
+            self.deadline_s = self.client.last_s + within_s
+            self.client.check_at(self.deadline_s)
+
+    def received(self, data: bytes, last: bool) -> None:
+        """The client has sent a part of the body, which for a stream may hold many requests."""
+        if len(self._partial or b"") + len(data) > (most := self.client.services.limits.json_bytes):
+            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
+        elif not self.over:
+            self._closing = self._closing or b"}" in data
+            self._keep(data, last)
+
+    def _parse(self) -> None:
+        data = self._partial or b""
+        if self._may_decode(len(data)) and (
+            self._last or (self._closing and self.method.many_requests)
+        ):
+            self._closing = False
+            try:
+                self._requests(data.decode(errors="surrogateescape"))
+            except Refused as refusal:
+                self.end(refusal.status)
+            except Malformed as error:
+                self.end(Status(Code.INVALID_ARGUMENT, str(error)))
+
+    def _requests(self, text: str) -> None:
+        many, at = self.method.many_requests, 0
+        while (space := _SPACE.match(text, at)) and (at := space.end()) < len(text):
+            try:
+                given, at = _decode(text, at)
+            except (ValueError, RecursionError) as error:
+                if self._last:
+                    raise Malformed(f"the body is no JSON: {error}") from None
+                break
+            self._request(given)
+            if self.over or not many:
+                at = len(text)
+        if at:
+            self._taken(len(text[:at].encode(errors="surrogateescape")))
+        if self._last and many:
+            self.client.services.completed(self)
+        elif self._last and not self.asked:
+            self._request({})
+
+    def _request(self, given: Any) -> None:
+        self.asked, limits = True, self.client.services.limits
+        self.client.begin(self, *limits.from_json(self.method, {} if given is None else given))
+
+    def send(self, message: bytes) -> None:
+        if self.over:
+            return
+        kind = self.method.response
+        if self.method.many_responses:
+            self._write(_encode({"result": kind.to_json(kind.decode(message))}) + b"\n")
+        elif len(message) > SLICE:
+            self.last(self.client.services.spawn(self.send_parts([message], len(message))).cancel)
+        else:
+            self.ended(call_stats.OK)
+            self._exchange.answer(200, _encode(kind.to_json(kind.decode(message))))
+
+    def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
+        many, self._amid = self.method.many_responses, True
+        text = bytearray(b'{"result":' * many)
+        for piece in self.method.response.json_parts(parts):
+            text += piece
+            if len(text) > SLICE:
+                yield bytes(text)
+                text.clear()
+        self._amid = False
+        yield bytes(text + b"}\n" * many)
+
+    def _write(self, data: bytes, last: bool = False) -> None:
+        if not self._begun:
+            self._begun = True
+            self._exchange.head(200, JSON)
+        self._exchange.body(data, last)
+
+    def end(self, status: Status | None = None) -> None:
+        if self.over:
+            return
+        self.ended(call_stats.OK if status is None else status.code)
+        if status is None:
+            self._write(b"", last=True)
+        elif not self._begun:
+            self._exchange.refuse(status)
+        elif self._amid or not self.method.many_responses:
+            self._exchange.cut_off()
+        else:
+            code = _HTTP[status.code]
+            error = {"grpc_code": int(status.code), "http_code": code, "message": status.text}
+            error["http_status"] = HTTPStatus(code).phrase
+            self._write(_encode({"error": error}) + b"\n", last=True)
+
+    def ended(self, code: int = call_stats.CANCELED) -> None:
+        self._exchange.call = None  # they refer to each other
+        super().ended(code)
+
+    @property
+    def congested(self) -> bool:
+        return self._exchange.congested

@@ -1,0 +1,76 @@
+"""The port for etcd's clients.  Everything behind it is only imported when a client comes."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from comitia.frontends.etcd import status_report
+from comitia.frontends.etcd.compactor import Compactor
+from comitia.frontends.etcd.quota import Space
+from comitia.machines.etcd.machine import Etcd
+from comitia.node.application import Hosting
+from comitia.node.host import Host
+from comitia.node.service_reports import Excerpt, Summary
+from comitia.service.listener import Port
+from comitia.service.machine_backend import Beside
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.dispatch import Services
+
+PROTOCOLS = ["h2", "http/1.1"]
+"""For TLS, by preference: a proxy offers both, and only HTTP/2 carries every kind of request."""
+
+
+class EtcdDoor(Port["Client"]):
+    """Accepts the clients of one member."""
+
+    def __init__(self, backend: Beside, machine: Etcd) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        self._services: Services | None = None
+        self._compactor = Compactor(backend, machine)
+        backend.quota.alarmed = lambda: machine.out_of_space
+        self.space = Space(backend, machine)
+        backend.when_full = self.space.write
+
+    def maintain(self) -> None:
+        """See `comitia.service.server.Maintaining`."""
+        self._compactor.start()
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        assert isinstance(host, Host), (
+            "the door tells clients about members, metrics and the leader"
+        )
+        self.host = host
+        if host.certificates is not None:
+            self.tls = host.certificates.asking(PROTOCOLS)
+        await self.start(listen)
+
+    def connection(self) -> Client:
+        from comitia.frontends.etcd.connection import Client
+        from comitia.frontends.etcd.dispatch import Services
+
+        if self._services is None:
+            self._services = Services(self)
+        return Client(self._services)
+
+    def summary(self) -> Summary:
+        return status_report.complete(super().summary(), self, self._services)
+
+    def metrics(self) -> Iterable[Metric]:
+        return status_report.metrics(self, self._services) if self.port else ()
+
+    def excerpt(self, prefix: bytes) -> Excerpt:
+        return status_report.excerpt(self, prefix)
+
+    async def close(self) -> None:
+        self._compactor.stop()
+        await super().close()
+        self.space.stop()
+        if self._services is not None:
+            await self._services.close()

@@ -1,0 +1,198 @@
+"""The services Lock and Election, with the same keys as in etcd's client library.
+
+A contender puts a key with its lease below the name; the key with the lowest create_revision holds
+the lock.  A contender waits for the key before its own, as this member's copy shows them, and is
+only answered after a linearizable read has found its key first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any
+
+from comitia.frontends.etcd.call import Call, new_lease
+from comitia.frontends.etcd.watch_events import prefix_end
+from comitia.machines.etcd import errors, long_reads
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.key_value import Record, is_deletion, key_of, mod_of, numbers_of
+from comitia.machines.etcd.range_query import ASCEND, DESCEND
+from comitia.machines.etcd.transactions import CREATE, MOD
+from comitia.machines.varints import delimited, number
+from comitia.wire.etcd.messages import MESSAGES
+from comitia.wire.etcd.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services, Work
+
+SESSION_S = 60
+"""The time to live of the lease for a contender that brings none."""
+BY_CREATION = 2
+
+EXPIRED = Status(Code.UNKNOWN, "mutex: session is expired")
+NOT_LEADER = Status(Code.UNKNOWN, "election: not leader")
+NO_LEADER = Status(Code.UNKNOWN, "election: no leader")
+NO_LEADER_KEY = Status(Code.UNKNOWN, '"leader" field must be provided')
+
+
+class Locks:
+    """Serves both services."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self.work: dict[str, Work] = {
+            "Lock": self._lock,
+            "Unlock": self._unlock,
+            "Campaign": self._campaign,
+            "Proclaim": self._proclaim,
+            "Leader": self._leader,
+            "Observe": self._observe,
+            "Resign": self._resign,
+        }
+
+    async def _lock(self, call: Call, request: Values) -> tuple[int, bytes]:
+        revision, key, _, _ = await self._contend(call, request)
+        return revision, delimited(2, key)
+
+    async def _unlock(self, call: Call, request: Values) -> tuple[int, bytes]:
+        revision, _ = await self._services.ask(b"DELETE", call.credentials, request, True)
+        return revision, b""
+
+    async def _campaign(self, call: Call, request: Values) -> tuple[int, bytes]:
+        revision, key, created, lease = await self._contend(call, request)
+        leader = delimited(1, request.get("name", b"")) + delimited(2, key)
+        return revision, delimited(2, leader + number(3, created) + number(4, lease))
+
+    async def _contend(self, call: Call, request: Values) -> tuple[int, bytes, int, int]:
+        """Wait for the lock; return the revision, and the key with its creation and lease."""
+        services, prefix = self._services, request.get("name", b"") + b"/"
+        lease = request.get("lease", 0)
+        if not lease:
+            grant = {"ID": (lease := new_lease()), "TTL": SESSION_S}
+            await services.ask(b"GRANT", call.credentials, grant, True)
+        key = prefix + b"%x" % lease
+        put = {"key": key, "value": request.get("value", b""), "lease": lease}
+        queueing = services.spawn(self._enqueue(call, prefix, put))
+        try:
+            _, created = await asyncio.shield(queueing)
+            return await self._wait(call, prefix, key, created), key, created, lease
+        except BaseException:
+            services.spawn(self._withdraw(call, key, queueing))
+            raise
+
+    async def _enqueue(self, call: Call, prefix: bytes, put: Values) -> tuple[int, int]:
+        """Put a contender's key; return its mod_revision and its create_revision.
+
+        A lock that is taken again keeps its value, whereas a campaign brings a new one.
+        """
+        again = put | {"prev_kv": True, "ignore_value": call.method.name == "Lock"}
+        # A client that may not read the queue must not join it.
+        count = {"key": prefix, "range_end": prefix_end(prefix), "count_only": True}
+        txn = {
+            "compare": [{"target": CREATE, "key": put["key"], "create_revision": 0}],
+            "success": [{"request_put": put}, {"request_range": count}],
+            "failure": [{"request_put": again}],
+        }
+        revision, body = await self._services.ask(b"TXN", call.credentials, txn, True)
+        response = MESSAGES["TxnResponse"].decode(body)["responses"][0]
+        before = response["response_put"].get("prev_kv")
+        return revision, before["create_revision"] if before else revision
+
+    async def _withdraw(self, call: Call, key: bytes, queueing: Awaitable[tuple[int, int]]) -> None:
+        """Delete the key of a contender that has given up, if this call has created it.
+
+        A repeated call, perhaps at another member, puts the key again, and so keeps it.
+        """
+        with contextlib.suppress(Refused):  # then the key ends with its lease
+            revision, created = await queueing
+            if revision == created:
+                unchanged = {"target": MOD, "key": key, "mod_revision": revision}
+                await self._if(call, unchanged, {"request_delete_range": {"key": key}})
+
+    async def _wait(self, call: Call, prefix: bytes, key: bytes, created: int) -> int:
+        """Return the revision of a read that has found `key` first below `prefix`."""
+        earlier = {"sort_order": DESCEND, "max_create_revision": created - 1 or -1}
+        while self._exists(key, created):
+            _, ahead = await self._first(call, prefix, serializable=True, **earlier)
+            if ahead is None:
+                revision, ahead = await self._first(call, prefix)
+            if ahead is None:
+                break
+            if (before := (key_of(ahead), numbers_of(ahead)[0])) == (key, created):
+                return revision
+            while self._exists(key, created) and self._exists(*before):
+                await self._services.watches.changed([key, before[0]])
+        raise Refused(EXPIRED)
+
+    def _exists(self, key: bytes, created: int) -> bool:
+        """Return whether this member's copy has the key that was created at this revision."""
+        record = self._services.machine.store.live.get(key)
+        return record is not None and numbers_of(record)[0] == created
+
+    async def _first(self, call: Call, prefix: bytes, **how: int) -> tuple[int, Record | None]:
+        """Return the revision and the oldest key below `prefix`, by a linearizable read, unless
+        other fields of the request say `how`.
+        """
+        span = {"key": prefix, "range_end": prefix_end(prefix)}
+        read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1} | how
+        revision, records, _ = await self._services.reads.select(call.credentials, read)
+        return revision, records[0] if records else None
+
+    async def _if(self, call: Call, compare: Values, step: Values) -> tuple[int, bool]:
+        """Take `step` if the comparison holds; return the revision, and whether it did."""
+        txn = {"compare": [compare], "success": [step]}
+        revision, response = await self._services.ask(b"TXN", call.credentials, txn, True)
+        return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
+
+    async def _proclaim(self, call: Call, request: Values) -> tuple[int, bytes]:
+        held, value = _held(request), request.get("value", b"")
+        put = {"key": held["key"], "value": value, "lease": request["leader"].get("lease", 0)}
+        revision, done = await self._if(call, held, {"request_put": put})
+        if not done:
+            raise Refused(NOT_LEADER)
+        return revision, b""
+
+    async def _resign(self, call: Call, request: Values) -> tuple[int, bytes]:
+        held = _held(request)
+        revision, _ = await self._if(call, held, {"request_delete_range": {"key": held["key"]}})
+        return revision, b""
+
+    async def _leader(self, call: Call, request: Values) -> tuple[int, bytes]:
+        revision, first = await self._first(call, request.get("name", b"") + b"/")
+        if first is None:
+            raise Refused(NO_LEADER)
+        return revision, delimited(2, first)
+
+    async def _observe(self, call: Call, request: Values) -> Any:
+        """Send every value of every leader, from the history: only a compaction drops some."""
+        services, prefix = self._services, request.get("name", b"") + b"/"
+        revision, leader = await self._first(call, prefix)
+        end = prefix_end(prefix)
+        told: Record | None = None
+        while True:  # `leader` is the first key at `revision`, if that is known
+            store = services.machine.store
+            if leader is not None and leader != told:
+                call.send(services.header(mod_of(told := leader)) + delimited(2, leader))
+                await call.free()
+            elif leader is None or revision < store.floor:
+                steps = long_reads.next_leader(services.machine, prefix, end, revision)
+                revision, leader = await services.reads.run(steps)
+                if leader is None and not services.machine.store.count(prefix, end):
+                    await services.watches.changed(prefix=prefix)
+            elif (record := store.after(key_of(leader), revision)) is None:
+                revision = store.revision
+                await services.watches.changed([key_of(leader)])
+            else:
+                revision, leader = mod_of(record), None if is_deletion(record) else record
+
+
+def _held(request: Values) -> Values:
+    """Return the comparison that holds while the client's key exists."""
+    if "leader" not in request:
+        raise Refused(NO_LEADER_KEY)
+    leader = request["leader"]
+    if not leader.get("key"):
+        raise Refused(errors.EMPTY_KEY)
+    # No key has the revision -1, whereas a missing key has 0.
+    return {"target": CREATE, "key": leader["key"], "create_revision": leader.get("rev") or -1}

@@ -1,0 +1,179 @@
+"""The services Cluster and Maintenance."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import tempfile
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from comitia.frontends.etcd.call import Call
+from comitia.frontends.etcd.status_report import VERSION, alarm_name, alarms
+from comitia.machines.etcd import errors, long_reads
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.machine import GET
+from comitia.machines.varints import delimited, number
+from comitia.node.admin import admin_requests
+from comitia.system.fork import computed
+from comitia.wire.etcd import snapshot_file
+from comitia.wire.etcd.messages import MESSAGES
+from comitia.wire.etcd.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services, Work
+
+ATTEMPTS, ATTEMPT_S = 4, 2.0
+"""How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
+that time, so it is not asked without a pause.
+"""
+BLOB = 32 << 10
+"""The bytes of a snapshot in each response, as in etcd."""
+
+MEMBERS = Status(Code.FAILED_PRECONDITION, "comitia: change the members with `comitia members`")
+
+
+class Maintenance:
+    """Tells clients about the cluster, in the words of etcd."""
+
+    def __init__(self, services: Services) -> None:
+        self._services, self._host = services, services.door.host
+        changes = ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote")
+        self.work: dict[str, Work] = {
+            "MemberList": self._members,
+            "Status": self._status,
+            "Alarm": self._alarm,
+            "Defragment": self._defragment,
+            "Hash": self._hash,
+            "HashKV": self._hash,
+            "MoveLeader": self._move_leader,
+            "Snapshot": self._snapshot,
+            **dict.fromkeys(changes, _change_members),
+        }
+        self._saving = asyncio.Lock()  # each snapshot needs a copy of the process
+        self._addresses: dict[int, str] = {}  # a member that is down keeps its last one
+
+    def _response(self, name: str, values: Values) -> tuple[int, bytes]:
+        return self._services.machine.store.revision, MESSAGES[name].encode(values)
+
+    async def _members(self, call: Call, request: Values) -> tuple[int, bytes]:
+        if request.get("linearizable"):
+            await self._services.sync()
+        host, view = self._host, self._host.view
+        scheme = "http" if host.certificates is None else "https"
+        self._addresses |= {id: str(at) for id, at in host.served_by("etcd").items() if at}
+        addresses = {host.id: call.client.local_address} | self._addresses
+        members = [
+            {
+                "ID": id,
+                "name": f"n{id}",
+                "peerURLs": [f"{scheme}://{p.peer}"] if (p := host.links.book.place(id)) else [],
+                "clientURLs": [f"{scheme}://{addresses[id]}"] if id in addresses else [],
+                "isLearner": id in view.learners,
+            }
+            for id in sorted({*view.voters, *view.learners})
+        ]
+        return self._response("MemberListResponse", {"members": members})
+
+    async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
+        view = self._host.view
+        size = self._services.backend.quota.size + 1  # tools divide by it
+        raised = alarms(self._services.door)
+        troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
+        status = {
+            "version": VERSION,
+            "dbSize": size,
+            "leader": view.leader or 0,
+            "raftIndex": max(view.committed, self._host.applied),
+            "raftTerm": view.epoch,
+            "raftAppliedIndex": self._host.applied,
+            "errors": troubles + ([] if view.leader else [errors.NO_LEADER.text]),
+            "dbSizeInUse": size,
+            "isLearner": self._host.id in view.learners,
+        }
+        return self._response("StatusResponse", status)
+
+    async def _alarm(self, call: Call, request: Values) -> Any:
+        if request.get("action", GET) != GET:
+            return await self._services.ask(b"ALARM", call.credentials, request, True)
+        await self._services.ask(b"ALARMS", call.credentials, request, False)  # judges the client
+        listed = [
+            {"memberID": id, "alarm": kind}
+            for id, kind in alarms(self._services.door)
+            if request.get("alarm", 0) in (0, kind)
+        ]
+        return self._response("AlarmResponse", {"alarms": listed})
+
+    async def _as_root(self, call: Call) -> None:
+        await self._services.ask(b"ISROOT", call.credentials, {}, False)
+
+    async def _defragment(self, call: Call, request: Values) -> tuple[int, bytes]:
+        """Free all compacted records; there is no file that could have gaps."""
+        await self._as_root(call)
+        await self._services.door.space.reclaim()
+        return self._response("DefragmentResponse", {})
+
+    async def _hash(self, call: Call, request: Values) -> tuple[int, bytes]:
+        """Hash the keys at a revision: the result compares members, but not with etcd's."""
+        await self._as_root(call)
+        steps = long_reads.checksum(self._services.machine, request.get("revision", 0))
+        newest, compacted, crc = await self._services.reads.run(steps)
+        last = number(3, compacted or -1) if call.method.name == "HashKV" else b""
+        return newest, number(2, crc) + last
+
+    async def _snapshot(self, call: Call, request: Values) -> None:
+        """Send the current keys and the leases as a file that etcd and `comitia import` read."""
+        await self._as_root(call)
+        try:
+            with tempfile.NamedTemporaryFile(prefix="comitia-", suffix=".db") as file:
+                async with self._saving:
+                    revision = int(await computed(partial(self._save, file.name)))
+                left = file.seek(0, os.SEEK_END)
+                file.seek(0)
+                while blob := file.read(BLOB):
+                    left -= len(blob)
+                    call.send(
+                        self._services.header(revision) + number(2, left) + delimited(3, blob)
+                    )
+                    await call.free()
+        except OSError as error:
+            text = f"comitia: no snapshot could be written to {tempfile.gettempdir()}: {error}"
+            raise Refused(Status(Code.INTERNAL, text)) from None
+        call.end()
+
+    def _save(self, path: str) -> bytes:
+        """Write the file, in a copy of this process; return its revision."""
+        store, held = self._services.machine.store, self._services.machine.leases.held
+        with open(path, "r+b") as file:
+            leases = {id: lease.ttl_s for id, lease in held.items()}
+            snapshot_file.write(file, store.revision, store.live.values(), leases)
+        return b"%d" % store.revision
+
+    async def _move_leader(self, call: Call, request: Values) -> tuple[int, bytes]:
+        await self._as_root(call)
+        host, target = self._host, request.get("targetID", 0)
+        if host.view.leader != host.id:
+            raise Refused(errors.NOT_LEADER)
+        if target not in host.view.voters:
+            raise Refused(errors.BAD_TRANSFEREE)
+        for _ in range(ATTEMPTS):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(ATTEMPT_S):
+                    await self._make_leader(target)
+                return self._response("MoveLeaderResponse", {})
+        raise Refused(errors.TIMED_OUT)
+
+    async def _make_leader(self, target: int) -> None:
+        """Return once `target` leads; ask it again if this member has won the election instead."""
+        host, asked_in = self._host, None
+        while host.view.leader != target:
+            if host.view.leader == host.id and host.view.epoch != asked_in:
+                asked_in = host.view.epoch
+                with contextlib.suppress(admin_requests.Refused):  # it lags, or another was asked
+                    await host.operations.transfer(target)
+            await asyncio.sleep(admin_requests.LOOK_S)
+
+
+async def _change_members(call: Call, request: Values) -> Any:
+    raise Refused(MEMBERS)

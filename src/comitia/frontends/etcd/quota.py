@@ -1,0 +1,129 @@
+"""Writes to a store that is out of quota: as in etcd, the first one raises the alarm NOSPACE.
+
+Until an operator disarms it, puts, transactions with puts, and new leases are refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from itertools import compress
+from operator import not_
+from typing import Any, Final
+
+import msgspec
+
+from comitia.machines.etcd import errors, requests, transactions
+from comitia.machines.etcd.machine import ACTIVATE, NOSPACE, Etcd, encode
+from comitia.machines.etcd.users import OPERATOR
+from comitia.machines.reply import Reply
+from comitia.machines.state_machine import Command
+from comitia.service.machine_backend import Beside
+from comitia.service.outcome import Done, GivenUp
+
+PINNED_S, LOOK_S = 5.0, 0.05
+"""How long a member waits for compacted records that a snapshot or a list still reads."""
+RETAINED: Final = 64 << 10
+"""A compaction keeps the events of its own revision for watches, with the values that they have
+replaced.  After a large deletion that is the very space which the operator wants back, so events
+that take more than this are given up when space is asked for.
+"""
+
+_NO_SPACE: Final = errors.NO_SPACE.failure()
+_decode: Final = msgspec.msgpack.Decoder(requests.Txn).decode
+
+
+def needs_space(command: Command) -> bool:
+    """Return whether a command may add to the store."""
+    if command[0] != b"TXN":
+        return command[0] in (b"PUT", b"GRANT", b"LOAD")
+    try:
+        return any(type(part) is requests.Put for part in transactions.parts(_decode(command[2])))
+    except (msgspec.MsgspecError, RecursionError):
+        return True
+
+
+class Space:
+    """Takes the writes of one member's clients while the quota is full, and makes room."""
+
+    def __init__(self, backend: Beside, machine: Etcd) -> None:
+        self._backend, self._machine = backend, machine
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._raising = asyncio.Lock()
+
+    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Refuse the commands that need space, and execute the others."""
+        needy = [needs_space(command) for command in commands]
+        if not any(needy):
+            self._backend.write_anyway(commands, size, done)
+            return
+        self._backend.intake.hold(size)
+        task = asyncio.create_task(self._serve(commands, needy, size, done))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def stop(self) -> None:
+        """The clients have gone."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def _serve(
+        self, commands: Sequence[Command], needy: list[bool], size: int, done: Done
+    ) -> None:
+        """Calls are independent of each other, so a renewal does not wait for a put before it."""
+        parts = await asyncio.gather(
+            self._execute([*compress(commands, map(not_, needy))]),
+            self._judge([*compress(commands, needy)], size),
+        )
+        others, judged = map(iter, parts)
+        outcomes: list[Any] = [next(judged if needs else others) for needs in needy]
+        given_up = [part for part in parts if isinstance(part, GivenUp)]
+        done(GivenUp(outcomes, given_up[0].behind) if given_up else outcomes)
+
+    async def _judge(self, commands: Sequence[Command], size: int) -> Sequence[Reply] | GivenUp:
+        """Refuse commands that need space, unless there is some again."""
+        try:
+            # The operator may just have made room, through a member that is ahead of this one.
+            synced: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+            self._backend.sync(synced.put_nowait)
+            if isinstance(outcome := await synced.get(), GivenUp):
+                return GivenUp([outcome.behind] * len(commands), outcome.behind)
+            async with self._raising:
+                if await self._is_full():
+                    return [_NO_SPACE] * len(commands)
+        finally:
+            self._backend.intake.release(size)
+        return await self._execute(commands)
+
+    async def _is_full(self) -> bool:
+        """Return whether there is no space; if so, raise the alarm."""
+        machine, quota = self._machine, self._backend.quota
+        if machine.out_of_space:
+            return True
+        if quota.exceeded:
+            await self.reclaim()
+        if not quota.exceeded:
+            return False
+        member = self._backend.facts()["member"]
+        alarm = {"action": ACTIVATE, "memberID": member, "alarm": NOSPACE}
+        await self._execute([[b"ALARM", OPERATOR, encode(alarm)]])  # if it fails, the next tries
+        return True
+
+    async def reclaim(self) -> None:
+        """Free all memory that compactions have made needless."""
+        machine, waited_s = self._machine, 0.0
+        if self._backend.usable >= 3 and machine.store.retains(RETAINED):
+            await self._execute([[b"TRIM", OPERATOR, encode({})]])  # if it fails, they stay
+        while machine.store.unfreed and waited_s < PINNED_S:
+            pause_s = 0 if machine.store.free() else LOOK_S
+            waited_s += pause_s
+            await asyncio.sleep(pause_s)
+        self._backend.quota.check()
+
+    async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | GivenUp:
+        if not commands:
+            return ()
+        answers: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+        size = sum(len(command[2]) for command in commands)
+        self._backend.write_anyway(commands, size, answers.put_nowait)
+        return await answers.get()

@@ -1,0 +1,164 @@
+"""Serves reads.  A short one is a command of the machine; a long one runs in slices, between which
+the member serves its other clients and its peers.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import msgspec
+
+from comitia.frontends.etcd.call import Call
+from comitia.machines.etcd import long_reads, requests
+from comitia.machines.etcd.errors import Status
+from comitia.machines.etcd.key_value import Record, listed
+from comitia.machines.etcd.machine import encode
+from comitia.machines.etcd.mvcc_store import PAGE
+from comitia.machines.etcd.record_pages import gathered, light_pages_of
+from comitia.machines.reply import Failure
+from comitia.machines.sliced_work import Sliced
+from comitia.wire.etcd.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services
+
+_SCANS = (
+    "revision", "sort_order", "sort_target",
+    "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision",
+)  # fmt: skip
+"""With any of these fields, a limit does not bound the cost of a range."""
+
+T = TypeVar("T")
+
+
+class Reads:
+    """The reads of all clients of one member."""
+
+    def __init__(self, services: Services) -> None:
+        self._services, self._machine = services, services.machine
+
+    async def run(self, steps: Sliced[T]) -> T:
+        """Return the result of `steps`, which take turns with those of all other long reads."""
+        return await self._services.door.budget.slices.run(steps)
+
+    # -- ranges --
+
+    def range(self, call: Call, request: Values, size: int) -> None:
+        """Serve a Range."""
+        call.request = request
+        if "range_end" in request and self._is_long(request):
+            self._services.start(call, partial(self._long_range, call))
+        else:
+            self._short(call, b"RANGE", request, size, request.get("serializable", False))
+
+    def _is_long(self, request: Values) -> bool:
+        """Return whether a range needs more than one slice, going by this member's copy."""
+        if not any(map(request.get, _SCANS)) and (
+            request.get("count_only") or 0 < request.get("limit", 0) <= PAGE
+        ):
+            return False
+        return self._machine.store.span(request.get("key", b""), request["range_end"]) > PAGE
+
+    def _short(self, call: Call, word: bytes, request: Values, size: int, stale: bool) -> None:
+        command = [word, call.credentials, encode(request)]
+        if not stale:
+            call.client.submit(call, command, size, False)
+        elif isinstance(reply := self._services.backend.glance(command), Failure):
+            call.end(Status.of(reply))
+        else:
+            self._services.respond(call, reply)
+
+    async def select(self, credentials: bytes, request: Values) -> tuple[int, list[Record], bytes]:
+        """Return the revision, the records of a range, and the last fields of the response."""
+        if not request.get("serializable"):
+            await self._services.sync()
+        wanted = msgspec.convert(request, requests.Range)
+        return await self.run(long_reads.select(self._machine, credentials, wanted))
+
+    async def _long_range(self, call: Call) -> None:
+        async with call.client.lists:
+            await self._send(call, *await self.select(call.credentials, call.request))
+
+    async def rest(
+        self, call: Call, revision: int, last: bytes, records: list[Record], missing: int
+    ) -> None:
+        """Send a range whose records the machine has not copied into its reply."""
+        if missing:  # it has grown since `_is_long`
+            await self._long_range(call)
+            return
+        async with call.client.lists:
+            await self._send(call, revision, records, last)
+
+    async def _send(self, call: Call, revision: int, records: list[Record], last: bytes) -> None:
+        pages = await self.run(gathered([page] for page in light_pages_of(records)))
+        header = self._services.header(revision)
+        if len(pages) > 1:
+            await call.send_list(header, pages, last)
+        else:
+            call.send(header + listed(2, records) + last)
+
+    # -- transactions --
+
+    def transaction(self, call: Call, request: Values, size: int) -> None:
+        """Serve a transaction that only reads."""
+        steps = [step.get("request_range", {}) for step in _steps(request)]
+        stale = bool(steps) and all(step.get("serializable") for step in steps)
+        if _has_ranges(request):
+            self._services.start(call, partial(self._long_transaction, call, request, stale))
+        else:
+            self._short(call, b"READINGTXN", request, size, stale)
+
+    async def _long_transaction(self, call: Call, request: Values, stale: bool) -> Any:
+        async with call.client.lists:
+            if not stale:
+                await self._services.sync()
+            wanted = msgspec.convert(request, requests.Txn)
+            return await self.run(long_reads.transaction(self._machine, call.credentials, wanted))
+
+    # -- leases --
+
+    def time_to_live(self, call: Call, request: Values, size: int) -> None:
+        """Serve a LeaseTimeToLive."""
+        if request.get("keys"):
+            self._services.start(call, partial(self._attached, call, request))
+        else:
+            self._short(call, b"TIMETOLIVE", request, size, False)
+
+    async def _attached(self, call: Call, request: Values) -> None:
+        async with call.client.lists:
+            await self._services.sync()
+            wanted = msgspec.convert(request, requests.Lease)
+            reply = await self.run(long_reads.time_to_live(self._machine, call.credentials, wanted))
+        self._services.respond(call, reply)
+
+    async def leases(self, call: Call, request: Values) -> tuple[int, bytes]:
+        """Serve a LeaseLeases."""
+        async with call.client.lists:
+            await self._services.sync()
+            return await self.run(long_reads.leases(self._machine, call.credentials))
+
+
+def _steps(txn: Values) -> list[Values]:
+    steps: list[Values] = txn.get("success", []) + txn.get("failure", [])
+    return steps
+
+
+def only_reads(txn: Values) -> bool:
+    """Return whether a transaction has no put and no deletion, at any depth."""
+    for step in _steps(txn):
+        if "request_range" not in step and not (
+            step.keys() == {"request_txn"} and only_reads(step["request_txn"])
+        ):
+            return False
+    return True
+
+
+def _has_ranges(txn: Values) -> bool:
+    """Return whether any part of a transaction that only reads has more than one key."""
+    for step in _steps(txn):
+        if step.get("request_range", {}).get("range_end") or _has_ranges(
+            step.get("request_txn", {})
+        ):
+            return True
+    return any(compare.get("range_end") for compare in txn.get("compare", ()))

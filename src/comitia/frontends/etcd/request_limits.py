@@ -1,0 +1,113 @@
+"""The checks of a request before it reaches the log: its size, and that of its response."""
+
+from __future__ import annotations
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.machine import LONG
+from comitia.machines.etcd.mvcc_store import Store
+from comitia.machines.etcd.transactions import MOST_OPERATIONS
+from comitia.node.config import Config
+from comitia.service.machine_backend import Beside
+from comitia.wire.etcd.messages import METHODS, Method
+from comitia.wire.etcd.protobuf import ANY, TooMany, Values
+
+OVERHEAD = 512 << 10
+"""As in etcd, a request that exceeds the limit by more than this gets gRPC's own error."""
+_TXN, _LOAD = METHODS["Txn"], METHODS["Load"]
+
+
+class Limits:
+    """Decodes requests within the settings of this member."""
+
+    def __init__(self, backend: Beside) -> None:
+        self._backend = backend
+        self.request_bytes = backend.settings.etcd_max_request_bytes
+        self.txn_ops = backend.settings.etcd_max_txn_ops
+        self._uncounted = 2 * min(self.txn_ops, MOST_OPERATIONS)  # each has two bytes or more
+        self._load_bytes = max(self.request_bytes, Config().etcd_max_request_bytes) + OVERHEAD
+        self.json_bytes = 2 * self._load_bytes
+        """The most bytes of a request as JSON: base64 takes more room."""
+
+    def too_large(self, method: Method, size: int) -> Status | None:
+        """Return the error for a request of `size` bytes, if it is too large."""
+        longest = self._load_bytes if method is _LOAD else self.request_bytes + OVERHEAD
+        if size > longest:
+            text = f"grpc: received message larger than max ({size} vs. {longest})"
+            return Status(Code.RESOURCE_EXHAUSTED, text)
+        return errors.TOO_LARGE if size > self.request_bytes and method is not _LOAD else None
+
+    def decode(self, method: Method, message: bytes) -> Values:
+        """Return the request in `message`.  Raises Malformed or Refused."""
+        if len(message) > self.request_bytes:
+            self._check_size(method, len(message))
+        if method is not _TXN:
+            return method.request.decode(message)
+        try:
+            txn = method.request.decode(message, self.txn_ops)
+        except TooMany:
+            raise Refused(errors.TOO_MANY_OPERATIONS) from None
+        return txn if len(message) <= self._uncounted else self._counted(txn)
+
+    def from_json(self, method: Method, given: object) -> tuple[Values, int]:
+        """Return a request that came as JSON, and its size.  Raises Malformed or Refused."""
+        try:
+            request = method.request.from_json(given, self.txn_ops if method is _TXN else ANY)
+        except TooMany:
+            raise Refused(errors.TOO_MANY_OPERATIONS) from None
+        self._check_size(method, size := len(method.request.encode(request)))
+        return self._counted(request) if method is _TXN else request, size
+
+    def _check_size(self, method: Method, size: int) -> None:
+        if (refusal := self.too_large(method, size)) is not None:
+            raise Refused(refusal)
+
+    def _counted(self, txn: Values) -> Values:
+        """Return `txn` as all members will accept it, whatever their settings.  Raises Refused."""
+        count = _operations(txn)
+        if count > self.txn_ops:
+            raise Refused(errors.TOO_MANY_OPERATIONS)
+        if count > MOST_OPERATIONS:
+            if self._backend.usable < 3:  # older members ignore `max_ops`
+                raise Refused(errors.NOT_CAPABLE)
+            txn["max_ops"] = self.txn_ops
+        return txn
+
+
+def _operations(txn: Values) -> int:
+    """Count as etcd does: the longest list of a transaction, plus its largest nested one."""
+    longest, nested = len(txn.get("compare", ())), 0
+    for branch in (txn.get("success", ()), txn.get("failure", ())):
+        if len(branch) > longest:
+            longest = len(branch)
+        for operation in branch:
+            if "request_txn" in operation:
+                nested = max(nested, _operations(operation["request_txn"]))
+    return longest + nested
+
+
+def expected(store: Store, name: str, request: Values) -> int:
+    """Estimate the bytes of records that the machine will copy into the reply to `request`."""
+    if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
+        return LONG if "range_end" in request else min(_stored(store, request), LONG)
+    if name != "Txn":
+        return _stored(store, request) if request.get("prev_kv") else 0
+    size = 0
+    for branch in (request.get("success", ()), request.get("failure", ())):
+        for operation in branch:
+            for kind, step in operation.items():
+                if kind == "request_txn":
+                    size += expected(store, name, step)
+                elif kind == "request_range" or step.get("prev_kv"):
+                    size += _stored(store, step)
+    return size
+
+
+def _stored(store: Store, request: Values) -> int:
+    """Return the size of one key's record; for a range, assume records of the average size."""
+    if not request.get("range_end"):
+        return len(store.live.get(request.get("key", b""), b""))
+    count = store.count(request.get("key", b""), request["range_end"])
+    if 0 < request.get("limit", 0) < count:
+        count = request["limit"]
+    return 0 if request.get("count_only") else count * store.size // (len(store.live) or 1)

@@ -1,0 +1,127 @@
+"""The figures, alarms, metrics and excerpts of the etcd service, for operators."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.key_value import key_of, numbers_of, value_of
+from comitia.machines.etcd.machine import NOSPACE
+from comitia.machines.etcd.mvcc_store import EVERYTHING, Store
+from comitia.machines.etcd.users import OPERATOR
+from comitia.node.admin.fault_tolerance import full_disk
+from comitia.node.service_reports import (
+    EXAMINED,
+    MOST,
+    Excerpt,
+    Held,
+    Summary,
+    beginning,
+    string_key,
+    text_of,
+)
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.listener import EtcdDoor
+
+VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
+"""Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
+ADVICE = {
+    "NOSPACE": "puts are refused: delete keys and compact, then etcdctl alarm disarm",
+    "CORRUPT": "a client has raised it: compare etcdctl endpoint hashkv, then etcdctl alarm disarm",
+}
+PRIVATE = "etcd's authentication is enabled, and the cluster has no password for operators"
+
+
+def alarm_name(kind: int) -> str:
+    """Return etcd's name for a kind of alarm."""
+    return {NOSPACE: "NOSPACE", 2: "CORRUPT"}.get(kind, "UNKNOWN")
+
+
+def alarms(door: EtcdDoor) -> list[tuple[int, int]]:
+    """Return member and kind of the stored alarms, and NOSPACE while a full disk refuses puts.
+
+    That one cannot be written to the log, and ends by itself.
+    """
+    member = full_disk(door.host)
+    return sorted(door.machine.alarms | (set() if member is None else {(member, NOSPACE)}))
+
+
+def complete(summary: Summary, door: EtcdDoor, services: Services | None) -> Summary:
+    """Add the figures of etcd to those of its port; `services` exist once a client has come."""
+    machine = door.machine
+    summary.local["watches"] = services.watches.count if services else 0
+    counted = services.counts.totals() if services else {"requests": 0, "errors": 0, "failures": 0}
+    summary.totals = counted | {"rejected_clients": door.rejected}
+    summary.stored = {"keys": len(machine.store.live), "leases": len(machine.leases.held)}
+    names = sorted({alarm_name(kind) for _, kind in machine.alarms})
+    summary.alarms = {name: ADVICE.get(name, "etcdctl alarm disarm ends it") for name in names}
+    door.backend.report(summary, bool(door.port))
+    return summary
+
+
+def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
+    """Yield the metrics of etcd that have a meaning here, except those that every node has."""
+    host, store, quota = door.host, door.machine.store, door.backend.quota
+    watches = services.watches.count if services else 0
+    for name, text, value in (
+        ("mvcc_db_total_size_in_bytes", "Memory of the keys and their history", quota.size),
+        ("mvcc_db_total_size_in_use_in_bytes", "The same: no gaps exist", quota.size),
+        ("debugging_mvcc_keys_total", "Keys", len(store.live)),
+        ("debugging_mvcc_watcher_total", "Watches of this member's clients", watches),
+        ("debugging_mvcc_current_revision", "The newest revision", store.revision),
+        ("debugging_mvcc_compact_revision", "The revision of the last compaction", store.compacted),
+        ("server_proposals_pending", "As comitia_commands_in_flight", door.intake.commands),
+        ("server_is_learner", "Whether this member is a learner", host.id in host.view.learners),
+    ):
+        yield GaugeMetricFamily(f"etcd_{name}", text, value)
+    if quota.limit:  # alerts divide by it
+        yield GaugeMetricFamily("etcd_server_quota_backend_bytes", "The quota", quota.limit)
+    for label, version in (
+        ("server_id", f"{host.id:x}"),
+        ("server_version", VERSION),
+        ("cluster_version", CLUSTER_VERSION.rpartition(".")[0]),
+    ):
+        family = GaugeMetricFamily(f"etcd_{label}", "1, for what clients are told", labels=[label])
+        family.add_metric([version], 1)
+        yield family
+    if services:
+        lasting = (call for client in door.connections.values() for call in client.lasting)
+        yield from services.counts.metrics(lasting)
+
+
+def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:
+    """Return keys and locks, unless etcd's own users protect them from a nameless operator."""
+    try:
+        door.machine.users.require_root(OPERATOR if door.backend.guard.protected else b"")
+    except Refused:
+        return Excerpt(error=PRIVATE)
+    store = door.machine.store
+    records = next(store.pages(prefix, EVERYTHING, store.revision, size=MOST + 1), [])
+    keys = [string_key(key_of(r), value_of(r)) for r in records if key_of(r).startswith(prefix)]
+    return Excerpt(keys=keys[:MOST], more=len(keys) > MOST, held=_locks(store))
+
+
+def _locks(store: Store) -> list[Held]:
+    """Return locks and elections: their contenders have keys that end in their own leases."""
+    queues: dict[bytes, list[bytes]] = {}
+    leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)
+    for lease, key in islice(leased, EXAMINED):
+        if key.endswith(b"/%x" % lease):
+            queues.setdefault(key.rpartition(b"/")[0], []).append(key)
+    held = []
+    for lock, keys in sorted(queues.items())[:MOST]:
+        # With other keys, or with some that were not examined, the holder is not known.
+        if store.count(lock + b"/", lock + b"0") == len(keys):
+            token, first = min((numbers_of(store.live[key])[0], key) for key in keys)
+            holder = beginning(value_of(store.live[first]) or first[len(lock) + 1 :])
+            waiters = len(keys) - 1
+            held.append(
+                Held(name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[token])
+            )
+    return held

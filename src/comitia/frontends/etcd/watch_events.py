@@ -1,0 +1,209 @@
+"""Finds the events of watches, and encodes them.
+
+Watches that select the same events form a group, which shares the search and the encoding.  Events
+refer to the store's records until they are sent, so a large revision is never copied as a whole.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from comitia.machines.etcd.key_value import Record, is_deletion
+from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event, within
+from comitia.machines.varints import varint
+from comitia.wire.etcd.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.watches import Stream
+
+RESPONSE = 512 << 10
+"""The most bytes of a response that is encoded at once, unless it has only one event."""
+NOPUT, NODELETE = 0, 1
+
+Selection = tuple[bytes, bytes, bool, frozenset[int]]
+"""The key of a watch, the end of its range, `prev_kv`, and its filters."""
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the end of the range of all keys with `prefix`."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else EVERYTHING
+
+
+def _stem(key: bytes, end: bytes) -> bytes:
+    """Return a prefix of all keys in a range: the longest one, within reason."""
+    if not end or end == prefix_end(key):
+        return key
+    size, most = 0, 0 if end == EVERYTHING else min(len(key), len(end), 256)
+    while size < most and key[size] == end[size]:
+        size += 1
+    return key[:size]
+
+
+def _encoded(record: Record, before: Record | None) -> bytes:
+    """Return an event as a field of a response."""
+    kind = b"\x08\x01" if is_deletion(record) else b""
+    head = b"%b\x12%b" % (kind, varint(len(record)))
+    behind = b"\x1a%b" % varint(len(before)) if before else b""
+    size = varint(len(head) + len(record) + len(behind) + len(before or b""))
+    return b"".join((b"\x5a", size, head, record, behind, before or b""))
+
+
+def _size(record: Record, before: Record | None) -> int:
+    """Return the length of `_encoded`."""
+    size = (3 if is_deletion(record) else 1) + len(varint(len(record))) + len(record)
+    if before:
+        size += 1 + len(varint(len(before))) + len(before)
+    return 1 + len(varint(size)) + size
+
+
+class Watch:
+    """One watch of a client."""
+
+    def __init__(self, stream: Stream, id: int, request: Values, revision: int) -> None:
+        self.stream, self.id = stream, id
+        self.key: bytes = request.get("key") or b"\0"
+        self.end: bytes = request.get("range_end", b"")
+        self.next: int = request.get("start_revision") or revision + 1
+        """The watch wants no event before this revision."""
+        filters = frozenset(request.get("filters", ()))
+        self.selection: Selection = self.key, self.end, request.get("prev_kv", False), filters
+        self.fragment = request.get("fragment", False)
+        self.notify = request.get("progress_notify", False)
+        self.quiet = True
+        """Whether it had no event since the last regular notice of progress."""
+
+
+class Group:
+    """The watches that select the same events."""
+
+    __slots__ = ("end", "filters", "key", "prev_kv", "watches")
+
+    def __init__(self, selection: Selection) -> None:
+        self.key, self.end, self.prev_kv, self.filters = selection
+        self.watches: dict[Watch, None] = {}
+
+
+class Events:
+    """The events that were found for a group, in order."""
+
+    __slots__ = ("_events", "_first", "_prev_kv", "_response", "revisions")
+
+    def __init__(self, prev_kv: bool) -> None:
+        self.revisions: list[int] = []
+        """The revision of each event."""
+        self._events: list[Event] = []
+        self._prev_kv = prev_kv
+        self._first, self._response = -1, (0, b"")  # the next watch probably wants the same
+
+    def add(self, revision: int, event: Event) -> None:
+        """Append an event."""
+        self.revisions.append(revision)
+        self._events.append(event)
+
+    def _page(self, first: int, end: int, most: int) -> list[bytes]:
+        """Encode the `first` event, and those before `end` that fit a page and `most` bytes."""
+        parts: list[bytes] = []
+        for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
+            part = _encoded(record, before if self._prev_kv else None)
+            if (most := most - len(part)) < 0 and parts:
+                break
+            parts.append(part)
+        return parts
+
+    def pages(self, first: int, end: int, most: int = RESPONSE) -> Iterator[tuple[int, bytes]]:
+        """Yield the end and the bytes of each page from `first` on and before `end`."""
+        while first < end:
+            first += len(parts := self._page(first, end, most))
+            yield first, b"".join(parts)
+
+    def response(self, first: int) -> tuple[int, bytes]:
+        """Encode the whole revisions on the page from `first` on; return their end, and them.
+
+        There are none if the first revision is longer than a page.
+        """
+        if first != self._first:
+            revisions = self.revisions
+            end = first + len(parts := self._page(first, len(revisions), RESPONSE))
+            if end < len(revisions):
+                end = bisect_left(revisions, revisions[end], first, end)
+            self._first, self._response = first, (end, b"".join(parts[: end - first]))
+        return self._response
+
+    def size(self, first: int, end: int) -> int:
+        """Return the bytes that the events from `first` on and before `end` have when encoded."""
+        events, full = self._events[first:end], self._prev_kv
+        return sum([_size(record, before if full else None) for _, record, before in events])
+
+
+Found = dict[Group, Events]
+
+
+class Index:
+    """Finds the watches of a key with one look-up, and one for each length of stem in use.
+
+    The *stem* of a range is a prefix of all its keys.  Ranges with the same stem overlap, unless
+    they differ in the byte that follows it, so `find` looks at few ranges in vain.
+    """
+
+    def __init__(self) -> None:
+        self.all: dict[Watch, None] = {}
+        self._exact: dict[bytes, dict[Selection, Group]] = {}
+        self._ranges: dict[bytes, dict[Selection, Group]] = {}  # by stem
+        self._lengths: Counter[int] = Counter()  # of the stems, once for each watch
+
+    def add(self, watch: Watch) -> None:
+        """Add a watch."""
+        self.all[watch] = None
+        table, stem = self._ranges if watch.end else self._exact, _stem(watch.key, watch.end)
+        groups = table.setdefault(stem, {})
+        if watch.selection not in groups:
+            groups[watch.selection] = Group(watch.selection)
+        groups[watch.selection].watches[watch] = None
+        if watch.end:
+            self._lengths[len(stem)] += 1
+
+    def discard(self, watch: Watch) -> None:
+        """Remove a watch, if it is there."""
+        if self.all.pop(watch, self) is self:
+            return
+        table, stem = self._ranges if watch.end else self._exact, _stem(watch.key, watch.end)
+        groups = table[stem]
+        del groups[watch.selection].watches[watch]
+        if not groups[watch.selection].watches:
+            del groups[watch.selection]
+            if not groups:
+                del table[stem]
+        if watch.end:
+            self._lengths[len(stem)] -= 1
+            if not self._lengths[len(stem)]:
+                del self._lengths[len(stem)]
+
+    def find(self, key: bytes) -> list[Group]:
+        """Return the groups whose range has `key`."""
+        found = [*self._exact[key].values()] if key in self._exact else []
+        for length in self._lengths:
+            if length <= len(key) and (groups := self._ranges.get(key[:length])):
+                for group in groups.values():
+                    if within(key, group.key, group.end):
+                        found.append(group)
+        return found
+
+    def collect(self, revision: int, events: Iterable[Event], found: Found) -> int:
+        """Add `events` to those that were `found` for each group; return how often."""
+        count = 0
+        for event in events:
+            for group in self.find(event[0]):
+                if (
+                    group.filters
+                    and (NODELETE if is_deletion(event[1]) else NOPUT) in group.filters
+                ):
+                    continue
+                if group not in found:
+                    found[group] = Events(group.prev_kv)
+                found[group].add(revision, event)
+                count += 1
+        return count

@@ -1,0 +1,479 @@
+"""Watches, which live on the member that their client talks to.
+
+A watch is either *current*, and gets the events of each batch as the machine reports them, or
+*behind*, and gets them from a pass over the history that all such watches share.  It falls behind
+if it begins in the past, if its client does not read, or if this member installs a snapshot.  So a
+slow client costs no memory, and no client misses an event without being told "compacted".
+
+Current watches get their events in the turn that applies them, unless that is more than a slice of
+work.  A revision that is too long to encode at once is sent as the client reads it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from operator import attrgetter, itemgetter
+from time import perf_counter
+from typing import TYPE_CHECKING
+
+from comitia.frontends.etcd.call import Call
+from comitia.frontends.etcd.watch_events import Events, Found, Index, Watch
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.key_value import key_of
+from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
+from comitia.machines.etcd.machine import Change
+from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event
+from comitia.machines.etcd.users import READ
+from comitia.machines.varints import delimited, number
+from comitia.service.change_stream import Changes
+from comitia.wire.etcd.protobuf import Values
+
+if TYPE_CHECKING:
+    from comitia.frontends.etcd.dispatch import Services
+
+PROGRESS_S = 5.0
+"""How often a quiet watch with `progress_notify` is told the revision."""
+SLICE_S = 0.004
+"""How long current watches, and those that are behind, may each work in a turn."""
+EVENT_S, LONGEST_SLICE_S = 5e-6, 0.05
+"""Each new event lengthens the next slice, so that watches keep up with busy writers."""
+WATCHES = 100_000
+"""The most watches of one stream."""
+NO_WATCH = -1
+_CREATED, _CANCELED, _FRAGMENT = number(3, True), number(4, True), number(7, True)
+_events = itemgetter(1)
+
+Steps = Iterator[int]
+"""Work that yields after each step, with its cost: about the number of events."""
+
+
+def _advance(steps: Steps, for_s: float) -> Steps | None:
+    """Take steps for this long, and for a page at least; return those that are left."""
+    until_s, cost = perf_counter() + for_s, 0
+    for step in steps:
+        if (cost := cost + step) >= PAGE:
+            if perf_counter() >= until_s:
+                return steps
+            cost = 0
+    return None
+
+
+class Stream:
+    """The watches of one call."""
+
+    def __init__(self, watches: Watches, call: Call) -> None:
+        self.call, self._watches = call, watches
+        self.watches: dict[int, Watch] = {}
+        self.lagging: dict[Watch, None] = {}
+        """The watches that have fallen behind, and wait until the stream is not `congested`."""
+        self.sending: asyncio.Task[None] | None = None
+        """Sends a long revision, which no other response may interrupt."""
+        self._later: list[bytes] = []  # the responses to requests that came meanwhile
+        self._next_id = 0
+        self._held: list[Values] | None = None
+        call.on_request = self._handle
+        call.last(self._close)
+        if call.credentials:  # this member may not know the user, or its permissions, yet
+            self._held = []
+            watches.services.backend.sync(lambda _: self._release())
+
+    def _release(self) -> None:
+        held, self._held = self._held or [], None
+        for request in held:
+            self._handle(request)
+
+    def _handle(self, request: Values) -> None:
+        if self.call.over:
+            return
+        if self._held is not None:
+            self._held.append(request)
+        elif "create_request" in request:
+            self._create(request["create_request"])
+        elif "cancel_request" in request:
+            if watch := self.watches.get(request["cancel_request"].get("watch_id", 0)):
+                self.cancel(watch)
+        elif "progress_request" in request:
+            self._watches.asking[self] = None
+            self._watches.tell_progress()
+
+    def _create(self, request: Values) -> None:
+        machine, id = self._watches.services.machine, request.get("watch_id", 0)
+        watch = Watch(self, id, request, machine.store.revision)
+        reason = ""
+        try:
+            if rights := machine.rights(self.call.credentials):
+                rights.require(READ, watch.key, watch.end)
+        except Refused as refusal:
+            code = refusal.status.code.name.title().replace("_", "")
+            reason = f"rpc error: code = {code} desc = {refusal.status.text}"
+        if watch.end not in (b"", EVERYTHING) and watch.key >= watch.end:
+            reason = reason or "mvcc: watcher range is empty"
+        if id and id in self.watches:
+            reason = reason or "mvcc: duplicate watch ID provided on the WatchStream"
+        if len(self.watches) >= WATCHES:
+            reason = reason or f"comitia: a stream has at most {WATCHES} watches"
+        if reason:
+            self.send(NO_WATCH, _CREATED + _CANCELED + delimited(6, reason.encode()))
+            return
+        if not id:
+            while self._next_id in self.watches:
+                self._next_id += 1
+            watch.id, self._next_id = self._next_id, self._next_id + 1
+        self.watches[watch.id] = watch
+        self._watches.count += 1
+        self.send(watch.id, _CREATED)
+        self._watches.add(watch)
+
+    def cancel(self, watch: Watch, fields: bytes = b"") -> None:
+        """End one watch, and tell the client."""
+        del self.watches[watch.id]
+        self._watches.count -= 1
+        self._watches.discard(watch)
+        self.send(watch.id, _CANCELED + fields)
+        self._watches.tell_progress()
+
+    def send(self, id: int, fields: bytes = b"", revision: int = 0) -> None:
+        """Send a response; its header has `revision`, or else the newest."""
+        message = self._head(id, revision) + fields
+        if self.sending is None:
+            self.call.send(message)
+        else:
+            self._later.append(message)
+            self.call.client.buffered += len(message)
+
+    def _head(self, id: int, revision: int) -> bytes:
+        services = self._watches.services
+        return services.header(revision or services.machine.store.revision) + number(2, id)
+
+    @property
+    def congested(self) -> bool:
+        """Return whether the stream takes no events now."""
+        return self.sending is not None or self.call.congested
+
+    def tell(self, watch: Watch, events: Events, until: int) -> int:
+        """Send `watch` its `events` up to the revision `until`, and return the cost.
+
+        If the client is too slow for some, the watch falls behind.  The events of a revision share
+        a response, unless the watch wants fragments.
+        """
+        revisions, cost = events.revisions, 1
+        at = bisect_left(revisions, watch.next)
+        while at < len(revisions):
+            if self.congested:
+                watch.next = revisions[at]
+                self._watches.discard(watch)
+                self.lagging[watch] = None
+                self._await_client()
+                return cost
+            end, body = events.response(at)
+            if body:
+                self.send(watch.id, body, until if end == len(revisions) else revisions[end - 1])
+                cost += end - at + len(body) // 1000
+            else:
+                end = bisect_right(revisions, revisions[at], at)
+                self.sending = self._watches.services.spawn(self._send_long(watch, events, at, end))
+            at, watch.quiet = end, False
+        if watch.next <= until:
+            watch.next = until + 1
+        return cost
+
+    async def _send_long(self, watch: Watch, events: Events, first: int, end: int) -> None:
+        """Send the events of one revision as the client reads them."""
+        call, revision = self.call, events.revisions[first]
+        head = self._head(watch.id, revision)
+        await call.turn()
+        if watch.fragment:
+            for at, page in events.pages(first, end, self._watches.services.limits.request_bytes):
+                call.send(head + _FRAGMENT * (at < end) + page)
+                await call.free()
+        else:
+            size = len(head)
+            for at in range(first, end, 4 * PAGE):
+                size += events.size(at, min(at + 4 * PAGE, end))
+                await call.turn()
+            if size <= LONGEST_RESPONSE:
+                pages = (page for _, page in events.pages(first, end))
+                await call.send_parts(chain([head], pages), size)
+            elif self.watches.get(watch.id) is watch:  # its client must read the keys again
+                self.cancel(watch, number(5, revision + 1))
+        self.sending = None
+        for message in self._take_later():
+            call.send(message)
+        self._await_client()
+        self._watches.tell_progress()
+
+    def _take_later(self) -> list[bytes]:
+        later, self._later = self._later, []
+        self.call.client.buffered -= sum(map(len, later))
+        return later
+
+    def _await_client(self) -> None:
+        """Let the lagging watches go on once the client has read."""
+        if self.lagging and self.sending is None:
+            self.call.client.blocked[self.call] = self._go_on
+            self._watches.services.touch(self.call.client)
+
+    def _go_on(self) -> None:
+        lagging, self.lagging = self.lagging, {}
+        for watch in lagging:
+            self._watches.add(watch)
+
+    def _close(self) -> None:
+        for watch in self.watches.values():
+            self._watches.discard(watch)
+        self._watches.count -= len(self.watches)
+        self.watches.clear()
+        self._watches.asking.pop(self, None)
+        self._take_later()
+        if self.sending is not None:
+            self.sending.cancel()
+            self.sending = None
+
+
+class Watches:
+    """All watches of this member."""
+
+    def __init__(self, services: Services) -> None:
+        self.services = services
+        self.asking: dict[Stream, None] = {}
+        """The streams whose request for progress waits until their watches are current."""
+        self.count = 0
+        """The number of watches, for operators."""
+        self.current = Index()
+        self._behind: dict[Watch, None] = {}  # wait for a pass over the history
+        self._in_pass = Index()
+        self._pass: Steps | None = None
+        self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
+        self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
+        self._told = services.machine.store.revision  # current watches have all events up to here
+        self._reported = self._told  # the machine has reported all changes up to here
+        self._untold: list[Change] = []
+        self._telling: Steps | None = None
+        self._slice_s = SLICE_S  # of the next step of the pass
+        self._working = False
+        self._noticed_s = 0.0
+        self._changes = Changes(services.machine)
+        self._changes.read(self._changed)
+
+    def handle(self, call: Call, request: Values, size: int) -> None:
+        """Handle a request of a stream."""
+        if call.on_request is None:
+            Stream(self, call)
+        assert call.on_request is not None
+        call.on_request(request)
+
+    def add(self, watch: Watch) -> None:
+        """Serve a watch from its `next` revision on."""
+        if watch.next > self.services.machine.store.revision:
+            self.current.add(watch)
+        else:
+            self._behind[watch] = None
+            self._work_soon()
+
+    def discard(self, watch: Watch) -> None:
+        """Serve a watch no more."""
+        self.current.discard(watch)
+        self._in_pass.discard(watch)
+        self._behind.pop(watch, None)
+        watch.stream.lagging.pop(watch, None)
+
+    def close(self) -> None:
+        """Follow the machine no more."""
+        self._changes.leave(self._changed)
+        self._telling = self._pass = None
+        self._behind.clear()
+
+    def _work_soon(self) -> None:
+        if not self._working:
+            self._working = True
+            asyncio.get_running_loop().call_soon(self._work)
+
+    def _work(self) -> None:
+        """Take a slice of each kind of work, and free a page of compacted records."""
+        self._working = False
+        if self._telling is not None:
+            self._telling = _advance(self._telling, SLICE_S)
+        if self._pass is not None or self._behind:
+            self._pass = _advance(self._pass or self._catch_up(), self._slice_s)
+            self._slice_s = SLICE_S
+        if self.services.machine.store.free() or self._telling or self._pass or self._behind:
+            self._work_soon()
+        self.tell_progress()
+        self.services.flush()
+
+    def _deliver(self, found: Found, until: int) -> Steps:
+        for group, events in found.items():
+            for watch in list(group.watches):
+                if watch in group.watches:
+                    yield watch.stream.tell(watch, events, until)
+
+    # -- current watches --
+
+    def _changed(self, changes: Sequence[Change] | None) -> None:
+        self._reported = self.services.machine.store.revision
+        if changes is None:
+            told, self._told = self._told, self._reported
+            self._telling, self._untold = None, []
+            for watch in list(self.current.all):
+                self.current.discard(watch)
+                watch.next = max(watch.next, told + 1)
+                self.add(watch)
+            self._wake_all()
+            return
+        if self._waiting or self._waiting_for_any:
+            self._wake_for(changes)
+        if not all(map(_events, changes)):
+            self._work_soon()  # frees the compacted records
+        if self.current.all or self._telling or self._pass:
+            more_s = EVENT_S * sum(map(len, map(_events, changes)))
+            self._slice_s = min(self._slice_s + more_s, LONGEST_SLICE_S) if self._pass else SLICE_S
+            self._untold += changes
+            slice_s = min(SLICE_S + more_s, LONGEST_SLICE_S)
+            self._telling = _advance(self._telling or self._tell(), slice_s)
+            if self._telling is not None:
+                self._work_soon()
+        else:
+            self._told = self._reported
+        if self.asking:
+            self.tell_progress()
+        self.services.flush()
+
+    def _tell(self) -> Steps:
+        """Tell current watches of all reported changes; those that come meanwhile go together."""
+        while self._untold:
+            changes, self._untold, until = self._untold, [], self._reported
+            found: Found = {}
+            for revision, events in changes if self.current.all else ():
+                if len(events) <= PAGE:
+                    yield len(events) + self.current.collect(revision, events, found)
+                    continue
+                for first in range(0, len(events), PAGE):
+                    yield PAGE + self.current.collect(revision, events[first : first + PAGE], found)
+            yield from self._deliver(found, until)
+            self._told = until
+            if not all(map(_events, changes)):
+                # A client that knows this revision can reconnect after the compaction.
+                self._notify(lambda watch: True)
+
+    # -- watches that are behind --
+
+    def _catch_up(self) -> Steps:
+        """Pass over the history once; each watch that is behind joins at its `next` revision."""
+        joining = sorted(self._behind, key=attrgetter("next"), reverse=True)
+        index, revision = self._in_pass, 0  # the watches in the pass have all events up to here
+        while joining or index.all:
+            store = self.services.machine.store
+            if index.all and not store.first_event <= revision + 1 <= store.revision:
+                # They are current, or the next pass tells them of the compaction.
+                for watch in (leaving := list(islice(index.all, PAGE))):
+                    index.discard(watch)
+                    watch.next = max(watch.next, revision + 1)
+                    self.add(watch)
+                yield len(leaving)
+            elif index.all and (not joining or joining[-1].next > revision + 1):
+                until = min(store.revision, joining[-1].next - 1) if joining else store.revision
+                revision = yield from self._read(revision, until)
+            elif self._behind.pop(watch := joining.pop(), self) is not self:
+                if watch.next < store.first_event:
+                    watch.stream.cancel(watch, number(5, store.first_event or -1))
+                else:
+                    revision = revision if index.all else max(watch.next - 1, store.floor)
+                    index.add(watch)
+                yield 2
+
+    def _read(self, begin: int, until: int) -> Generator[int, None, int]:
+        """Send the events of a page of the history after `begin`; return its last revision."""
+        machine, index = self.services.machine, self._in_pass
+        found: Found = {}
+        revision, cost = begin, 0
+        while revision < until and cost < PAGE:
+            revision += 1
+            records = machine.store.written_at(revision)
+            for first in range(0, len(records), PAGE):
+                if first:
+                    yield PAGE
+                    if revision < machine.store.first_event:
+                        return begin
+                events: list[Event] = []
+                for record in records[first : first + PAGE]:
+                    if groups := index.find(key := key_of(record)):
+                        full = any(group.prev_kv for group in groups)
+                        before = machine.store.at(key, revision - 1) if full else None
+                        events.append((key, record, before))
+                        cost += (len(record) + len(before or b"")) // 1000
+                if events:
+                    cost += index.collect(revision, events, found)
+            cost += len(records)
+        yield cost
+        yield from self._deliver(found, revision)
+        return revision
+
+    # -- progress, which promises that all events up to its revision were sent --
+
+    def _informed(self, watch: Watch) -> bool:
+        # A watch that begins in the future comes from a member that is ahead of this one.
+        return watch in self.current.all and watch.next <= self._told + 1
+
+    def tell_progress(self) -> None:
+        """Answer the requests for progress whose streams have caught up."""
+        if self._telling is not None:
+            return
+        idle = [stream for stream in self.asking if stream.sending is None]
+        for stream in [s for s in idle if all(map(self._informed, s.watches.values()))]:
+            del self.asking[stream]
+            stream.send(NO_WATCH)
+
+    def look(self, now_s: float) -> None:
+        """Tell quiet watches the revision, if it is time."""
+        if now_s - self._noticed_s >= PROGRESS_S:
+            self._noticed_s = now_s
+            self._notify(lambda watch: watch.quiet)
+            for watch in self.current.all:
+                watch.quiet = True
+
+    def _notify(self, chosen: Callable[[Watch], bool]) -> None:
+        for watch in [each for each in self.current.all if each.notify and chosen(each)]:
+            if self._informed(watch) and not watch.stream.congested:
+                watch.stream.send(watch.id, revision=self._told)
+
+    # -- for locks and elections --
+
+    async def changed(self, keys: Iterable[bytes] = (), prefix: bytes | None = None) -> None:
+        """Wait for the next change of one of `keys`, or of any key with `prefix`; it may also
+        return without one.
+        """
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        keys = set(keys)
+        for key in keys:
+            self._waiting.setdefault(key, {})[future] = None
+        if prefix is not None:
+            self._waiting_for_any[future] = prefix
+        try:
+            await future
+        finally:
+            self._waiting_for_any.pop(future, None)
+            for key in keys:
+                del self._waiting[key][future]
+                if not self._waiting[key]:
+                    del self._waiting[key]
+
+    def _wake_for(self, changes: Sequence[Change]) -> None:
+        if max(map(len, map(_events, changes))) > 10 * PAGE:  # cheaper than a look at each key
+            self._wake_all()
+            return
+        keys = [key for _, events in changes for key, _, _ in events]
+        self._wake([future for key in keys for future in self._waiting.get(key, ())])
+        waiting = self._waiting_for_any
+        begun = {key[:length] for length in set(map(len, waiting.values())) for key in keys}
+        self._wake([future for future, prefix in waiting.items() if prefix in begun])
+
+    def _wake_all(self) -> None:
+        self._wake([*self._waiting_for_any, *chain.from_iterable(self._waiting.values())])
+
+    def _wake(self, futures: list[asyncio.Future[None]]) -> None:
+        for future in futures:
+            if not future.done():
+                future.set_result(None)

@@ -1,0 +1,326 @@
+"""Clients that wait until a key is filled, as with BLPOP.
+
+Only a client's own member knows that it waits.  Whenever one of its keys was filled, the member
+tries its command again, through the log if it removes an element: for as many clients at a time as
+there are elements, in the order of their arrival.  A client that comes too late, because one of
+another member was faster, keeps its place.  So each element is delivered once, and never to a
+client that has gone, unless it left while its command was under way.
+
+A client may only be told that there is no element if that is true: when its command arrives, and
+this member sees no element, the cluster is asked.  Clients do not notice a change of leader:
+commands that were certainly not executed are tried again.  A member that is cut off disconnects its
+waiting clients, as it does subscribers, so that they can wait at a member that gets elements.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import partial
+from time import monotonic
+from typing import Protocol, cast
+
+from comitia.frontends.redis.event_dispatch import Telling
+from comitia.machines.redis.command_spec import Command
+from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.key_listeners import News, Place
+from comitia.machines.reply import NULL_ARRAY, Failure, Reply
+from comitia.machines.state_machine import Command as Args
+from comitia.service.backend import Backend
+from comitia.service.command_stats import Measures
+from comitia.service.outcome import GivenUp, NotExecuted, Reason
+
+AGAIN_S = 0.1
+"""The pause before the cluster is asked again: it had no leader, or served another client."""
+CHECK_S = 5.0
+"""How often the cluster is asked for a waiting client: the node may have been removed."""
+CUT_OFF_S = 10.0
+"""How long the cluster may leave all questions unanswered before waiting clients must leave."""
+POLL_S = 0.25
+"""How often all commands are tried, if the backend does not report which keys were filled."""
+
+Replies = Sequence[Reply] | GivenUp
+Answered = Callable[[Replies | None], None]
+"""Called with the reply; None if there is none, because the client was to leave."""
+
+
+class Behind(Protocol):
+    """The interface to the port whose clients wait."""
+
+    @property
+    def backend(self) -> Backend:
+        """Return the backend that executes their commands."""
+
+    @property
+    def telling(self) -> Telling | None:
+        """Return the source of changes, if there is one."""
+
+    @property
+    def level(self) -> int:
+        """The feature level that the backend has been seen to execute."""
+
+    @property
+    def measures(self) -> Measures:
+        """Return the figures about clients' commands."""
+
+
+class Waiter:
+    """A waiting client, and its command."""
+
+    __slots__ = (
+        "answered", "args", "busy", "command", "end", "ended", "known", "number", "places",
+        "rivals", "timer", "trying", "unheard", "writes",
+    )  # fmt: skip
+
+    def __init__(self, command: Command, args: Args, number: int, answered: Answered) -> None:
+        assert command.waits is not None
+        self.command, self.args = command, args
+        self.number, self.answered = number, answered
+        self.writes = command.writes
+        self.unheard = False
+        """Whether the log does not say yet that all members know the command; the next write
+        will.
+        """
+        self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
+        self.rivals = command.waits.rivals(args)
+        self.timer: asyncio.TimerHandle | None = None
+        self.busy = self.trying = False
+        """Whether the cluster is being asked about the command, and whether it is to execute it."""
+        self.known = False
+        """Whether the cluster has said that there is no element."""
+        self.end: Replies | None = None
+        """The answer if there is still no element when its time is up."""
+        self.ended = False
+
+
+class Room:
+    """The waiting clients of a port."""
+
+    def __init__(self, door: Behind) -> None:
+        self._door = door
+        self._backend = door.backend
+        self._telling = door.telling
+        self._pause_s = POLL_S if self._telling is None else CHECK_S
+        self._everybody: dict[Waiter, None] = {}  # in order of arrival, as in all below
+        # By key: groups of clients that compete for its elements.
+        self._queues: dict[Place, dict[Hashable, dict[Waiter, None]]] = {}
+        self._new: list[Waiter] = []
+        self._marked: dict[Place, None] = {}  # the places to check
+        self._looking = self._checking = False  # whether a check is scheduled
+        self._unanswered_s: float | None = None  # since when the cluster has answered no question
+
+    def __len__(self) -> int:
+        """Return how many clients wait, without those whose first question is still open."""
+        return sum([waiter.known for waiter in self._everybody])
+
+    def enter(
+        self, command: Command, args: Args, number: int, ms: int, answered: Answered
+    ) -> Waiter:
+        """Execute a command of database `number`, or wait for `ms` until that is possible; 0: for
+        ever.
+
+        `answered` is not called before this returns.
+        """
+        waiter = Waiter(command, args, number, answered)
+        waiter.unheard = self._door.level < command.level
+        if not self._everybody and self._telling is not None:
+            self._telling.listen(self._hear)
+        self._everybody[waiter] = None
+        for place in waiter.places:
+            self._queues.setdefault(place, {}).setdefault(waiter.rivals, {})[waiter] = None
+        loop = asyncio.get_running_loop()
+        if ms:
+            waiter.timer = loop.call_later(ms / 1000, self.end, waiter, [NULL_ARRAY])
+        if not self._checking:
+            self._checking = True
+            loop.call_later(self._pause_s, self._check)
+        self._new.append(waiter)
+        self._mark(waiter.places)
+        return waiter
+
+    def end(self, waiter: Waiter, reply: Replies) -> None:
+        """End the wait: answer `reply`, unless there is an element for the client after all."""
+        waiter.end = reply
+        if waiter.known and not waiter.busy:
+            self._finish(waiter, reply)
+        else:
+            self._ask(waiter)
+
+    def leave(self, waiter: Waiter) -> None:
+        """The client has gone, or must go: only a command under way is still answered."""
+        waiter.end = []
+        if not waiter.trying:
+            self._finish(waiter, [])
+
+    def _finish(self, waiter: Waiter, replies: Replies) -> None:
+        waiter.ended = True
+        if waiter.timer is not None:
+            waiter.timer.cancel()
+        del self._everybody[waiter]
+        for place in waiter.places:
+            queues = self._queues[place]
+            del queues[waiter.rivals][waiter]
+            if not queues[waiter.rivals]:
+                del queues[waiter.rivals]
+            if not queues:
+                del self._queues[place]
+        if not self._everybody:
+            self._unanswered_s = None
+            if self._telling is not None:
+                self._telling.listen(None)
+        waiter.answered(replies or None)
+
+    # -- events --
+
+    def _hear(self, news: News) -> None:
+        """A batch is over."""
+        queues = self._queues
+        if news.missed:
+            self._mark(queues)
+        else:
+            self._mark(place for place in news.touched if place in queues)
+            self._mark(place for place in queues if place[0] in news.replaced)
+
+    def _check(self) -> None:
+        """Check on the clients that wait."""
+        self._checking = bool(self._everybody)
+        if not self._checking:
+            return
+        if self._telling is None:
+            self._mark(self._queues)
+        else:
+            self._ask(next(iter(self._everybody)))
+        asyncio.get_running_loop().call_later(self._pause_s, self._check)
+
+    def _mark(self, places: Iterable[Place]) -> None:
+        """Check `places`, and new clients, once no batch is being executed."""
+        self._marked.update(dict.fromkeys(places))
+        if not self._looking and (self._marked or self._new):
+            self._looking = True
+            asyncio.get_running_loop().call_soon(self._look)
+
+    def _look(self) -> None:
+        self._looking = False
+        marked, self._marked = self._marked, {}
+        for place in marked:
+            for queue in [*self._queues.get(place, {}).values()]:
+                self._serve(queue)
+        new, self._new = self._new, []
+        for waiter in new:
+            self._ask(waiter)
+
+    def _serve(self, queue: dict[Waiter, None]) -> None:
+        """Try as many commands as there are elements."""
+        trying = 0
+        refused: list[tuple[Waiter, Failure]] = []
+        for waiter in queue:
+            if waiter.busy:
+                trying += waiter.trying
+                continue
+            served = self._served(waiter)
+            if isinstance(served, Failure):
+                if waiter.known:
+                    refused.append((waiter, served))
+            elif served > trying:
+                trying += 1
+                self._try(waiter)
+            else:
+                break
+        for waiter, failure in refused:
+            name = waiter.args[0]
+            self._door.measures.count(name, 1, 0.0)  # the backend does not know the keys
+            self._door.measures.failed(name, failure)
+            self._finish(waiter, [failure])
+
+    def _served(self, waiter: Waiter) -> int | Failure:
+        """Return how many clients with this question could be served, as far as is known here."""
+        if self._telling is None:
+            return len(self._everybody)
+        reply = self._telling.glance(_question(waiter))
+        return reply if isinstance(reply, Failure) else cast(list[int], reply)[0]
+
+    # -- questions to the cluster, which may answer while a batch is executed --
+
+    def _try(self, waiter: Waiter) -> None:
+        """Execute the client's command."""
+        waiter.busy = waiter.trying = True
+        self._submit(waiter, addressing(waiter.number, waiter.args), waiter.writes, self._tried)
+
+    def _tried(self, waiter: Waiter, replies: Replies) -> None:
+        waiter.busy = waiter.trying = False
+        reply = replies[0]
+        if isinstance(reply, NotExecuted) and reply.reason.passes:
+            self._ask_later(waiter, replies)
+        elif reply is None or reply is NULL_ARRAY:
+            self._nothing(waiter)
+        else:
+            self._finish(waiter, replies)
+            self._mark(waiter.places)  # others may have waited for this client's turn to end
+
+    def _ask(self, waiter: Waiter) -> None:
+        """Ask whether the client has to wait, unless a question is under way."""
+        if not (waiter.busy or waiter.ended):
+            waiter.busy = True
+            self._submit(waiter, _question(waiter), False, self._asked)
+
+    def _ask_new(self, waiter: Waiter) -> None:
+        if not waiter.known:
+            self._ask(waiter)
+
+    def _asked(self, waiter: Waiter, replies: Replies) -> None:
+        waiter.busy = False
+        reply = replies[0]
+        if waiter.ended:
+            return
+        if type(replies) is GivenUp:
+            if replies.behind.reason is not Reason.NOT_A_MEMBER:
+                self._ask_later(waiter, replies)
+                return
+            for each in [*self._everybody]:
+                if not each.busy:
+                    self._finish(each, replies)
+        elif isinstance(reply, list):
+            self._unanswered_s = None
+            waiter.args = cast(list[bytes], reply[1:])
+            if not reply[0]:
+                self._nothing(waiter)
+            elif waiter.end is not None:
+                self._try(waiter)
+            else:
+                self._mark(waiter.places)  # if another client takes the element, ask again
+                asyncio.get_running_loop().call_later(AGAIN_S, self._ask_new, waiter)
+        else:
+            self._finish(waiter, replies)
+
+    def _submit(
+        self,
+        waiter: Waiter,
+        command: Args,
+        writes: bool,
+        done: Callable[[Waiter, Replies], None],
+    ) -> None:
+        act = self._backend.write if writes or waiter.unheard else self._backend.read
+        act([command], sum(map(len, command)), partial(done, waiter))
+
+    def _ask_later(self, waiter: Waiter, replies: Replies) -> None:
+        """There was no leader."""
+        if self._unanswered_s is None:
+            self._unanswered_s = monotonic()
+        if waiter.end is not None:
+            self._finish(waiter, waiter.end and replies)
+        elif monotonic() > self._unanswered_s + CUT_OFF_S:
+            for each in [*self._everybody]:
+                if not each.ended:
+                    self.leave(each)
+        else:
+            asyncio.get_running_loop().call_later(AGAIN_S, self._ask, waiter)
+
+    def _nothing(self, waiter: Waiter) -> None:
+        """The cluster said that there is no element for the client."""
+        waiter.known, self._unanswered_s = True, None
+        if waiter.end is not None:
+            self._finish(waiter, waiter.end)
+
+
+def _question(waiter: Waiter) -> Args:
+    return addressing(waiter.number, [b"AWAIT", b"%d" % waiter.known, *waiter.args])

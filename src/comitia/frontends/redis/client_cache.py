@@ -1,0 +1,326 @@
+"""Client-side caching: clients keep copies of values, and learn when these are out of date.
+
+Only a client's own member knows of its copies.  A copy is recorded when the command that reads it
+is sent, so no change is missed.  If another client changes the key at the same member, it gets its
+reply after the messages are written.  Changes while a client's own command is under way are
+reported behind the reply.
+
+Other members answer their clients whether or not this one has applied the change; mostly it does so
+within milliseconds.  To notice a longer delay, this member regularly asks the cluster, and
+disconnects the clients with copies if there is no answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Protocol
+
+from comitia.frontends.redis.actions import Answer, Submit
+from comitia.frontends.redis.event_dispatch import Telling
+from comitia.frontends.redis.subscriptions import QUESTION
+from comitia.machines.redis.command_spec import Command, CommandTable
+from comitia.machines.redis.databases import bare
+from comitia.machines.redis.key_listeners import Changes
+from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.reply import Push, Reply
+from comitia.service.backend import Backend
+from comitia.service.outcome import GivenUp, Reason
+from comitia.wire.redis.encoder import ENCODERS
+
+INVALIDATE = b"__redis__:invalidate"
+"""The channel of invalidations for clients that use RESP2."""
+MOST = 1_000_000
+"""The most copies that are recorded."""
+CHECK_S = 0.5
+"""How often this member checks that the cluster still answers it."""
+BEHIND_S = 3.0
+"""How long that may be in doubt."""
+
+
+@dataclass(eq=False, slots=True)
+class Copies:
+    """The invalidations that one client wants."""
+
+    redirect: int = 0
+    """The connection that gets the messages instead, if not 0."""
+    bcast: bool = False
+    """Whether it hears of every key with one of the `prefixes`, whichever client read it."""
+    prefixes: tuple[bytes, ...] = ()
+    optin: bool = False
+    """Whether it only keeps values that it reads right after CLIENT CACHING YES."""
+    optout: bool = False
+    """Whether it keeps all values except those that it reads right after CLIENT CACHING NO."""
+    noloop: bool = False
+    """Whether it needs no messages about its own changes."""
+    caching: bool = False
+    """Whether the previous command was CLIENT CACHING."""
+    broken: bool = False
+    """Whether the other connection has gone."""
+    reading: dict[bytes, bool] = field(default_factory=dict)
+    """The keys read by the commands under way, and whether they were changed meanwhile."""
+
+
+class Opened(Protocol):
+    """A client's transaction."""
+
+    open: bool
+
+
+class Keeper(Protocol):
+    """A client that keeps copies, or may do so."""
+
+    id: int
+    version: int
+    copies: Copies | None
+
+    @property
+    def busy(self) -> bool:
+        """Return whether the client waits for a reply."""
+
+    @property
+    def subscribed(self) -> Mapping[bytes, object]:
+        """Return the client's subscriptions."""
+
+    @property
+    def transaction(self) -> Opened:
+        """Return the client's transaction."""
+
+    def push(self, messages: bytes) -> None:
+        """Write the messages."""
+
+    def close(self) -> None:
+        """Disconnect."""
+
+
+class Behind(Protocol):
+    """The interface to the port whose clients keep copies."""
+
+    loading: bool
+
+    @property
+    def table(self) -> CommandTable:
+        """Return the commands that clients may send."""
+
+    @property
+    def backend(self) -> Backend:
+        """Return the backend that executes them."""
+
+    @property
+    def telling(self) -> Telling | None:
+        """Return the source of changes, if there is one."""
+
+    @property
+    def connections(self) -> Mapping[int, Keeper]:
+        """Return all clients, by number."""
+
+
+class Tracking:
+    """Records which clients have copies of which keys."""
+
+    def __init__(self, door: Behind) -> None:
+        self._door = door
+        self.telling = door.telling
+        """The source of changes; None if there is none."""
+        self.most: int = MOST
+        """The most copies to record, 0 for any number."""
+        self.items = 0
+        """The number of copies recorded at present."""
+        self._clients: dict[int, Copies] = {}  # by the number of the connection
+        self._reading: dict[int, Copies] = {}  # the clients of these that are reading at present
+        self._broadcast: dict[int, Copies] = {}  # the clients that hear of all keys
+        # By key: the clients, one or several, that have read it since its last change; the oldest
+        # key first.
+        self._readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
+        self._timer: asyncio.TimerHandle | None = None  # while any client keeps copies
+        self._sure_s = 0.0  # the times of the last question to the cluster, and of its answer
+
+    def __len__(self) -> int:
+        """Return how many clients keep copies."""
+        return len(self._clients)
+
+    def begin(self, connection: Keeper, copies: Copies) -> None:
+        """`connection` keeps copies from this moment, or changes its way of doing so."""
+        connection.copies = self._clients[connection.id] = copies
+        if copies.bcast:
+            self._broadcast[connection.id] = copies
+        if self._timer is None:
+            assert self.telling is not None
+            self.telling.track(self._warn)
+            self._sure_s = time.monotonic()
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
+
+    def end(self, connection: Keeper) -> None:
+        """The connection keeps no copies any more."""
+        connection.copies = None
+        self._reading.pop(connection.id, None)
+        self._broadcast.pop(connection.id, None)
+        if self._clients.pop(connection.id, None) is not None and not self._clients:
+            assert self.telling is not None and self._timer is not None
+            self.telling.track(None)
+            self._timer.cancel()
+            self._timer = None
+            self._forget_all()
+
+    def facts(self) -> dict[str, object]:
+        """Return the facts for INFO."""
+        return {
+            "tracking_total_keys": len(self._readers),
+            "tracking_total_items": self.items,
+            "tracking_total_prefixes": len({p for c in self._clients.values() for p in c.prefixes}),
+        }
+
+    # -- readers of keys --
+
+    def sent(self, connection: Keeper, args: Sequence[bytes], answer: Answer) -> None:
+        """`connection`, which keeps copies, sent a command with this `answer`."""
+        copies, name = connection.copies, args[0].upper()
+        assert copies is not None
+        if isinstance(answer, Submit) and not copies.bcast and copies.caching is copies.optin:
+            for command in (unpacked(answer.args) or ()) if name == b"EXEC" else (args,):
+                copies.reading.update(dict.fromkeys(self._read_by(command), False))
+            self._reading[connection.id] = copies
+        if not connection.transaction.open and name != b"CLIENT":
+            copies.caching = False
+
+    def _read_by(self, args: Sequence[bytes]) -> Sequence[bytes]:
+        """Return the keys that a command reads; for a script, all keys that it names."""
+        args = bare(limited(args))
+        command = self._door.table.find(args)
+        if isinstance(command, Command) and (
+            "readonly" in command.flags or command.group == "scripting"
+        ):
+            return command.keys_of(args)
+        return ()
+
+    def answered(self, connection: Keeper) -> None:
+        """`connection` has the replies to all its commands."""
+        copies = self._reading.pop(connection.id, None)
+        if copies is None:
+            return
+        reading, copies.reading = copies.reading, {}
+        for key, changed in reading.items():
+            if changed:
+                self._tell(connection.id, [key])
+            else:
+                self._remember(key, connection.id)
+        self.limit()
+
+    def _remember(self, key: bytes, reader: int) -> None:
+        before = self._readers.get(key)
+        if before is None:
+            self._readers[key] = reader
+        elif isinstance(before, set):
+            self.items -= reader in before
+            before.add(reader)
+        elif before != reader:
+            self._readers[key] = {before, reader}
+        else:
+            return
+        self.items += 1
+
+    def _forget(self, key: bytes) -> Sequence[int]:
+        """Return the clients that have a copy of `key`, and forget them."""
+        readers = self._readers.pop(key, None)
+        if readers is None:
+            return ()
+        found = sorted(readers) if isinstance(readers, set) else (readers,)
+        self.items -= len(found)
+        return found
+
+    def _forget_all(self) -> None:
+        self._readers.clear()
+        self.items = 0
+
+    def limit(self) -> None:
+        """Invalidate the oldest copies if there are too many to record."""
+        while self.items > self.most > 0:
+            key = next(iter(self._readers))
+            for reader in self._forget(key):
+                self._tell(reader, [key])
+
+    # -- changes of keys --
+
+    def _warn(self, changes: Changes) -> None:
+        """A batch was executed, and its clients have no replies yet."""
+        if changes.everything:
+            self._forget_all()
+            for copies in self._reading.values():
+                copies.reading = dict.fromkeys(copies.reading, True)
+            for client in [*self._clients]:
+                self._tell(client, None)
+            return
+        assert self.telling is not None
+        askers = self.telling.askers
+
+        def others(client: int, copies: Copies, key: bytes) -> bool:
+            """Return whether any other client changed `key`, or this one wants its changes, too."""
+            return not copies.noloop or any(
+                not 0 <= by < len(askers) or getattr(askers[by], "id", 0) != client
+                for by in changes.keys[key]
+            )
+
+        for key in changes.keys:
+            for client in self._forget(key):
+                known = self._clients.get(client)
+                if known is not None and not known.bcast and others(client, known, key):
+                    self._tell(client, [key])
+        for client, copies in self._reading.items():
+            for key in copies.reading.keys() & changes.keys:
+                copies.reading[key] = copies.reading[key] or others(client, copies, key)
+        for client, copies in [*self._broadcast.items()]:
+            for prefix in copies.prefixes:
+                keys = [key for key in changes.keys if key.startswith(prefix)]
+                if told := [key for key in keys if others(client, copies, key)]:
+                    self._tell(client, told)
+
+    def _tell(self, client: int, keys: list[bytes] | None) -> None:
+        """Tell a client that its copies of `keys` are out of date; None: all its copies."""
+        connections = self._door.connections
+        copies, to = self._clients.get(client), connections.get(client)
+        if copies is None or to is None:
+            return
+        message: Reply = Push([b"invalidate", keys])
+        if copies.redirect and copies.redirect not in connections:
+            copies.broken = True
+            message = Push([b"tracking-redir-broken", copies.redirect])
+        elif copies.redirect:
+            to = connections[copies.redirect]
+        if to.version == 2:
+            if not copies.redirect or copies.broken or not to.subscribed:
+                return
+            message = [b"message", INVALIDATE, keys]
+        encoded = ENCODERS[to.version](message)
+        if to.busy:  # its reply comes first
+            asyncio.get_running_loop().call_soon(to.push, encoded)
+        else:
+            to.push(encoded)
+
+    # -- gaps --
+
+    def _check(self) -> None:
+        now_s = time.monotonic()
+        self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
+        if self._door.loading:
+            self._sure_s = now_s  # no client can read yet
+        elif now_s - self._sure_s > BEHIND_S:
+            self.close()
+        else:
+            self._door.backend.read([QUESTION], 0, partial(self._checked, now_s))
+
+    def _checked(self, asked_s: float, replies: Sequence[Reply] | GivenUp) -> None:
+        if type(replies) is not GivenUp:
+            self._sure_s = asked_s
+        elif replies.behind.reason is Reason.NOT_A_MEMBER:
+            self.close()
+
+    def close(self) -> None:
+        """Disconnect all clients with copies, which may be out of date."""
+        for client, copies in [*self._clients.items()]:
+            for number in (client, copies.redirect):
+                if (connection := self._door.connections.get(number)) is not None:
+                    connection.close()

@@ -1,0 +1,30 @@
+"""Tells `comitia.service.command_stats` how to read the commands of the Redis port."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.machines.redis import DATA
+from comitia.machines.redis.databases import bare
+from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.state_machine import Command
+from comitia.service.command_stats import Vocabulary
+
+_DATABASES = frozenset(b"%d" % number for number in range(1, 16))
+
+
+class RedisVocabulary(Vocabulary):
+    """A command may begin with the number of its database, and with the permissions of a script."""
+
+    prefixes = _DATABASES | {b"AS", b"TIGHT"}
+    bundle = b"EXEC"
+    unsaid = frozenset({"USER", "NOUSER", "LEVEL", "NOTIFY", "LIMIT", "QUOTA", "USED"})
+    short = frozenset({each.name for each in DATA if "fast" in each.flags}) | {
+        "SET", "SETEX", "PSETEX", "WATCH", "UNWATCH", "AWAIT", "LEVEL",
+    }  # fmt: skip
+
+    def bare(self, command: Command) -> Command:
+        return bare(limited(command))
+
+    def carried(self, command: Command) -> Sequence[Command]:
+        return [self.bare(each) for each in unpacked(command) or ()]

@@ -1,0 +1,1 @@
+"""The Redis commands that a member answers itself, without the state machine."""

@@ -1,0 +1,268 @@
+"""ACL: commands that create users and set their permissions."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer, Submit
+from comitia.frontends.redis.permissions import Access
+from comitia.frontends.redis.pipeline_abort import LOADING
+from comitia.machines.redis.acl import (
+    CATEGORIES,
+    DEFAULT,
+    User,
+    categories_of,
+    denied,
+    hashed,
+    joined,
+    ruled,
+)
+from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.node.config import DOORS
+from comitia.service.replicated import Service
+from comitia.wire.zookeeper.sasl import keys_of
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+SERVICES = tuple(name for name in DOORS if name != "redis")
+"""A rule such as `+@zookeeper` lets a user log in at that service."""
+
+_BITS = Failure(
+    "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
+    "number up to 4096"
+)
+_NO_LOG = Failure(
+    "ERR users are kept in a log: behind a gateway, and with this protocol, there is the user "
+    "default alone, whose password is in password_file"
+)
+_IN_MULTI = Failure("ERR users cannot be changed inside MULTI")
+
+commands.container("ACL", since="6.0.0", group="server", summary="About users")
+commands.help("ACL", since="6.0.0")
+
+
+def _changing(connection: Connection, submit: Submit) -> Answer:
+    """Send a change of users to the log, if possible."""
+    if connection.transaction.open:
+        connection.transaction.spoil()
+        return _IN_MULTI
+    if connection.door.loading:
+        return LOADING
+    if not isinstance(connection.door.backend, Service):
+        return _NO_LOG
+    return submit if connection.door.allows(1) else TOO_NEW
+
+
+@commands.command(
+    "ACL|SETUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Makes or changes a user, at all members", at_once=True,
+)  # fmt: skip
+def setuser(connection: Connection, args: Args) -> Answer:
+    """ACL SETUSER username [rule ...]"""
+    name, access = args[2], connection.door.access
+    if b" " in name or b"\\0" in name or not name:
+        return Failure("ERR Usernames can't contain spaces or null characters")
+    rules = [_hidden(rule) for rule in joined(args[3:])]
+    for rule in rules:
+        for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
+            _check(connection.door.table, each, rule)
+    given = [*access.first_rules(name), *rules]
+    known = access.everybody.get(name) or User(name)
+    try:
+        user = ruled(known, rules)  # errors are reported here, before the command reaches the log
+    except Refusal as refusal:
+        return refusal.failure
+    last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
+    for service in SERVICES:
+        if last.get(service.encode()) == b"+@" and not (user.everything or user.uses(service)):
+            return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
+    if (user.everything or user.uses("zookeeper")) and connection.door.allows(3):
+        for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
+            given += [b"$%b:%b" % (hashed(password), key) for key in keys_of(name, password)]
+    return _changing(connection, Submit([b"USER", name, *given], True, last=True))
+
+
+def _hidden(rule: bytes) -> bytes:
+    """Return a rule with the hash of a password in its place: passwords are never stored."""
+    if rule[:1] in (b">", b"<"):
+        return (b"#" if rule[:1] == b">" else b"!") + hashed(rule[1:])
+    return rule
+
+
+def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
+    """Refuse a rule, among those `said`, for an unknown command or category."""
+    if rule[:1] == b"$":  # see `User.sasl`
+        raise Refusal(Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error"))
+    if rule[:1] not in (b"+", b"-"):
+        return
+    name = rule[1:].lower()
+    known = (
+        name[1:].decode(errors="replace") in (*CATEGORIES, *SERVICES, "all")
+        if name[:1] == b"@"
+        else table.get(name) is not None
+    )
+    if not known:
+        raise Refusal(
+            Failure(
+                f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Unknown command or "
+                "category name in ACL"
+            )
+        )
+
+
+@commands.command(
+    "ACL|DELUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Removes users, and closes their connections", at_once=True,
+)  # fmt: skip
+def deluser(connection: Connection, args: Args) -> Answer:
+    """ACL DELUSER username [username ...]"""
+    if DEFAULT in args[2:]:
+        return Failure("ERR The 'default' user cannot be removed")
+    return _changing(connection, Submit([b"NOUSER", *args[2:]], True, last=True))
+
+
+@commands.command(
+    "ACL|GETUSER", 3, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Tells what a user may do",
+)  # fmt: skip
+def getuser(connection: Connection, args: Args) -> Answer:
+    """ACL GETUSER username"""
+    user = connection.door.access.everybody.get(args[2])
+    if user is None:
+        return None
+    flags: list[Reply] = [b"on" if user.on else b"off", *([b"nopass"] if user.nopass else [])]
+    return {
+        b"flags": [*flags, b"sanitize-payload"],
+        b"passwords": list(user.passwords),
+        **_allowed(user),
+        b"selectors": [_allowed(each) for each in user.selectors],
+    }
+
+
+def _allowed(user: User) -> dict[bytes, Reply]:
+    return {
+        b"commands": b" ".join(_commands(user)),
+        b"keys": b" ".join(user.patterns()),
+        b"channels": b" ".join(b"&" + each for each in user.channels),
+    }
+
+
+def _commands(user: User) -> list[bytes]:
+    """Return the rules for commands in the format of Redis, with their starting point."""
+    whole = user.commands[0][1:] == b"@all"
+    return [*([] if whole else [b"-@all"]), *user.commands]
+
+
+@commands.command(
+    "ACL|LIST", 2, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Tells all users by the rules that make them",
+)  # fmt: skip
+def list_(connection: Connection, args: Args) -> Answer:
+    """ACL LIST"""
+    users = connection.door.access.everybody.values()
+    return [b" ".join([b"user", user.name, *user.words()]) for user in users]
+
+
+@commands.command(
+    "ACL|USERS", 2, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Names all users",
+)  # fmt: skip
+def users(connection: Connection, args: Args) -> Answer:
+    """ACL USERS"""
+    return list(connection.door.access.everybody)
+
+
+@commands.command(
+    "ACL|WHOAMI", 2, "noscript loading stale", since="6.0.0", group="server",
+    summary="Names the user of this connection",
+)  # fmt: skip
+def whoami(connection: Connection, args: Args) -> Answer:
+    """ACL WHOAMI"""
+    return DEFAULT if connection.user is None else connection.user.name
+
+
+@commands.command(
+    "ACL|CAT", -2, "noscript loading stale", since="6.0.0", group="server",
+    summary="Names the categories, or the commands of one",
+)  # fmt: skip
+def cat(connection: Connection, args: Args) -> Answer:
+    """ACL CAT [category]"""
+    if len(args) == 2:
+        return [each.encode() for each in CATEGORIES]
+    wanted = text_of(args[2].lower())
+    if len(args) > 3 or wanted not in CATEGORIES:
+        return Failure(f"ERR Unknown category '{text_of(args[2])}'")
+    return [
+        each.name.lower().encode()
+        for each in connection.door.table.everything()
+        if wanted in categories_of(each) and not each.subcommands
+    ]
+
+
+@commands.command(
+    "ACL|GENPASS", -2, "noscript loading stale", since="6.0.0", group="server",
+    summary="Returns a password that nobody guesses",
+)  # fmt: skip
+def genpass(connection: Connection, args: Args) -> Answer:
+    """ACL GENPASS [bits]"""
+    bits = integer(args[2], _BITS) if len(args) > 2 else 256
+    if not 0 < bits <= 4096 or len(args) > 3:
+        return _BITS
+    digits = (bits + 3) // 4
+    return secrets.token_hex(digits // 2 + 1)[:digits].encode()
+
+
+@commands.command(
+    "ACL|DRYRUN", -4, "admin noscript loading stale", since="7.0.0", group="server",
+    summary="Tells whether a user might execute a command",
+)  # fmt: skip
+def dryrun(connection: Connection, args: Args) -> Answer:
+    """ACL DRYRUN username command [arg ...]"""
+    user = connection.door.access.everybody.get(args[2])
+    if user is None:
+        return Failure(f"ERR User '{text_of(args[2])}' not found")
+    command = connection.door.table.find(args[3:])
+    if not isinstance(command, Command):
+        if "unknown" in command.text:
+            return Failure(f"ERR Command '{text_of(args[3])}' not found")
+        return command
+    why = denied(user, command, args[3:])
+    if why is None:
+        return OK
+    text = text_of(why.object)
+    if why.reason == "command":
+        return f"This user has no permissions to run the '{text}' command".encode()
+    return f"This user has no permissions to access the '{text}' {why.reason}".encode()
+
+
+@commands.command(
+    "ACL|LOG", -2, "admin noscript loading stale", since="6.0.0", group="server",
+    summary="Tells whom this member has refused something lately",
+)  # fmt: skip
+def log(connection: Connection, args: Args) -> Answer:
+    """ACL LOG [count | RESET]"""
+    access: Access = connection.door.access
+    if len(args) > 2 and args[2].upper() == b"RESET":
+        access.refused.clear()
+        return OK
+    most = integer(args[2]) if len(args) > 2 else 10
+    return [
+        {
+            b"count": 1,
+            b"reason": each.reason.encode(),
+            b"context": each.context.encode(),
+            b"object": each.object,
+            b"username": each.user,
+            b"age-seconds": b"%.3f" % (time.monotonic() - each.at_s),
+            b"client-info": f"addr={each.client}".encode(),
+        }
+        for each in list(access.refused)[: max(most, 0)]
+    ]

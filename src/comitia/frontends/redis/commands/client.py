@@ -1,0 +1,399 @@
+"""Commands about the connection itself: HELLO, CLIENT, PING and others."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import NO_REPLY, Answer
+from comitia.frontends.redis.pipeline_abort import LOADING
+from comitia.machines.redis.acl import DEFAULT, Denied
+from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, database, integer
+from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
+from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
+from comitia.node.admin.login_throttle import Guessing
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+REDIS_VERSION = "7.0.15"
+"""The version whose behaviour this port shows; clients choose their commands by it."""
+GREETING_VERSION = "7.4.0"
+"""The version in the reply to HELLO: redis-py, Jedis and others only use client-side caching from
+this version on, and look at nothing else.
+"""
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+_BAD_NAME = Failure("ERR Client names cannot contain spaces, newlines or special characters.")
+_WRONG_PASSWORD = Failure("WRONGPASS invalid username-password pair or user is disabled.")
+_HELLO_NO_AUTH = Failure(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH "
+    "<user> <pass> option can be used to authenticate the client and select the RESP protocol "
+    "version at the same time"
+)
+_NO_PASSWORD = Failure(
+    "ERR AUTH <password> called without any password configured for the default user. "
+    "Are you sure your configuration is correct?"
+)
+
+
+def _authenticate(connection: Connection, name: bytes, password: bytes) -> None:
+    """Authenticate the client, or refuse it."""
+    door = connection.door
+    try:
+        user = door.access.known(name, password, connection.address.rpartition(":")[0].strip("[]"))
+    except Guessing as error:
+        door.access.note(connection, Denied("auth", b"AUTH"), name)
+        raise Refusal(Failure(f"WRONGPASS {error}")) from error
+    if user is None:
+        if door.loading:  # the users may not be known yet
+            raise Refusal(LOADING)
+        door.access.note(connection, Denied("auth", b"AUTH"), name)
+        raise Refusal(_WRONG_PASSWORD)
+    door.access.admit(connection, user)
+
+
+def _name(connection: Connection, name: bytes) -> None:
+    if not all(33 <= byte <= 126 for byte in name):
+        raise Refusal(_BAD_NAME)
+    connection.name = name
+
+
+@commands.command(
+    "AUTH", -2, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
+    group="connection", summary="Says who the client is: a user, by its password",
+)  # fmt: skip
+def auth(connection: Connection, args: Args) -> Answer:
+    """AUTH [username] password"""
+    if len(args) > 3:
+        return SYNTAX_ERROR
+    if len(args) == 2 and connection.door.access.everybody[DEFAULT].nopass:
+        return _NO_PASSWORD
+    _authenticate(connection, DEFAULT if len(args) == 2 else args[1], args[-1])
+    return OK
+
+
+@commands.command(
+    "HELLO", -1, "noscript loading stale fast no_auth allow_busy", since="6.0.0",
+    group="connection", summary="Chooses the version of RESP and tells about the server",
+)  # fmt: skip
+def hello(connection: Connection, args: Args) -> Answer:
+    """HELLO [version [AUTH username password] [SETNAME name]]"""
+    version = connection.version
+    if len(args) > 1:
+        number = Failure("ERR Protocol version is not an integer or out of range")
+        version = integer(args[1], number)
+        if version not in (2, 3):
+            return Failure("NOPROTO unsupported protocol version")
+    rest = list(args[2:])
+    name: bytes | None = None
+    who: list[bytes] = []
+    while rest:
+        option = rest.pop(0)
+        if option.upper() == b"AUTH" and len(rest) >= 2:
+            who = rest[:2]
+            del rest[:2]
+        elif option.upper() == b"SETNAME" and rest:
+            name = rest.pop(0)
+        else:
+            return Failure(f"ERR Syntax error in HELLO option '{text_of(option)}'")
+    if who:
+        _authenticate(connection, *who)
+    if connection.user is None:
+        return _HELLO_NO_AUTH
+    if name is not None:
+        _name(connection, name)
+    connection.version = version
+    return {
+        b"server": b"redis",
+        b"version": GREETING_VERSION.encode(),
+        b"proto": version,
+        b"id": connection.id,
+        b"mode": b"standalone",
+        b"role": b"master",
+        b"modules": [],
+    }
+
+
+@commands.command(
+    "PING", -1, "fast", since="1.0.0", group="connection",
+    summary="Answers, if nothing else", free=True,
+)  # fmt: skip
+def ping(connection: Connection, args: Args) -> Answer:
+    """PING [message]"""
+    if len(args) > 2:
+        return wrong_arity("ping")
+    if connection.subscribed and connection.version == 2:
+        return [b"pong", args[1] if len(args) == 2 else b""]
+    return args[1] if len(args) == 2 else "PONG"
+
+
+@commands.command(
+    "ECHO", 2, "loading stale fast", since="1.0.0", group="connection",
+    summary="Returns its argument", free=True,
+)  # fmt: skip
+def echo(connection: Connection, args: Args) -> Answer:
+    """ECHO message"""
+    return args[1]
+
+
+@commands.command(
+    "TIME", 1, "loading stale fast", since="2.6.0", group="server",
+    summary="Returns this member's clock, in seconds and microseconds", free=True,
+)  # fmt: skip
+def time_(connection: Connection, args: Args) -> Answer:
+    """TIME"""
+    seconds, micros = divmod(time.time_ns() // 1000, 1_000_000)
+    return [b"%d" % seconds, b"%d" % micros]
+
+
+@commands.command(
+    "SELECT", 2, "loading stale fast", since="1.0.0", group="connection",
+    summary="Chooses the database, by its number", free=True,
+)  # fmt: skip
+def select(connection: Connection, args: Args) -> Answer:
+    """SELECT index"""
+    number = database(args[1], connection.door.databases)
+    if number and not connection.door.allows(1):
+        return TOO_NEW
+    connection.database = number
+    return OK
+
+
+@commands.command(
+    "QUIT", -1, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
+    group="connection", summary="Closes the connection", at_once=True,
+)  # fmt: skip
+def quit_(connection: Connection, args: Args) -> Answer:
+    """QUIT"""
+    connection.closing = True
+    return OK
+
+
+@commands.command(
+    "RESET", 1, "noscript loading stale fast no_auth allow_busy", since="6.2.0",
+    group="connection", summary="Makes the connection as new", at_once=True,
+)  # fmt: skip
+def reset(connection: Connection, args: Args) -> Answer:
+    """RESET"""
+    connection.transaction.abandon(connection)
+    connection.door.subscriptions.leave(connection)
+    connection.door.tracking.end(connection)
+    connection.door.hide(connection)
+    connection.version, connection.name, connection.database = 2, b"", 0
+    connection.silent = False
+    connection.door.access.welcome(connection)
+    return "RESET"
+
+
+commands.container("CLIENT", since="2.4.0", group="connection", summary="About connections")
+commands.help("CLIENT", since="5.0.0")
+
+
+@commands.command(
+    "CLIENT|ID", 2, "noscript loading stale", since="5.0.0", group="connection",
+    summary="Returns the number of this connection",
+)  # fmt: skip
+def client_id(connection: Connection, args: Args) -> Answer:
+    """CLIENT ID"""
+    return connection.id
+
+
+@commands.command(
+    "CLIENT|GETNAME", 2, "noscript loading stale", since="2.6.9", group="connection",
+    summary="Returns the name of this connection",
+)  # fmt: skip
+def client_getname(connection: Connection, args: Args) -> Answer:
+    """CLIENT GETNAME"""
+    return connection.name or None
+
+
+@commands.command(
+    "CLIENT|SETNAME", 3, "noscript loading stale", since="2.6.9", group="connection",
+    summary="Names this connection",
+)  # fmt: skip
+def client_setname(connection: Connection, args: Args) -> Answer:
+    """CLIENT SETNAME name"""
+    _name(connection, args[2])
+    return OK
+
+
+@commands.command(
+    "CLIENT|SETINFO", 4, "noscript loading stale", since="7.2.0", group="connection",
+    summary="Accepted and ignored; client libraries send it on connect",
+)  # fmt: skip
+def client_setinfo(connection: Connection, args: Args) -> Answer:
+    """CLIENT SETINFO attribute value"""
+    return OK
+
+
+@commands.command(
+    "CLIENT|INFO", 2, "noscript loading stale", since="6.2.0", group="connection",
+    summary="Describes this connection",
+)  # fmt: skip
+def client_info(connection: Connection, args: Args) -> Answer:
+    """CLIENT INFO"""
+    return Verbatim((b"txt", _described(connection)))
+
+
+@commands.command(
+    "CLIENT|LIST", -2, "admin noscript loading stale", since="2.4.0", group="connection",
+    summary="Describes all connections of this member",
+)  # fmt: skip
+def client_list(connection: Connection, args: Args) -> Answer:
+    """CLIENT LIST [TYPE normal | pubsub] [ID id ...]"""
+    everybody = connection.door.connections
+    chosen = list(everybody.values())
+    if len(args) > 2:
+        match args[2].upper():
+            case b"TYPE" if len(args) == 4:
+                chosen = _of_type(chosen, args[3])
+            case b"ID" if len(args) > 3:
+                ids = [integer(arg, Failure("ERR Invalid client ID")) for arg in args[3:]]
+                chosen = [everybody[number] for number in ids if number in everybody]
+            case _:
+                return SYNTAX_ERROR
+    return Verbatim((b"txt", b"".join(map(_described, chosen))))
+
+
+def _of_type(connections: list[Connection], kind: bytes) -> list[Connection]:
+    """Return the clients that Redis would count as this type; refuse other words."""
+    kind = kind.lower()
+    if kind not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+        raise Refusal(Failure(f"ERR Unknown client type '{text_of(kind)}'"))
+    if kind not in (b"normal", b"pubsub"):
+        return []
+    return [each for each in connections if bool(each.subscribed) is (kind == b"pubsub")]
+
+
+def _user(connection: Connection) -> bytes:
+    return DEFAULT if connection.user is None else connection.user.name
+
+
+def _flags(connection: Connection) -> str:
+    flags = "P" if connection.subscribed else ""
+    flags += "x" if connection.transaction.open else ""
+    flags += "b" if connection.waiter else ""
+    if (copies := connection.copies) is not None:
+        flags += "t" + "R" * copies.broken + "B" * copies.bcast
+    return flags or "N"
+
+
+def _described(connection: Connection) -> bytes:
+    now_s = time.monotonic()
+    multi = len(connection.transaction) if connection.transaction.open else -1
+    counts = [len(connection.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
+    said = text_of(connection.said.lower()) or "NULL"
+    redirect = -1 if connection.copies is None else connection.copies.redirect
+    text = (
+        f"id={connection.id} addr={connection.address} laddr={connection.local_address} fd=0 "
+        f"name={connection.name.decode()} age={now_s - connection.since_s:.0f} "
+        f"idle={now_s - connection.last_s:.0f} flags={_flags(connection)} "
+        f"db={connection.database} sub={counts[0]} psub={counts[1]} ssub={counts[2]} multi={multi} "
+        "qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0 events=r "
+        f"cmd={said} user={text_of(_user(connection))} redir={redirect} "
+        f"resp={connection.version}\n"
+    )
+    return text.encode()
+
+
+@commands.command(
+    "CLIENT|REPLY", 3, "noscript loading stale", since="3.2.0", group="connection",
+    summary="Turns replies on or off, or skips the next",
+)  # fmt: skip
+def client_reply(connection: Connection, args: Args) -> Answer:
+    """CLIENT REPLY ON | OFF | SKIP"""
+    match args[2].upper():
+        case b"ON":
+            connection.silent = connection.silent_once = False
+            return OK
+        case b"OFF":
+            connection.silent = True
+        case b"SKIP":
+            connection.silent_once = True
+        case _:
+            return SYNTAX_ERROR
+    return NO_REPLY
+
+
+@commands.command(
+    "CLIENT|KILL", -3, "admin noscript loading stale", since="2.4.0", group="connection",
+    summary="Closes connections by number, address or type",
+)  # fmt: skip
+def client_kill(connection: Connection, args: Args) -> Answer:
+    """CLIENT KILL address | [ID id] [ADDR address] [LADDR address] [TYPE type] [USER name]"""
+    everybody = list(connection.door.connections.values())
+    if len(args) == 3:
+        found = [each for each in everybody if each.address.encode() == args[2]]
+        if not found:
+            return Failure("ERR No such client")
+        connection.door.kill(found[:1], connection)
+        return OK
+    if len(args) % 2:
+        return SYNTAX_ERROR
+    skip_me = True
+    for option, value in zip(args[2::2], args[3::2], strict=True):
+        match option.upper():
+            case b"ID":
+                failure = Failure("ERR client-id should be greater than 0")
+                if (number := integer(value, failure)) < 1:
+                    return failure
+                everybody = [each for each in everybody if each.id == number]
+            case b"ADDR":
+                everybody = [each for each in everybody if each.address.encode() == value]
+            case b"LADDR":
+                everybody = [each for each in everybody if each.local_address.encode() == value]
+            case b"TYPE":
+                everybody = _of_type(everybody, value)
+            case b"USER":
+                if value not in connection.door.access.everybody:
+                    return Failure(f"ERR No such user '{text_of(value)}'")
+                everybody = [each for each in everybody if _user(each) == value]
+            case b"SKIPME" if value.lower() in (b"yes", b"no"):
+                skip_me = value.lower() == b"yes"
+            case _:
+                return SYNTAX_ERROR
+    if skip_me:
+        everybody = [each for each in everybody if each is not connection]
+    connection.door.kill(everybody, connection)
+    return len(everybody)
+
+
+@commands.command(
+    "CLIENT|UNBLOCK", -3, "admin noscript loading stale", since="5.0.0", group="connection",
+    summary="Ends the wait of another connection, as if its time were up or with an error",
+)  # fmt: skip
+def client_unblock(connection: Connection, args: Args) -> Answer:
+    """CLIENT UNBLOCK id [TIMEOUT | ERROR]"""
+    reply: Reply = NULL_ARRAY
+    if len(args) > 3:
+        if len(args) > 4 or args[3].upper() not in (b"TIMEOUT", b"ERROR"):
+            return Failure("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+        if args[3].upper() == b"ERROR":
+            reply = Failure("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+    other = connection.door.connections.get(integer(args[2]))
+    if other is None or other.waiter is None:
+        return 0
+    connection.door.room.end(other.waiter, [reply])
+    return 1
+
+
+@commands.command(
+    "CLIENT|NO-EVICT", 3, "admin noscript loading stale", since="7.0.0", group="connection",
+    summary="Changes nothing: no connection is ever evicted",
+)  # fmt: skip
+def client_no_evict(connection: Connection, args: Args) -> Reply:
+    """CLIENT NO-EVICT ON | OFF"""
+    return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR
+
+
+@commands.command(
+    "CLIENT|NO-TOUCH", 3, "noscript loading stale", since="7.2.0", group="connection",
+    summary="Changes nothing: for `maxmemory`, what this client reads is used, too",
+)  # fmt: skip
+def client_no_touch(connection: Connection, args: Args) -> Reply:
+    """CLIENT NO-TOUCH ON | OFF"""
+    return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR

@@ -1,0 +1,253 @@
+"""CONFIG: the settings of a member under the names of Redis, and those that clients may change."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from comitia.frontends.redis.actions import Answer, Submit
+from comitia.machines.redis.acl import DEFAULT, hashed
+from comitia.machines.redis.arguments import INT64_MAX, Refusal, integer
+from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
+from comitia.machines.redis.eviction import POLICIES
+from comitia.machines.redis.glob import matcher
+from comitia.machines.redis.keyspace_events import flags_of
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.service.connection import UNREAD
+from comitia.service.listener import KEEP_ALIVE_S
+from comitia.wire.redis.parser import MAX_BULK
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.shared_state import Doorway
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+EVENTS = b"notify-keyspace-events"
+"""Applies to all members, which store it."""
+
+
+MOST, POLICY = b"maxmemory", b"maxmemory-policy"
+"""So do these two..."""
+PASSWORD = b"requirepass"
+"""The password of the user default, as ACL SETUSER would set it..."""
+ELEMENTS = b"value-max-elements"
+"""...and this one, which redis-server does not have: see `comitia.machines.redis.element_limit`."""
+
+
+def _limit(name: bytes, value: bytes, before: tuple[int, str]) -> tuple[int, str]:
+    """Return the limit `before` with one of its two parts changed; refuse invalid values."""
+    head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument"
+    if name == POLICY:
+        if (policy := text_of(value.lower())) not in POLICIES:
+            known = ", ".join(POLICIES)
+            why = "; nobody counts how often keys are used: take lru" * policy.endswith("-lfu")
+            raise Refusal(Failure(f"{head}(s) must be one of the following: {known}{why}"))
+        return before[0], policy
+    found = _SIZE.fullmatch(value.lower())
+    if found is None:
+        raise Refusal(Failure(f"{head} must be a memory value"))
+    return int(found[1]) * _UNITS[found[2]], before[1]
+
+
+_SIZE = re.compile(rb"(\d{1,15})([kmg]?b?)")
+_UNITS = {b"": 1, b"b": 1} | {
+    unit + suffix: base**power
+    for power, unit in enumerate((b"k", b"m", b"g"), 1)
+    for suffix, base in ((b"", 1000), (b"b", 1024))
+}
+
+
+class Own(NamedTuple):
+    """A number of this member alone, until it restarts."""
+
+    get: Callable[[Doorway], int | None]
+    set: Callable[[Doorway, int], None]
+    least: int = 0
+    most: int = INT64_MAX
+
+
+def _keep_slow(door: Doorway, count: int) -> None:
+    door.measures.slowest = deque(islice(door.measures.slowest, count), maxlen=count)
+
+
+def _spike(door: Doorway, ms: int) -> None:
+    door.measures.spike_ms = ms
+
+
+def _slow(door: Doorway, us: int) -> None:
+    door.measures.slow_us = us
+
+
+def _keep_copies(door: Doorway, count: int) -> None:
+    door.tracking.most = count
+    door.tracking.limit()
+
+
+def _clients(door: Doorway, count: int) -> None:
+    if (possible := door.possible(count)) < count:
+        raise Refusal(
+            Failure(
+                "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating "
+                "system is not able to handle the specified number of clients, try with "
+                f"{possible}"
+            )
+        )
+    door.max_clients = count
+
+
+OWN: Final = {
+    b"latency-monitor-threshold": Own(lambda door: door.measures.spike_ms, _spike),
+    b"maxclients": Own(lambda door: door.max_clients, _clients, 1, (1 << 32) - 1),
+    b"slowlog-log-slower-than": Own(lambda door: door.measures.slow_us, _slow, -1),
+    b"slowlog-max-len": Own(lambda door: door.measures.slowest.maxlen, _keep_slow),
+    b"tracking-table-max-keys": Own(lambda door: door.tracking.most, _keep_copies),
+}
+
+
+PACKING: Final = {
+    **{
+        b"%b-max-%b-%b" % (kind, form, what): size
+        for kind, entries in ((b"hash", b"512"), (b"zset", b"128"))
+        for form in (b"listpack", b"ziplist")
+        for what, size in ((b"entries", entries), (b"value", b"64"))
+    },
+    b"hll-sparse-max-bytes": b"3000",
+    b"busy-reply-threshold": b"5000",
+    b"list-compress-depth": b"0",
+    b"list-max-listpack-size": b"-2",
+    b"list-max-ziplist-size": b"-2",
+    b"lua-time-limit": b"5000",
+    b"set-max-intset-entries": b"512",
+    b"stream-node-max-bytes": b"4096",
+    b"stream-node-max-entries": b"100",
+}
+"""Settings for Redis' memory format, and for its reports of slow scripts.  Programs may set them as
+on a Redis server: any value is accepted, and has no effect.
+"""
+
+
+def _between(name: bytes, value: bytes, least: int, most: int) -> int:
+    """Return `value` for the setting `name`; refuse invalid values."""
+    head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument "
+    number = integer(value, Failure(f"{head}couldn't be parsed into an integer"))
+    if not least <= number <= most:
+        raise Refusal(Failure(f"{head}must be between {least} and {most} inclusive"))
+    return number
+
+
+def _settings(door: Doorway) -> dict[bytes, bytes]:
+    telling = door.subscriptions.telling
+    most, policy = (0, "noeviction") if door.bounds is None else door.bounds.limit
+    return {
+        b"appendfsync": b"always",
+        b"appendonly": b"yes",
+        b"client-output-buffer-limit": b"normal 0 0 0 slave 0 0 0 pubsub %d 0 0" % UNREAD,
+        b"cluster-enabled": b"no",
+        b"databases": b"%d" % door.databases,
+        **{name: b"%d" % (own.get(door) or 0) for name, own in OWN.items()},
+        MOST: b"%d" % most,
+        POLICY: policy.encode(),
+        ELEMENTS: b"%d" % (0 if door.bounds is None else door.bounds.most_elements),
+        **PACKING,
+        EVENTS: b"" if telling is None else telling.events.encode(),
+        b"port": b"%d" % door.port,
+        b"proto-max-bulk-len": b"%d" % MAX_BULK,
+        b"replica-read-only": b"no",
+        PASSWORD: b"",  # only its hash is known
+        b"save": b"",
+        b"slave-read-only": b"no",
+        b"tcp-keepalive": b"%d" % KEEP_ALIVE_S,
+        b"timeout": b"0",
+    }
+
+
+commands.container("CONFIG", since="2.0.0", group="server", summary="About the configuration")
+commands.help("CONFIG", since="5.0.0")
+
+
+@commands.command(
+    "CONFIG|GET", -3, "admin noscript loading stale", since="2.0.0", group="server",
+    summary="Returns settings by pattern, in the words of Redis",
+)  # fmt: skip
+def config_get(connection: Connection, args: Args) -> Answer:
+    """CONFIG GET pattern [pattern ...]"""
+    fits = [matcher(pattern.lower()) for pattern in args[2:]]
+    settings = _settings(connection.door)
+    return {name: settings[name] for name in settings if any(fit(name) for fit in fits)}
+
+
+@commands.command(
+    "CONFIG|SET", -4, "admin noscript loading stale", since="2.0.0", group="server",
+    summary="Changes settings: some for all members, others for this one",
+)  # fmt: skip
+def config_set(connection: Connection, args: Args) -> Answer:
+    """CONFIG SET name value [name value ...]"""
+    settings = _settings(connection.door)
+    if len(args) % 2:
+        return Failure("ERR wrong number of arguments for 'config|set' command")
+    for_all: list[bytes] = []
+    limit: tuple[int, str] | None = None
+    numbers: dict[bytes, int] = {}
+    for alone in (EVENTS, ELEMENTS, PASSWORD):
+        if alone in map(bytes.lower, args[2::2]) and len(args) > 4:
+            return Failure(f"ERR CONFIG SET failed - set {alone.decode()} by itself")
+    seen = set[bytes]()
+    for name, value in zip(args[2::2], args[3::2], strict=True):
+        shown = text_of(name)
+        if name.lower() in seen:
+            return Failure(
+                f"ERR CONFIG SET failed (possibly related to argument '{shown}') - "
+                "duplicate parameter"
+            )
+        seen.add(name.lower())
+        if name.lower() not in settings:
+            return Failure(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
+        if name.lower() == EVENTS and connection.door.subscriptions.telling is not None:
+            for_all = [b"NOTIFY", flags_of(value).encode()]
+        elif name.lower() in (MOST, POLICY) and connection.door.bounds is not None:
+            limit = _limit(name.lower(), value, limit or connection.door.bounds.limit)
+            for_all = [b"LIMIT", b"%d" % limit[0], limit[1].encode()]
+        elif name.lower() == ELEMENTS and connection.door.bounds is not None:
+            for_all = [b"QUOTA", b"%d" % _between(ELEMENTS, value, 0, INT64_MAX)]
+        elif name.lower() == PASSWORD and connection.door.bounds is not None:
+            rules = [b"resetpass", b"#" + hashed(value)] if value else [b"nopass"]
+            for_all = [b"USER", DEFAULT, *rules]
+        elif name.lower() in OWN:
+            own = OWN[name.lower()]
+            numbers[name.lower()] = _between(name.lower(), value, own.least, own.most)
+        elif name.lower() not in PACKING and value != settings[name.lower()]:
+            return Failure(
+                f"ERR CONFIG SET failed (possibly related to argument '{shown}') - "
+                "can't set immutable config"
+            )
+    for name in sorted(numbers):  # first the setting that the system may refuse
+        OWN[name].set(connection.door, numbers[name])
+    if not for_all:
+        return OK
+    if not connection.door.allows(1):
+        return TOO_NEW
+
+    def finish(reply: Reply) -> Reply:
+        if limit is not None and connection.door.bounds is not None:
+            connection.door.bounds.look_soon()
+        return reply
+
+    return Submit(for_all, True, finish, last=True)
+
+
+@commands.command(
+    "CONFIG|RESETSTAT", 2, "admin noscript loading stale", since="2.0.0", group="server",
+    summary="Sets the statistics of INFO to zero",
+)  # fmt: skip
+def config_resetstat(connection: Connection, args: Args) -> Answer:
+    """CONFIG RESETSTAT"""
+    connection.door.accepted = connection.door.rejected = 0
+    connection.door.measures.reset()
+    if connection.door.telling is not None:
+        connection.door.telling.calls.counts.clear()
+    return OK

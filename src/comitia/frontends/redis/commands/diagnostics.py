@@ -1,0 +1,287 @@
+"""SLOWLOG, LATENCY, MONITOR and MEMORY: see `service/command_stats.py`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final, cast
+
+from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
+from comitia.frontends.redis.subscriptions import QUESTION
+from comitia.machines.redis.arguments import integer
+from comitia.machines.redis.command_spec import CommandTable, text_of
+from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.reply import OK, Failure, Reply, Verbatim
+from comitia.machines.state_machine import Command
+from comitia.system.memory import peak_bytes
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.shared_state import Doorway
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+GIVEN: Final = 10
+"""The number of slow commands that SLOWLOG GET returns by default."""
+
+commands.container("SLOWLOG", since="2.2.12", group="server", summary="About slow commands")
+commands.help("SLOWLOG", since="6.2.0")
+
+
+@commands.command(
+    "SLOWLOG|GET", -2, "admin loading stale", since="2.2.12", group="server",
+    summary="Returns the newest commands that took long to execute here, 10 or so many",
+)  # fmt: skip
+def slowlog_get(connection: Connection, args: Args) -> Answer:
+    """SLOWLOG GET [count]"""
+    if len(args) > 3:
+        name = text_of(args[1])
+        return Failure(
+            f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."
+        )
+    wrong = Failure("ERR count should be greater than or equal to -1")
+    count = integer(args[2], wrong) if len(args) == 3 else GIVEN
+    if count < -1:
+        return wrong
+    found = [*connection.door.measures.slowest]
+    return [
+        [each.id, int(each.at_s), each.took_us, list(each.args), *_who(each.asker)]
+        for each in (found if count == -1 else found[:count])
+    ]
+
+
+def _who(asker: object) -> tuple[bytes, bytes]:
+    """Return address and name of a client; nothing for a command of the member itself."""
+    address, name = getattr(asker, "address", ""), getattr(asker, "name", b"")
+    return str(address).encode(), name if isinstance(name, bytes) else b""
+
+
+@commands.command(
+    "SLOWLOG|LEN", 2, "admin loading stale", since="2.2.12", group="server",
+    summary="Counts the slow commands that are kept",
+)  # fmt: skip
+def slowlog_len(connection: Connection, args: Args) -> Answer:
+    """SLOWLOG LEN"""
+    return len(connection.door.measures.slowest)
+
+
+@commands.command(
+    "SLOWLOG|RESET", 2, "admin loading stale", since="2.2.12", group="server",
+    summary="Forgets the slow commands",
+)  # fmt: skip
+def slowlog_reset(connection: Connection, args: Args) -> Answer:
+    """SLOWLOG RESET"""
+    connection.door.measures.slowest.clear()
+    return OK
+
+
+commands.container("LATENCY", since="2.8.13", group="server", summary="About what took long")
+commands.help("LATENCY", since="2.8.13")
+
+
+@commands.command(
+    "LATENCY|LATEST", 2, "admin noscript loading stale", since="2.8.13", group="server",
+    summary="Returns of each event when it last took long, how long, and the longest ever",
+)  # fmt: skip
+def latency_latest(connection: Connection, args: Args) -> Answer:
+    """LATENCY LATEST"""
+    measures = connection.door.measures
+    return [
+        [event.encode(), *spikes[-1], measures.highest[event]]
+        for event, spikes in measures.spikes.items()
+    ]
+
+
+@commands.command(
+    "LATENCY|HISTORY", 3, "admin noscript loading stale", since="2.8.13", group="server",
+    summary="Returns when an event took long, and how many ms",
+)  # fmt: skip
+def latency_history(connection: Connection, args: Args) -> Answer:
+    """LATENCY HISTORY event"""
+    return [list(each) for each in connection.door.measures.spikes.get(text_of(args[2]), ())]
+
+
+@commands.command(
+    "LATENCY|RESET", -2, "admin noscript loading stale", since="2.8.13", group="server",
+    summary="Forgets what took long, of some events or of all; returns of how many",
+)  # fmt: skip
+def latency_reset(connection: Connection, args: Args) -> Answer:
+    """LATENCY RESET [event ...]"""
+    measures = connection.door.measures
+    wanted = [text_of(arg) for arg in args[2:]] or [*measures.spikes]
+    found = [event for event in wanted if measures.spikes.pop(event, None)]
+    for event in found:
+        del measures.highest[event]
+    return len(found)
+
+
+@commands.command(
+    "LATENCY|HISTOGRAM", -2, "admin noscript loading stale", since="7.0.0", group="server",
+    summary="Returns of commands how many calls took up to 1, 2, 4, ... microseconds",
+)  # fmt: skip
+def latency_histogram(connection: Connection, args: Args) -> Answer:
+    """LATENCY HISTOGRAM [command ...]"""
+    wanted = {text_of(arg.lower()) for arg in args[2:]}
+    table, told = connection.door.table, dict[bytes, Reply]()
+    for name, figures in connection.door.measures.by_name():
+        if table.get(name.encode("latin-1")) is None or (wanted and name not in wanted):
+            continue
+        total, below = 0, dict[int, Reply]()
+        for power, calls in sorted(figures.buckets.items()):
+            total += calls
+            below[1 << power] = total
+        told[name.encode()] = {b"calls": figures.calls, b"histogram_usec": cast(Reply, below)}
+    return told
+
+
+@commands.command(
+    "LATENCY|DOCTOR", 2, "admin noscript loading stale", since="2.8.13", group="server",
+    summary="Says what took long, and what to do",
+)  # fmt: skip
+def latency_doctor(connection: Connection, args: Args) -> Answer:
+    """LATENCY DOCTOR"""
+    measures = connection.door.measures
+    lines = []
+    if not measures.spike_ms:
+        lines.append(
+            "Nothing is watched. CONFIG SET latency-monitor-threshold 100 lets this member note "
+            "commands that hold up all others for 100 ms or longer."
+        )
+    elif not measures.spikes:
+        lines.append(f"No command held up others for {measures.spike_ms} ms or longer.")
+    for event, spikes in measures.spikes.items():
+        mean = sum(took_ms for _, took_ms in spikes) / len(spikes)
+        lines.append(
+            f"{event}: in {len(spikes)} seconds something took {mean:.0f} ms on average, and "
+            f"{measures.highest[event]} ms at most, while nobody else was served. SLOWLOG GET "
+            "tells which commands: ask for less at once (SCAN, HSCAN, LRANGE of a part)."
+        )
+    lines.append(
+        "How long disks and links take stands in `comitia status`; whether this machine is fit, in "
+        "`comitia doctor`."
+    )
+    return Verbatim((b"txt", "\n".join(lines).encode()))
+
+
+@commands.command(
+    "MONITOR", 1, "admin noscript loading stale", since="1.0.0", group="server",
+    summary="Shows every command that this member's clients send, until the client leaves",
+)  # fmt: skip
+def monitor(connection: Connection, args: Args) -> Answer:
+    """MONITOR"""
+    connection.door.monitors[connection.id] = connection
+    connection.door.measures.watch = partial(show, connection.door)
+    if connection.door.telling is not None:
+        connection.door.telling.calls.watch(True)
+    return OK
+
+
+HIDDEN: Final = frozenset({"AUTH", "HELLO", "AWAIT", "LEVEL"})
+"""Commands that could show a password, and internal ones."""
+
+
+def show(door: Doorway, asked: Sequence[tuple[Command, object]]) -> None:
+    """Show commands, each with its sender, to the clients that monitor."""
+    if shown := lines(door, asked):
+        for connection in [*door.monitors.values()]:
+            connection.push(shown)
+
+
+def lines(door: Doorway, asked: Sequence[tuple[Command, object]]) -> bytes:
+    """Return commands in the format for monitoring clients, as status replies."""
+    now = f"{time.time():.6f}"
+    shown = []
+    for command, asker in asked:
+        command = limited(command)
+        database = b"0"
+        if command[0].isdigit() and len(command) > 1:
+            database, *command = command
+        if command[0] == b"EXEC":
+            inner = unpacked(command) or ()
+            shown.append(lines(door, [(each, asker) for each in inner]))
+            continue
+        if command[0] in (b"WATCH", b"UNWATCH"):
+            command = [command[0], *command[2:]]  # without the number of the client
+        known = door.table.find(command)
+        name = text_of(command[0]).upper()
+        if name in HIDDEN or isinstance(known, Failure) or "admin" in known.flags:
+            continue
+        address = _who(asker)[0].decode() or "member"
+        if address == "member" and command == QUESTION:
+            continue  # it is sent several times a second
+        words = " ".join(map(quoted, command))
+        shown.append(f"+{now} [{database.decode()} {address}] {words}\r\n".encode())
+        if known.group == "scripting" and known.find is not None and door.telling is not None:
+            for number, call in door.telling.calls.next_run():
+                words = " ".join(map(quoted, call))
+                shown.append(f"+{now} [{number} lua] {words}\r\n".encode())
+    return b"".join(shown)
+
+
+_ESCAPES: Final = {
+    ord("\\"): "\\\\", ord('"'): '\\"', 10: "\\n", 13: "\\r", 9: "\\t", 7: "\\a", 8: "\\b",
+}  # fmt: skip
+
+
+def quoted(word: bytes) -> str:
+    """Return `word` between quotes, as Redis shows it."""
+    return '"' + "".join(
+        _ESCAPES.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}") for byte in word
+    ) + '"'  # fmt: skip
+
+
+commands.container("MEMORY", since="4.0.0", group="server", summary="Tells about memory")
+commands.help("MEMORY", since="4.0.0")
+
+
+@commands.command(
+    "MEMORY|STATS", 2, since="4.0.0", group="server",
+    summary="Tells how much memory this member takes, and for how many keys",
+)  # fmt: skip
+def memory_stats(connection: Connection, args: Args) -> Answer:
+    """MEMORY STATS"""
+    door = connection.door
+    used = used_bytes()
+    peak, data = max(used, peak_bytes()), max(used - door.begun_bytes, 0)
+    keys = door.keys
+    return {
+        b"peak.allocated": peak,
+        b"total.allocated": used,
+        b"startup.allocated": door.begun_bytes,
+        b"keys.count": keys,
+        b"keys.bytes-per-key": data // keys if keys else 0,
+        b"dataset.bytes": data,
+        b"dataset.percentage": 100 * data / used,
+        b"peak.percentage": 100 * used / peak,
+    }
+
+
+@commands.command(
+    "MEMORY|DOCTOR", 2, since="4.0.0", group="server",
+    summary="Says whether this member takes too much memory, and what to do",
+)  # fmt: skip
+def memory_doctor(connection: Connection, args: Args) -> Answer:
+    """MEMORY DOCTOR"""
+    used, total = used_bytes(), total_bytes()
+    text = f"This member takes {human(used)} of the {human(total)} of its machine"
+    if used > 0.75 * total:
+        text += (
+            ": when it takes all, it is ended by the system. Give keys a time to live, remove some "
+            "(MEMORY USAGE tells how large one is), or take a machine with more memory."
+        )
+    else:
+        keys = connection.door.keys
+        text += f" for {keys} key{'s' * (keys != 1)}: there is room."
+    return Verbatim((b"txt", text.encode()))
+
+
+@commands.command(
+    "MEMORY|PURGE", 2, since="4.0.0", group="server",
+    summary="Changes nothing: memory that is not used is given back by itself",
+)  # fmt: skip
+def memory_purge(connection: Connection, args: Args) -> Answer:
+    """MEMORY PURGE"""
+    return OK

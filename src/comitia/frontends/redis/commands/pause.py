@@ -1,0 +1,52 @@
+"""CLIENT PAUSE and UNPAUSE: see `comitia.frontends.redis.client_pause`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer
+from comitia.machines.redis.arguments import integer
+from comitia.machines.redis.command_spec import CommandTable, misused
+from comitia.machines.reply import OK, Failure
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+_NO_TIME = Failure("ERR timeout is not an integer or out of range")
+_NEGATIVE = Failure("ERR timeout is negative")
+_NO_MODE = Failure("ERR CLIENT PAUSE mode must be WRITE or ALL")
+
+commands.container("CLIENT", since="2.4.0", group="connection", summary="About connections")
+commands.help("CLIENT", since="5.0.0")
+
+
+@commands.command(
+    "CLIENT|PAUSE", -3, "admin noscript loading stale", since="3.0.0", group="connection",
+    summary="Lets this member's clients wait, all of them or those that write",
+)  # fmt: skip
+def client_pause(connection: Connection, args: Args) -> Answer:
+    """CLIENT PAUSE ms [WRITE | ALL]"""
+    if len(args) > 4:
+        return misused(args)
+    mode = args[3].upper() if len(args) > 3 else b"ALL"
+    if mode not in (b"WRITE", b"ALL"):
+        return _NO_MODE
+    ms = integer(args[2], _NO_TIME)
+    if ms < 0:
+        return _NEGATIVE
+    connection.door.pause.begin(ms, mode == b"ALL")
+    return OK
+
+
+@commands.command(
+    "CLIENT|UNPAUSE", 2, "admin noscript loading stale", since="6.2.0", group="connection",
+    summary="Lets the clients of this member go on",
+)  # fmt: skip
+def client_unpause(connection: Connection, args: Args) -> Answer:
+    """CLIENT UNPAUSE"""
+    connection.door.pause.end()
+    return OK

@@ -1,0 +1,69 @@
+"""Commands for a Redis server that sometimes saves its data: here, all data are saved."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer
+from comitia.machines.redis.arguments import SYNTAX_ERROR
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.reply import OK
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+
+@commands.command(
+    "SAVE", 1, "admin noscript no_async_loading no_multi", since="1.0.0", group="server",
+    summary="Changes nothing: every acknowledged write is on disks",
+)  # fmt: skip
+def save(connection: Connection, args: Args) -> Answer:
+    """SAVE"""
+    return OK
+
+
+@commands.command(
+    "BGSAVE", -1, "admin noscript no_async_loading", since="1.0.0", group="server",
+    summary="Changes nothing, as SAVE; `comitia backup` makes a copy",
+)  # fmt: skip
+def bgsave(connection: Connection, args: Args) -> Answer:
+    """BGSAVE [SCHEDULE]"""
+    if [arg.upper() for arg in args[1:]] not in ([], [b"SCHEDULE"]):
+        return SYNTAX_ERROR
+    return "Background saving started"
+
+
+@commands.command(
+    "BGREWRITEAOF", 1, "admin noscript no_async_loading", since="1.0.0", group="server",
+    summary="Changes nothing: members shorten their logs by themselves",
+)  # fmt: skip
+def bgrewriteaof(connection: Connection, args: Args) -> Answer:
+    """BGREWRITEAOF"""
+    return "Background append only file rewriting started"
+
+
+@commands.command(
+    "LASTSAVE", 1, "loading stale fast", since="1.0.0", group="server",
+    summary="Returns the time, in seconds since 1970: all is saved", categories="admin dangerous",
+)  # fmt: skip
+def lastsave(connection: Connection, args: Args) -> Answer:
+    """LASTSAVE"""
+    return int(time.time())
+
+
+commands.container("MODULE", since="4.0.0", group="server", summary="About modules")
+commands.help("MODULE", since="5.0.0")
+
+
+@commands.command(
+    "MODULE|LIST", 2, "admin noscript", since="4.0.0", group="server",
+    summary="Returns nothing: there are no modules",
+)  # fmt: skip
+def module_list(connection: Connection, args: Args) -> Answer:
+    """MODULE LIST"""
+    return []

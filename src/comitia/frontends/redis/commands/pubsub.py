@@ -1,0 +1,163 @@
+"""SUBSCRIBE, PUBSUB and related commands: see `comitia.frontends.redis.subscriptions`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer, Later, Submit
+from comitia.frontends.redis.subscriptions import (
+    CHANNEL,
+    KEPT,
+    PATTERN,
+    QUESTION,
+    SHARD,
+    SWITCHED,
+    Question,
+)
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.reply import Failure, Push, Reply, Several
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+_NO_LOG = Failure(
+    "ERR messages need a member that keeps a log: this one is a gateway, or its protocol has none"
+)
+_TOO_MANY = Failure(
+    "ERR unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP."
+)
+NAMED = 32 << 20
+"""The most bytes of names to which one client may subscribe."""
+_TOO_MUCH = Failure(f"ERR not executed: subscriptions with names of more than {NAMED} bytes")
+_KINDS = {CHANNEL: "channels", PATTERN: "patterns", SHARD: "channels of SPUBLISH"}
+
+
+def _told(connection: Connection, kind: bytes, verb: bytes, name: bytes | None) -> Push:
+    kinds = (SHARD,) if kind == SHARD else (CHANNEL, PATTERN)
+    count = sum(len(connection.subscribed.get(each, ())) for each in kinds)
+    return Push([kind + verb, name, count])
+
+
+def _subscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
+    def subscribe(connection: Connection, args: Args) -> Answer:
+        subscriptions = connection.door.subscriptions
+        if connection.named + sum(map(len, args[1:])) + KEPT * (len(args) - 1) > NAMED:
+            return _TOO_MUCH
+
+        def finish(reply: Reply) -> Reply:
+            if isinstance(reply, Failure):  # not now: clients that subscribe again by themselves,
+                connection.closing = True  # after a break, read no errors and would hear nothing
+                return reply
+            if connection.id not in connection.door.connections:
+                return reply
+            told: list[Reply] = []
+            for name in args[1:]:
+                subscriptions.add(connection, kind, name)
+                told.append(_told(connection, kind, b"subscribe", name))
+            return Several(told)
+
+        if kind == CHANNEL and all(name == SWITCHED for name in args[1:]):
+            return finish(None)  # this needs no leader
+        if subscriptions.telling is None:
+            return _NO_LOG
+        # Earlier messages are not for them, even if this member has not received these yet.
+        return Submit(QUESTION, False, finish, last=True)
+
+    subscribe.__doc__ = f"{kind.decode().upper()}SUBSCRIBE name [name ...]"
+    return subscribe
+
+
+def _unsubscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
+    def unsubscribe(connection: Connection, args: Args) -> Answer:
+        told: list[Reply] = []
+        for name in args[1:] or list(connection.subscribed.get(kind, ())):
+            connection.door.subscriptions.remove(connection, kind, name)
+            told.append(_told(connection, kind, b"unsubscribe", name))
+        return Several(told or [_told(connection, kind, b"unsubscribe", None)])
+
+    unsubscribe.__doc__ = f"{kind.decode().upper()}UNSUBSCRIBE [name ...]"
+    return unsubscribe
+
+
+for _kind, _what in _KINDS.items():
+    _prefix = _kind.decode().upper()
+    _since = "7.0.0" if _kind == SHARD else "2.0.0"
+    commands.command(
+        f"{_prefix}SUBSCRIBE", -2, "pubsub noscript loading stale", since=_since, group="pubsub",
+        keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0), level=1,
+        summary=f"Subscribes to {_what}, whichever member messages are sent to",
+    )(_subscribing(_kind))  # fmt: skip
+    commands.command(
+        f"{_prefix}UNSUBSCRIBE", -1, "pubsub noscript loading stale", since=_since, group="pubsub",
+        keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0),
+        summary=f"Ends subscriptions to {_what}: to some, or to all",
+    )(_unsubscribing(_kind))  # fmt: skip
+
+
+commands.container(
+    "PUBSUB", since="2.8.0", group="pubsub", summary="About subscriptions at all members"
+)
+commands.help("PUBSUB", since="6.2.0")
+
+
+def _counted(
+    connection: Connection, question: Question, tell: Callable[[Counter[bytes]], Reply]
+) -> Answer:
+    """Answer with the result of `tell` for the subscribers at all members."""
+    subscriptions = connection.door.subscriptions
+
+    def begin(done: Callable[[Reply], None]) -> None:
+        subscriptions.count_all(question, lambda counts: done(tell(counts)))
+
+    return Later(begin, tell(subscriptions.count(question)))
+
+
+def _listing(kind: bytes) -> Callable[[Connection, Args], Answer]:
+    def channels(connection: Connection, args: Args) -> Answer:
+        if len(args) > 3:
+            return _TOO_MANY
+        pattern = args[2] if len(args) > 2 else b"*"
+        return _counted(connection, Question(kind, [], pattern), list)
+
+    return channels
+
+
+def _numbering(kind: bytes) -> Callable[[Connection, Args], Answer]:
+    def numsub(connection: Connection, args: Args) -> Answer:
+        names = list(args[2:])
+        return _counted(
+            connection,
+            Question(kind, names),
+            lambda counts: [each for name in names for each in (name, counts[name])],
+        )
+
+    return numsub
+
+
+for _kind, _name, _since in ((CHANNEL, "", "2.8.0"), (SHARD, "SHARD", "7.0.0")):
+    _by = f"by {_name[:1]}SUBSCRIBE"
+    _list, _count = _listing(_kind), _numbering(_kind)
+    _list.__doc__ = f"PUBSUB {_name}CHANNELS [pattern]"
+    _count.__doc__ = f"PUBSUB {_name}NUMSUB [channel ...]"
+    commands.command(
+        f"PUBSUB|{_name}CHANNELS", -2, "pubsub loading stale", since=_since, group="pubsub",
+        summary=f"Names the channels that anybody subscribes to {_by}",
+    )(_list)  # fmt: skip
+    commands.command(
+        f"PUBSUB|{_name}NUMSUB", -2, "pubsub loading stale", since=_since, group="pubsub",
+        summary=f"Counts who subscribes to channels {_by}",
+    )(_count)  # fmt: skip
+
+
+@commands.command(
+    "PUBSUB|NUMPAT", 2, "pubsub loading stale", since="2.8.0", group="pubsub",
+    summary="Counts the patterns that anybody subscribes to",
+)  # fmt: skip
+def numpat(connection: Connection, args: Args) -> Answer:
+    """PUBSUB NUMPAT"""
+    return _counted(connection, Question(PATTERN, [], b"*"), len)

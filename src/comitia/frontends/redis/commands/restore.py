@@ -1,0 +1,89 @@
+"""RESTORE of large values: they cross the log in parts, and appear once they are complete.
+
+MIGRATE of a Redis server moves its keys by this command.  A payload may be longer than a command of
+the log, and decoding it takes a while: so a thread does it, and other clients are served meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from comitia.frontends.redis.actions import Answer, Later, Tell
+from comitia.frontends.redis.large_commands import NOBODY, Parts, failure_in
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
+from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.large_values import counting, last_step, steps
+from comitia.machines.redis.rdb.encoding import opened
+from comitia.machines.redis.transactions import packed
+from comitia.machines.redis.types.container import Container, Value
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.machines.state_machine import Command
+from comitia.service.outcome import GivenUp
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+LARGE: Final = 1 << 20
+"""A payload with more bytes is sent in parts."""
+MOST: Final = 1 << 30
+"""The most bytes that its value may have."""
+
+
+def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
+    """Return the answer to a RESTORE with a large payload."""
+    try:
+        replace, absolute = options_of(args)
+        ttl_ms = ttl_of(args) or None
+    except Refusal as refusal:
+        return refusal.failure
+
+    backend, database = connection.backend, connection.database
+
+    def begin(tell: Tell) -> None:
+        def read() -> Value | Failure:
+            try:
+                return value_in(opened(args[3]), LEVEL, MOST)
+            except Refusal as refusal:
+                return refusal.failure
+
+        def build(reading: asyncio.Future[Value | Failure]) -> None:
+            value = reading.result()
+            if isinstance(value, Failure):
+                tell(value)
+                return
+            name = b"comitia:restore:" + secrets.token_hex(8).encode()
+            last = last_step(name, args[1], ttl_ms, replace, after=not absolute)
+            if isinstance(value, Container):
+                parts, count = steps(name, value), counting(name, value)
+                check = addressing(database, count), len(value)
+            else:
+                parts, check = iter([[[b"SET", name, value]]]), None
+
+            def addressed(step: Sequence[Command]) -> list[Command]:
+                return [addressing(database, each) for each in step]
+
+            def ended(reply: Reply | GivenUp) -> None:
+                tell(reply if type(reply) is GivenUp else _said(reply, past))
+
+            past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
+            done = packed(NOBODY, addressed(last))
+            Parts(backend, map(addressed, parts), done, ended, check).begin()
+
+        asyncio.get_running_loop().run_in_executor(None, read).add_done_callback(build)
+
+    return Later(begin, Failure("ERR not executed: too long for a transaction"))
+
+
+def _said(reply: Reply, past: bool) -> Reply:
+    """Return the reply for the client, given the replies to the last step."""
+    failure = failure_in(reply)
+    if failure is not None:  # if its deadline is `past`, the key is removed before it gets its name
+        return OK if past else failure
+    assert isinstance(reply, list)
+    return BUSY if reply[-2] == 0 else OK

@@ -1,0 +1,272 @@
+"""ROLE, WAIT and SENTINEL: with these, Redis clients find the present and the next leader.
+
+Every member is a sentinel, at its ordinary port.  During an election, no client gets the answer
+that there is no master: it waits for the end of the election.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer, Later
+from comitia.frontends.redis.member_addresses import Nodes
+from comitia.kernel import NodeId
+from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.reply import NULL_ARRAY, Failure, Reply
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+ELECTION_S = 2.0
+"""How long a client that asks for the master waits for an election."""
+LOOK_S = 0.02
+_NO_SUCH = Failure("ERR No such master with that name")
+_NO_TIME = Failure("ERR timeout is not an integer or out of range")
+_NEGATIVE = Failure("ERR timeout is negative")
+_NO_LEADER = Failure("ERR no leader is known: try again")
+
+
+@commands.command(
+    "ROLE", 1, "noscript loading stale fast", since="2.8.12", group="server",
+    summary="Tells whether this member leads, and who else is there", categories="admin dangerous",
+)  # fmt: skip
+def role(connection: Connection, args: Args) -> Answer:
+    """ROLE"""
+    nodes = connection.nodes
+    if nodes.leads:
+        followers: list[Reply] = [
+            [at.host.encode(), b"%d" % at.port, b"%d" % nodes.slot]
+            for at in nodes.replicas.values()
+        ]
+        return [b"master", nodes.slot, followers]
+    if nodes.master is None:
+        return [b"slave", b"", 0, b"connect", -1]
+    return [b"slave", nodes.master.host.encode(), nodes.master.port, b"connected", nodes.slot]
+
+
+def _patience(arg: bytes) -> None:
+    """Refuse an invalid waiting time."""
+    if integer(arg, _NO_TIME) < 0:
+        raise Refusal(_NEGATIVE)
+
+
+@commands.command(
+    "WAIT", 3, "noscript", since="3.0.0", group="generic", categories="connection",
+    summary="Tells on how many other members the writes of this connection are: always a majority",
+)  # fmt: skip
+def wait(connection: Connection, args: Args) -> Answer:
+    """WAIT numreplicas timeout"""
+    _patience(args[2])
+    integer(args[1])
+    return connection.nodes.copies
+
+
+@commands.command(
+    "WAITAOF", 4, "noscript", since="7.2.0", group="generic", categories="connection",
+    summary="Tells on how many disks the writes of this connection are: here, and elsewhere",
+)  # fmt: skip
+def waitaof(connection: Connection, args: Args) -> Answer:
+    """WAITAOF numlocal numreplicas timeout"""
+    _patience(args[3])
+    integer(args[1])
+    integer(args[2])
+    return [1, connection.nodes.copies]
+
+
+commands.container(
+    "SENTINEL", since="2.8.4", group="sentinel",
+    summary="Tells clients where the leader is: every member does, at its ordinary port",
+)  # fmt: skip
+commands.help("SENTINEL", since="6.2.0")
+
+
+def _once_led(connection: Connection, tell: Callable[[Nodes], Reply]) -> Answer:
+    """Answer with the result of `tell` for the members, as soon as one of them leads."""
+    nodes = connection.nodes
+    if nodes.leader is not None:
+        return tell(nodes)
+    end_s = time.monotonic() + ELECTION_S
+
+    def begin(done: Callable[[Reply], None]) -> None:
+        nodes = connection.nodes
+        if nodes.leader is None and time.monotonic() < end_s and not connection.closing:
+            asyncio.get_running_loop().call_later(LOOK_S, begin, done)
+        else:
+            done(tell(nodes))
+
+    return Later(begin, tell(nodes))
+
+
+def _written(facts: dict[str, object]) -> dict[bytes, Reply]:
+    return {name.encode(): str(value).encode() for name, value in facts.items()}
+
+
+def _link(nodes: Nodes, id: NodeId, name: str, flags: str) -> dict[str, object]:
+    """Return the facts given for every member, whatever its role."""
+    at = nodes.doors[id]
+    return {
+        "name": name,
+        "ip": at.host,
+        "port": at.port,
+        "runid": nodes.run_id(id),
+        "flags": flags,
+        "link-pending-commands": 0,
+        "link-refcount": 1,
+        "last-ping-sent": 0,
+        "last-ok-ping-reply": 0,
+        "last-ping-reply": 0,
+        "down-after-milliseconds": int(1000 * ELECTION_S),
+    }
+
+
+def _master(nodes: Nodes, name: str) -> Reply:
+    if nodes.leader is None:
+        return _NO_LEADER
+    return _written(
+        _link(nodes, nodes.leader, name, "master")
+        | {
+            "info-refresh": 0,
+            "role-reported": "master",
+            "role-reported-time": 0,
+            "config-epoch": 0,
+            "num-slaves": len(nodes.replicas),
+            "num-other-sentinels": len(nodes.doors) - 1,
+            "quorum": len(nodes.doors) // 2 + 1,
+            "failover-timeout": int(1000 * ELECTION_S),
+            "parallel-syncs": 1,
+        }
+    )
+
+
+def _replicas(nodes: Nodes) -> Reply:
+    if nodes.master is None:
+        return _NO_LEADER
+    facts = {
+        "info-refresh": 0,
+        "role-reported": "slave",
+        "role-reported-time": 0,
+        "master-link-down-time": 0,
+        "master-link-status": "ok",
+        "master-host": nodes.master.host,
+        "master-port": nodes.master.port,
+        "slave-priority": 100,
+        "slave-repl-offset": nodes.slot,
+        "replica-announced": 1,
+    }
+    return [
+        _written(_link(nodes, id, str(at), "slave") | facts) for id, at in nodes.replicas.items()
+    ]
+
+
+@commands.command(
+    "SENTINEL|MASTERS", 2, since="2.8.4", group="sentinel",
+    summary="Describes the leader, by the name of the cluster and as mymaster",
+)  # fmt: skip
+def masters(connection: Connection, args: Args) -> Answer:
+    """SENTINEL MASTERS"""
+
+    def tell(nodes: Nodes) -> Reply:
+        if nodes.leader is None:
+            return _NO_LEADER
+        return [_master(nodes, name) for name in nodes.names]
+
+    return _once_led(connection, tell)
+
+
+@commands.command(
+    "SENTINEL|MASTER", 3, since="2.8.4", group="sentinel",
+    summary="Describes the leader: of the cluster of this name, or of mymaster",
+)  # fmt: skip
+def master(connection: Connection, args: Args) -> Answer:
+    """SENTINEL MASTER name"""
+    if not connection.nodes.known_as(args[2]):
+        return _NO_SUCH
+    return _once_led(connection, lambda nodes: _master(nodes, args[2].decode()))
+
+
+@commands.command(
+    "SENTINEL|GET-MASTER-ADDR-BY-NAME", 3, since="2.8.4", group="sentinel",
+    summary="Returns host and port of the leader",
+)  # fmt: skip
+def address(connection: Connection, args: Args) -> Answer:
+    """SENTINEL GET-MASTER-ADDR-BY-NAME name"""
+    if not connection.nodes.known_as(args[2]):
+        return NULL_ARRAY
+
+    def tell(nodes: Nodes) -> Reply:
+        at = nodes.master
+        return NULL_ARRAY if at is None else [at.host.encode(), b"%d" % at.port]
+
+    return _once_led(connection, tell)
+
+
+def followers(connection: Connection, args: Args) -> Answer:
+    """SENTINEL REPLICAS name"""
+    if not connection.nodes.known_as(args[2]):
+        return _NO_SUCH
+    return _once_led(connection, _replicas)
+
+
+commands.command(
+    "SENTINEL|REPLICAS", 3, since="5.0.0", group="sentinel",
+    summary="Describes the members that follow",
+)(followers)  # fmt: skip
+commands.command(
+    "SENTINEL|SLAVES", 3, since="2.8.0", group="sentinel",
+    summary="The old name of SENTINEL REPLICAS",
+)(followers)  # fmt: skip
+
+
+@commands.command(
+    "SENTINEL|SENTINELS", 3, since="2.8.4", group="sentinel",
+    summary="Describes the members that can be asked as well",
+)  # fmt: skip
+def sentinels(connection: Connection, args: Args) -> Answer:
+    """SENTINEL SENTINELS name"""
+    nodes = connection.nodes
+    if not nodes.known_as(args[2]):
+        return _NO_SUCH
+    facts = {"last-hello-message": 0, "voted-leader": "?", "voted-leader-epoch": 0}
+    return [
+        _written(_link(nodes, id, nodes.run_id(id), "sentinel") | facts)
+        for id in nodes.doors
+        if id != nodes.id
+    ]
+
+
+@commands.command(
+    "SENTINEL|CKQUORUM", 3, since="2.8.4", group="sentinel",
+    summary="Tells whether enough members are up to choose a leader",
+)  # fmt: skip
+def ckquorum(connection: Connection, args: Args) -> Answer:
+    """SENTINEL CKQUORUM name"""
+    nodes = connection.nodes
+    if not nodes.known_as(args[2]):
+        return _NO_SUCH
+
+    def tell(nodes: Nodes) -> Reply:
+        up = len(nodes.doors)
+        if nodes.leader is None:
+            return Failure(
+                f"NOQUORUM {up} usable Sentinels. Not enough available to choose a leader"
+            )
+        return f"OK {up} usable Sentinels. Quorum and failover authorization can be reached"
+
+    return _once_led(connection, tell)
+
+
+@commands.command(
+    "SENTINEL|MYID", 2, since="6.2.0", group="sentinel",
+    summary="Returns the number that this member has as a sentinel",
+)  # fmt: skip
+def myid(connection: Connection, args: Args) -> Answer:
+    """SENTINEL MYID"""
+    nodes = connection.nodes
+    return nodes.run_id(nodes.id).encode()

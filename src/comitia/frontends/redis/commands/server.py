@@ -1,0 +1,180 @@
+"""Commands about the server: COMMAND, CONFIG and INFO."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.info_sections import ON_REQUEST, sections
+from comitia.frontends.redis.key_specs import specifications
+from comitia.machines.redis.acl import categories_of
+from comitia.machines.redis.arguments import SYNTAX_ERROR
+from comitia.machines.redis.command_spec import Command, CommandTable, text_of
+from comitia.machines.redis.glob import matcher
+from comitia.machines.reply import Failure, Reply, Verbatim
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+
+def _categories(command: Command) -> list[Reply]:
+    """Return the ACL categories, in roughly the order of Redis."""
+    return ["@slow"] if command.subcommands else [f"@{name}" for name in categories_of(command)]
+
+
+def _described(command: Command) -> list[Reply]:
+    """Return a command's description for COMMAND."""
+    return [
+        command.name.lower().encode(),
+        command.arity,
+        list(command.flags),
+        *command.keys,
+        _categories(command),
+        [],
+        specifications(command.name),
+        [_described(sub) for sub in command.subcommands.values()],
+    ]
+
+
+def _documented(command: Command) -> dict[bytes, Reply]:
+    """Return a command's description for COMMAND DOCS."""
+    documented: dict[bytes, Reply] = {
+        b"summary": command.summary.encode(),
+        b"since": command.since.encode(),
+        b"group": command.group.encode(),
+    }
+    if command.subcommands:
+        documented[b"subcommands"] = {
+            sub.name.lower().encode(): _documented(sub) for sub in command.subcommands.values()
+        }
+    return documented
+
+
+@commands.command(
+    "COMMAND", -1, "loading stale", since="2.8.13", group="server", categories="connection",
+    summary="Describes commands",
+)  # fmt: skip
+def command(connection: Connection, args: Args) -> Answer:
+    """COMMAND"""
+    return [_described(each) for each in connection.door.table]
+
+
+commands.help("COMMAND", since="5.0.0")
+
+
+@commands.command(
+    "COMMAND|COUNT", 2, "loading stale", since="2.8.13", group="server",
+    summary="Counts the commands",
+)  # fmt: skip
+def command_count(connection: Connection, args: Args) -> Answer:
+    """COMMAND COUNT"""
+    return len(list(connection.door.table))
+
+
+@commands.command(
+    "COMMAND|INFO", -2, "loading stale", since="2.8.13", group="server",
+    summary="Describes some commands, or all",
+)  # fmt: skip
+def command_info(connection: Connection, args: Args) -> Answer:
+    """COMMAND INFO [name ...]"""
+    if len(args) == 2:
+        return command(connection, args)
+    found = map(connection.door.table.get, args[2:])
+    return [None if each is None else _described(each) for each in found]
+
+
+@commands.command(
+    "COMMAND|DOCS", -2, "loading stale", since="7.0.0", group="server",
+    summary="Documents some commands, or all",
+)  # fmt: skip
+def command_docs(connection: Connection, args: Args) -> Answer:
+    """COMMAND DOCS [name ...]"""
+    table = connection.door.table
+    found = [table.get(name) for name in args[2:]] if len(args) > 2 else list(table)
+    return {each.name.lower().encode(): _documented(each) for each in found if each is not None}
+
+
+@commands.command(
+    "COMMAND|LIST", -2, "loading stale", since="7.0.0", group="server",
+    summary="Names the commands, all or those chosen by category or pattern",
+)  # fmt: skip
+def command_list(connection: Connection, args: Args) -> Answer:
+    """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"""
+    every = [*connection.door.table.everything()]
+    if len(args) > 2:
+        if len(args) != 5 or args[2].upper() != b"FILTERBY":
+            return SYNTAX_ERROR
+        match args[3].upper():
+            case b"MODULE":
+                every = []
+            case b"ACLCAT":
+                wanted = "@" + text_of(args[4].lower())
+                every = [each for each in every if wanted in _categories(each)]
+            case b"PATTERN":
+                fits = matcher(args[4].lower())
+                every = [each for each in every if fits(each.name.lower().encode())]
+            case _:
+                return SYNTAX_ERROR
+    return [each.name.lower().encode() for each in every]
+
+
+@commands.command(
+    "COMMAND|GETKEYS", -4, "loading stale", since="2.8.13", group="server",
+    summary="Returns the keys of a command",
+)  # fmt: skip
+def command_getkeys(connection: Connection, args: Args) -> Answer:
+    """COMMAND GETKEYS command [argument ...]"""
+    found = connection.door.table.find(args[2:])
+    if isinstance(found, Failure):
+        if "wrong number" in found.text:
+            return Failure("ERR Invalid number of arguments specified for command")
+        return Failure("ERR Invalid command specified")
+    keys = found.keys_of(args[2:])
+    optional = "no_mandatory_keys" in found.flags
+    return keys if keys or optional else Failure("ERR The command has no key arguments")
+
+
+def _written(sections: Iterable[tuple[str, Mapping[str, object]]]) -> Verbatim:
+    text = "\r\n".join(
+        f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in facts.items())
+        for title, facts in sections
+    )
+    return Verbatim((b"txt", text.encode()))
+
+
+@commands.command(
+    "INFO", -1, "loading stale", since="1.0.0", group="server", categories="dangerous",
+    summary="Tells about this member",
+)  # fmt: skip
+def info(connection: Connection, args: Args) -> Answer:
+    """INFO [section ...]"""
+    wanted = {text_of(arg.lower()) for arg in args[1:]}
+    every = not wanted.isdisjoint({"all", "everything"})
+    usual = not wanted or "default" in wanted
+    return _written(
+        (title, facts)
+        for title, facts in sections(connection, wanted).items()
+        if every or (usual and title not in ON_REQUEST) or title.lower() in wanted
+    )
+
+
+def _no_cluster(connection: Connection, args: Args) -> Answer:
+    return Failure("ERR This instance has cluster support disabled")
+
+
+commands.command(
+    "CLUSTER", -2, "loading stale", since="3.0.0", group="cluster",
+    summary="Refuses: this is no Redis Cluster, any member serves every key",
+)(_no_cluster)  # fmt: skip
+commands.command(
+    "READONLY", 1, "loading stale fast", since="3.0.0", group="cluster",
+    summary="Refuses, as CLUSTER does",
+)(_no_cluster)  # fmt: skip
+commands.command(
+    "READWRITE", 1, "loading stale fast", since="3.0.0", group="cluster",
+    summary="Refuses, as CLUSTER does",
+)(_no_cluster)  # fmt: skip

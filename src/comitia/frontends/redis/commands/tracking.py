@@ -1,0 +1,174 @@
+"""CLIENT TRACKING and related commands: see `comitia.frontends.redis.client_cache`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import combinations
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.client_cache import Copies
+from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.command_spec import CommandTable, text_of
+from comitia.machines.reply import OK, Failure, Members
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+commands = CommandTable(local=True)
+Args = Sequence[bytes]
+
+_NO_LOG = Failure(
+    "ERR copies need a member that keeps a log: this one is a gateway, or its protocol has none"
+)
+_ONE = Failure("ERR A client can only redirect to a single other client")
+_NOBODY = Failure("ERR The client ID you want redirect to does not exist")
+_NO_PREFIX = Failure("ERR PREFIX option requires BCAST mode to be enabled")
+_OTHER = (
+    "ERR You can't switch {} mode{} before disabling tracking for this client, and then "
+    "re-enabling it with a different mode."
+)
+_ALL_OR_SOME = Failure("ERR OPTIN and OPTOUT are not compatible with BCAST")
+_BOTH = Failure("ERR You can't specify both OPTIN mode and OPTOUT mode")
+_NOT_CACHING = Failure(
+    "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or "
+    "OPTOUT mode enabled"
+)
+
+commands.container("CLIENT", since="2.4.0", group="connection", summary="About connections")
+commands.help("CLIENT", since="5.0.0")
+
+
+def _options(connection: Connection, args: Args) -> Copies:
+    """Return the meaning of the arguments behind ON or OFF."""
+    copies, rest = Copies(), list(args)
+    while rest:
+        match rest.pop(0).upper():
+            case b"REDIRECT" if rest:
+                if copies.redirect:
+                    raise Refusal(_ONE)
+                copies.redirect = integer(rest.pop(0))
+                if copies.redirect not in connection.door.connections:
+                    raise Refusal(_NOBODY)
+            case b"PREFIX" if rest:
+                copies.prefixes += (rest.pop(0),)
+            case b"BCAST":
+                copies.bcast = True
+            case b"OPTIN":
+                copies.optin = True
+            case b"OPTOUT":
+                copies.optout = True
+            case b"NOLOOP":
+                copies.noloop = True
+            case _:
+                raise Refusal(SYNTAX_ERROR)
+    return copies
+
+
+def _apart(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
+    """Refuse prefixes if a key could begin with two of them."""
+    text = (
+        "ERR Prefix '{}' overlaps with {} prefix '{}'. "
+        "Prefixes for a single client must not overlap."
+    )
+    for new in prefixes:
+        for old in sorted(known):
+            if new.startswith(old) or old.startswith(new):
+                raise Refusal(Failure(text.format(text_of(new), "an existing", text_of(old))))
+    for one, other in combinations(prefixes, 2):
+        if one.startswith(other) or other.startswith(one):
+            found = text.format(text_of(one), "another provided", text_of(other))
+            raise Refusal(Failure(found))
+
+
+@commands.command(
+    "CLIENT|TRACKING", -3, "noscript loading stale", since="6.0.0", group="connection",
+    summary="Notifies this client when a key that it has read changes, on any member",
+)  # fmt: skip
+def client_tracking(connection: Connection, args: Args) -> Answer:
+    """CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST [PREFIX prefix ...]] [OPTIN | OPTOUT] [NOLOOP]"""
+    tracking, before = connection.door.tracking, connection.copies
+    copies = _options(connection, args[3:])
+    if args[2].upper() == b"OFF":
+        tracking.end(connection)
+        return OK
+    if args[2].upper() != b"ON":
+        return SYNTAX_ERROR
+    if tracking.telling is None:
+        return _NO_LOG
+    if copies.prefixes and not copies.bcast:
+        return _NO_PREFIX
+    if before is not None and before.bcast is not copies.bcast:
+        return Failure(_OTHER.format("BCAST", " on/off"))
+    if copies.bcast and (copies.optin or copies.optout):
+        return _ALL_OR_SOME
+    if copies.optin and copies.optout:
+        return _BOTH
+    if before is not None and (
+        (copies.optin and before.optout) or (copies.optout and before.optin)
+    ):
+        return Failure(_OTHER.format("OPTIN/OPTOUT", ""))
+    if copies.bcast:
+        known = () if before is None else before.prefixes
+        _apart(known, copies.prefixes)
+        copies.prefixes = tuple(dict.fromkeys((*known, *(copies.prefixes or (b"",)))))
+    if before is not None:
+        copies.caching = before.caching
+    tracking.begin(connection, copies)
+    return OK
+
+
+@commands.command(
+    "CLIENT|CACHING", 3, "noscript loading stale", since="6.0.0", group="connection",
+    summary="Says whether this client keeps what the next command reads", free=True,
+)  # fmt: skip
+def client_caching(connection: Connection, args: Args) -> Answer:
+    """CLIENT CACHING YES | NO"""
+    copies = connection.copies
+    if copies is None:
+        return _NOT_CACHING
+    word = args[2].upper()
+    if word not in (b"YES", b"NO"):
+        return SYNTAX_ERROR
+    mode, right = ("OPTIN", copies.optin) if word == b"YES" else ("OPTOUT", copies.optout)
+    if not right:
+        return Failure(
+            f"ERR CLIENT CACHING {word.decode()} is only valid when tracking is enabled in "
+            f"{mode} mode."
+        )
+    copies.caching = True
+    return OK
+
+
+@commands.command(
+    "CLIENT|GETREDIR", 2, "noscript loading stale", since="6.0.0", group="connection",
+    summary="Returns the connection that receives this client's notifications",
+)  # fmt: skip
+def client_getredir(connection: Connection, args: Args) -> Answer:
+    """CLIENT GETREDIR"""
+    return -1 if connection.copies is None else connection.copies.redirect
+
+
+@commands.command(
+    "CLIENT|TRACKINGINFO", 2, "noscript loading stale", since="6.2.0", group="connection",
+    summary="Returns this client's tracking settings",
+)  # fmt: skip
+def client_trackinginfo(connection: Connection, args: Args) -> Answer:
+    """CLIENT TRACKINGINFO"""
+    copies = connection.copies
+    if copies is None:
+        return {b"flags": Members([b"off"]), b"redirect": -1, b"prefixes": []}
+    told = {
+        b"bcast": copies.bcast,
+        b"optin": copies.optin,
+        b"caching-yes": copies.optin and copies.caching,
+        b"optout": copies.optout,
+        b"caching-no": copies.optout and copies.caching,
+        b"noloop": copies.noloop,
+        b"broken_redirect": copies.broken,
+    }
+    return {
+        b"flags": Members([b"on", *(name for name, true in told.items() if true)]),
+        b"redirect": copies.redirect,
+        b"prefixes": sorted(copies.prefixes),
+    }

@@ -1,0 +1,384 @@
+"""One client of the Redis port.
+
+The input that a client has sent by its turn in the loop is its portion: its commands go to the
+backend together and are answered together, with one write.  The next portion waits until this one
+is answered; a client that pipelines deeply only makes its portions larger.  This single rule keeps
+commands and replies in order, limits the commands that a client can have under way, and leaves
+nothing to schedule: no task, no future and no object for a command.
+
+A portion of plain commands goes straight through after one check of their names and lengths
+(`_quick`); `comitia.extension` does the same for the commonest ones without parsing them into
+objects.  All others are handled one by one (`pipeline.py`): those that this member answers by
+itself, changes of the connection, transactions, errors.
+
+After a command was given up, the client's later commands are refused (`pipeline_abort.py`).
+Whichever side ends the connection, the portion under way is answered first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Sequence
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+from comitia.extension import USED, native
+from comitia.frontends.redis.actions import Later, Wait
+from comitia.frontends.redis.blocked_clients import Waiter
+from comitia.frontends.redis.commands.restore import LARGE
+from comitia.frontends.redis.commands.transaction import Transaction
+from comitia.frontends.redis.member_addresses import Nodes
+from comitia.frontends.redis.permissions import Plain
+from comitia.frontends.redis.pipeline import Portion
+from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, Refusing, silence_s, told
+from comitia.machines.redis.acl import User
+from comitia.machines.redis.databases import addressing
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.node.transport.address_book import Address
+from comitia.service import connection
+from comitia.service.backend import Backend
+from comitia.service.outcome import GivenUp, NotExecuted
+from comitia.wire.redis.encoder import ENCODERS, Encoded, join
+from comitia.wire.redis.parser import MOVING, Requests
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.client_cache import Copies
+    from comitia.frontends.redis.shared_state import Doorway
+
+STRANGE = 64 << 10
+"""The longest command of a client that has yet to authenticate, in bytes."""
+PIECE = 32
+"""The number of replies encoded at a time: large ones leave before the next are made."""
+LONG = 16 << 10
+"""A reply with more bytes or elements is encoded alone."""
+WRITE = 1 << 20
+"""The bytes of replies handed to the transport at a time."""
+
+_name, _SIZED = itemgetter(0), (bytes, list)
+
+
+class Connection(connection.Connection):
+    """A client's state and its place in the event loop."""
+
+    __slots__ = (
+        "_begun", "_commands", "_due", "_held", "_packed", "_packs", "_portion", "_refused_s",
+        "_refusing", "_replies", "_requests", "copies", "database", "door", "name", "named",
+        "plain", "restricted", "said", "silent", "silent_once", "subscribed", "transaction", "user",
+        "version", "waiter",
+    )  # fmt: skip
+
+    def __init__(self, door: Doorway) -> None:
+        super().__init__(door)
+        self.door = door
+        self.name = b""
+        self.version = 2
+        """The version of RESP."""
+        self.database = 0
+        self.user: User | None = None
+        """The authenticated user; None as long as the client has yet to authenticate."""
+        self.restricted = False
+        """Whether the user lacks any permission."""
+        self.plain: Plain = {}
+        """The plain commands for this user: see `permissions.py`."""
+        self.silent = self.silent_once = False
+        """Set by CLIENT REPLY OFF, and SKIP."""
+        self.transaction = Transaction()
+        self.said = b""
+        """The client's last command."""
+        self.waiter: Waiter | None = None
+        """The command that waits for a key to be filled: see `blocked_clients.py`."""
+        self.subscribed: dict[bytes, dict[bytes, None]] = {}
+        """The client's subscriptions, by kind: see `subscriptions.py`."""
+        self.named = 0
+        """The approximate bytes of their names."""
+        self.copies: Copies | None = None
+        """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
+        self._requests = Requests()
+        self._packs = door.packs  # and the next byte begins a command
+        self._packed = False  # the latest portion was packed, and so has changed none of the above
+        self._due = 0  # replies to plain commands that went to the backend together
+        self._begun = 0  # bytes of an incomplete command
+        self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
+        self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
+        self._held = 0  # bytes of messages among them
+        self._portion = Portion()  # being answered, if its commands go one by one
+        self._refusing: Refusing | None = None  # replaces the backend; meanwhile replies wait
+        self._refused_s = 0.0  # since when
+
+    @property
+    def nodes(self) -> Nodes:
+        """Return the members, with the addresses for clients that use this one."""
+        return Nodes(self.door.host, Address.parse(self.local_address or "127.0.0.1:0"))
+
+    # -- see `comitia.service.connection` --
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._commands.clear()
+        self._replies.clear()
+        super().connection_lost(exc)
+        self.transaction.abandon(self)
+
+    def left(self) -> None:
+        """The client no longer waits for any key: an element for it would be lost."""
+        if self.waiter is not None:
+            self.door.room.leave(self.waiter)
+
+    def resume(self) -> bool:
+        if self._commands:
+            self._steps()
+        elif self._requests.error is not None:
+            self.closing = True
+            self._write([Failure(f"ERR {self._requests.error}")])
+        else:
+            return False
+        return True
+
+    @property
+    def lacks(self) -> bool:
+        return bool(self._commands)
+
+    @property
+    def unfinished(self) -> int:
+        return self._kept + self._begun + self.transaction.size
+
+    @property
+    def unread(self) -> int:
+        return super().unread + self._held
+
+    @property
+    def pipelines(self) -> bool:
+        return self.user is not None
+
+    def flush(self) -> None:
+        if self._replies and not self._choked and self._refusing is None:
+            replies, self._replies = list(self._replies), deque()
+            self._write(replies)
+            self._held = self._held and sum(
+                [len(each) for each in self._replies if type(each) is Encoded]
+            )
+
+    # -- portions --
+
+    def take(self, data: bytes) -> None:
+        door = self.door
+        ordinary = not door.pause.on and (self._packed or self._is_ordinary())
+        if self._packs and ordinary and not self.database:
+            packed = native.parse(data, self.plain)
+            if packed is not None:
+                self._packed = self.busy = True
+                self.said, self._due = packed.last, len(packed)
+                backend = self._refusing or door.backend
+                if packed.writes:
+                    backend.write(packed, len(data), self._replied)
+                else:
+                    backend.read(packed, len(data), self._replied)
+                return
+        self._packed, requests = False, self._requests
+        commands = requests.feed(data)
+        size = self._begun + len(data)
+        self._begun = 0 if commands or not requests.pending else size
+        self._packs = door.packs and not requests.pending and requests.error is None
+        if not (commands and ordinary and self._quick(commands, size)):
+            self._commands.extend(commands)
+            self.proceed()
+            if self.user is None and self._begun > STRANGE:
+                self.abort()  # an unauthenticated client may not fill the memory
+            elif self.unfinished > connection.NOTED:
+                door.budget.unfinished.note(self)
+
+    def _is_ordinary(self) -> bool:
+        """Return whether the client's commands are simply executed and answered."""
+        special = self.transaction.open or self.silent or self.silent_once or self.subscribed
+        return not special and self.copies is None
+
+    @property
+    def backend(self) -> Backend:
+        """Return the backend that executes or refuses the client's commands."""
+        return self._refusing or self.door.backend
+
+    def _quick(self, commands: list[list[bytes]], size: int) -> bool:
+        """Hand plain commands to the backend together; return whether that was possible."""
+        if size > LARGE and any(args[0] in MOVING for args in commands):
+            return False
+        find, writes = self.plain.get, False
+        if len(commands) == 1:
+            args = commands[0]
+            command = find(args[0])
+            if command is None or not command[1] <= len(args) <= command[2]:
+                return False
+            writes = command[0]
+        else:
+            lengths = set(map(len, commands))
+            shortest, longest = min(lengths), max(lengths)
+            for name in set(map(_name, commands)):
+                command = find(name)
+                if command is None or not command[1] <= shortest or not longest <= command[2]:
+                    return False
+                writes = writes or command[0]
+        self.said = commands[-1][0]
+        if self.database:
+            if not self.door.level:
+                return False
+            commands = [addressing(self.database, args) for args in commands]
+        self.busy, self._due = True, len(commands)
+        backend = self._refusing or self.door.backend
+        (backend.write if writes else backend.read)(commands, size, self._replied)
+        return True
+
+    def _replied(self, replies: Sequence[Reply] | GivenUp) -> None:
+        self._due -= len(replies)
+        self.busy = self._due > 0
+        if self._transport is None:
+            return
+        if type(replies) is GivenUp:
+            self._refuse(told(replies), replies.behind)
+        elif self._choked or len(replies) > PIECE:
+            self._write(replies)
+        elif USED and (joined := native.join(replies, self.version)) is not None:
+            self._transport.write(joined)
+        elif len(replies) == 1:
+            reply = replies[0]
+            self._transport.write(b"+OK\r\n" if reply is OK else ENCODERS[self.version](reply))
+        else:
+            self._write(replies)
+        unfinished = not self._packed and (self._commands or self._requests.error)
+        if unfinished or self._kept or self._ended or self.closing:
+            self.proceed()
+
+    def _write(self, replies: Sequence[Reply]) -> None:
+        """Write `replies`; if the client reads too slowly, keep the rest as values."""
+        if self._refusing is not None:
+            self._replies.extend(replies)
+            return
+        pieces: list[bytes] = []
+        size = position = 0
+        while position < len(replies):
+            if self._choked:
+                self._replies.extend(replies[position:])
+                break
+            piece = replies[position : position + PIECE]
+            if not USED or (joined := native.join(piece, self.version)) is None:
+                if any(isinstance(each, _SIZED) and len(each) > LONG for each in piece):
+                    piece = piece[:1]
+                joined = join(piece, self.version)
+            pieces.append(joined)
+            size, position = size + len(joined), position + len(piece)
+            if size > WRITE and self._transport is not None:
+                self._transport.write(b"".join(pieces))  # may set `_choked`
+                pieces, size = [], 0
+                if position < len(replies):
+                    self.defer()
+        if self._transport is not None and pieces:
+            self._transport.write(b"".join(pieces))
+
+    def push(self, messages: bytes) -> None:
+        if self._transport is None or not (self._replies or self._refusing is not None):
+            super().push(messages)
+        elif self._held + self._transport.get_write_buffer_size() > connection.UNREAD:
+            self._transport.abort()
+        else:  # behind the replies that the client has yet to read
+            self._held += len(messages)
+            self._replies.append(Encoded(messages))
+
+    def _steps(self) -> None:
+        """Handle commands one by one, as many as may be answered together, and submit them."""
+        portion = self._portion = Portion()
+        portion.take(self, self._commands)
+        if portion.paused:
+            self.busy = True
+            self.door.pause.hold(self)
+            return
+        submitted = portion.submitted
+        if not submitted:
+            self._write(portion.replies(()))
+            return
+        self.busy = True
+        first = submitted[0]
+        if isinstance(first, Wait) and self._refusing is None:
+            room, ms = self.door.room, first.ms
+            self.waiter = room.enter(first.command, first.args, self.database, ms, self._waited)
+            return
+        if isinstance(first, Later):
+            first.begin(lambda reply: self._stepped(reply if type(reply) is GivenUp else [reply]))
+            return
+        writes = any(each.writes for each in submitted)
+        size = sum(each.size or sum(map(len, each.args)) for each in submitted)
+        backend = self.backend
+        act = backend.write if writes else backend.read
+        act([each.args for each in submitted], size, self._stepped)
+
+    def _stepped(self, replies: Sequence[Reply] | GivenUp) -> None:
+        behind: NotExecuted | None = None
+        if type(replies) is GivenUp:
+            behind, replies = replies.behind, told(replies)
+        heard = self._portion.replies(replies)
+        self.busy = not self._portion.answered
+        if behind is None:
+            self._write(heard)
+        else:
+            self._refuse(heard, behind)
+        if self.copies is not None and not self.busy:
+            self.door.tracking.answered(self)
+        self.proceed()
+
+    def _waited(self, replies: Sequence[Reply] | GivenUp | None) -> None:
+        self.waiter = None
+        if replies is None:
+            self.busy, self.closing = False, True
+            self._commands.clear()
+            self.proceed()
+        else:
+            self._stepped(replies)
+
+    def released(self) -> None:
+        """A pause is over: continue."""
+        self.busy = False
+        self.proceed()
+
+    # -- refusals: see `pipeline_abort.py` --
+
+    def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
+        """Some of `replies` report abandoned commands: send them once the client waits."""
+        self.door.failures += sum(isinstance(reply, Failure) for reply in replies)
+        if self._refusing is None:
+            self._refusing = Refusing(behind)
+            self.intake = self._refusing.intake
+            self._refused_s = time.monotonic()
+            if self._backlog:
+                self.last_s = self._refused_s  # it may have more to send, which was not read
+            asyncio.get_running_loop().call_soon(self._tell)
+        self._write(replies)
+
+    def _tell(self) -> None:
+        """Report the refusals, if the client is silent by now."""
+        if self._refusing is None or self._transport is None:
+            return
+        now_s = time.monotonic()
+        sending = self.busy or self._backlog or self._requests.pending
+        if not sending and now_s - self.last_s >= silence_s(self._transport):
+            self._end_refusing()
+            self.flush()
+            if not self.busy:
+                self.proceed()
+        elif now_s - self._refused_s < PATIENCE_S:
+            asyncio.get_running_loop().call_later(SILENCE_S / 5, self._tell)
+        else:
+            self._cut = True  # more is on its way
+            self.finish()
+
+    def _end_refusing(self) -> None:
+        self._refusing, self.intake = None, self.door.intake
+
+    # -- the end --
+
+    def finish(self) -> None:
+        """Take no more commands, and close once those under way are answered."""
+        if self.door.pause.leave(self):
+            self.busy = False
+        super().finish()
+
+    def _hang_up(self) -> None:
+        self._end_refusing()
+        super()._hang_up()

@@ -1,0 +1,91 @@
+"""Sends a command that is too long for one log entry in parts; it takes effect with the last.
+
+Several parts are under way at a time.  The last one is sent alone, when all others are in the log:
+so nothing takes effect if one of them was given up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from comitia.frontends.redis.actions import Tell
+from comitia.machines.redis.transactions import REMOVED, packed
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command
+from comitia.service.backend import Backend
+from comitia.service.outcome import Done, GivenUp
+
+TOGETHER: Final = 8
+"""The number of parts under way at a time."""
+NOBODY: Final = b"0"
+"""The number of a client that watches no keys."""
+
+
+class Parts:
+    """The parts of one command."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        parts: Iterator[Sequence[Command]],
+        last: Command,
+        tell: Tell,
+        check: tuple[Command, Reply] | None = None,
+    ) -> None:
+        """Each of `parts` is executed as a transaction; `tell` receives the reply to `last`, or the
+        reason why it was not sent.  Before that, a command must have the reply in `check`.
+        """
+        self._backend, self._parts, self._last, self._tell = backend, parts, last, tell
+        self._check = check
+        self._waiting = 0  # the number of parts under way
+        self._over = False
+
+    def begin(self) -> None:
+        """Send the first parts."""
+        for _ in range(TOGETHER):
+            self._go_on()
+
+    def _go_on(self) -> None:
+        if (part := next(self._parts, None)) is not None:
+            self._waiting += 1
+            self._send(packed(NOBODY, part), self._sent)
+        elif not self._waiting:
+            if self._check is None:
+                self._send(self._last, self._ended)
+            else:
+                self._send(self._check[0], self._checked)
+
+    def _send(self, command: Command, done: Done) -> None:
+        self._backend.write([command], sum(map(len, command)), done)
+
+    def _sent(self, replies: Sequence[Reply] | GivenUp) -> None:
+        self._waiting -= 1
+        if self._over:
+            return
+        if type(replies) is GivenUp:
+            self._over = True
+            self._tell(replies)
+        elif (failure := failure_in(replies[0])) is not None:
+            self._over = True
+            self._tell(failure)
+        else:
+            self._go_on()
+
+    def _checked(self, replies: Sequence[Reply] | GivenUp) -> None:
+        assert self._check is not None
+        if type(replies) is GivenUp:
+            self._tell(replies)
+        elif replies[0] == self._check[1]:
+            self._send(self._last, self._ended)
+        else:
+            self._tell(REMOVED)
+
+    def _ended(self, replies: Sequence[Reply] | GivenUp) -> None:
+        self._tell(replies if type(replies) is GivenUp else replies[0])
+
+
+def failure_in(reply: Reply) -> Failure | None:
+    """Return the first error in the reply to a transaction, if there is one."""
+    replies = reply if isinstance(reply, list) else [reply]
+    return next((each for each in replies if isinstance(each, Failure)), None)

@@ -1,0 +1,229 @@
+"""Redis commands as requests of protocols that have a register for each key and no log.
+
+With CASPaxos a command becomes a change of its key: the functions for a whole database run, without
+side effects, on a database of this one key.  With ABD only GET and a plain SET are possible,
+because it cannot read, modify and write in one step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from heapq import heappop, heappush
+from typing import Any
+from zlib import crc32
+
+import msgspec
+
+from comitia.frontends.redis.leaderless_scripts import SCRIPTS, KnownScripts, OneKey
+from comitia.kernel import Node, Request, Table
+from comitia.machines.redis import DATA
+from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.commands import run
+from comitia.machines.redis.commands.scripts import NO_SCRIPT
+from comitia.machines.redis.databases import Databases
+from comitia.machines.redis.types.container import KINDS, Value
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.machines.state_machine import Command
+from comitia.protocols.abd.messages import ReadRegister, WriteRegister
+from comitia.protocols.caspaxos.messages import Change, Register
+from comitia.protocols.caspaxos.node import CasPaxos
+
+
+class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A key's value, its deadline (0: none), and the latest time at which a member asked for it.
+
+    The members' clocks differ slightly: with the time in the cell, a key that one member saw
+    expired never reappears at another.
+    """
+
+    value: bytes
+    deadline_ms: int = 0
+    time_ms: int = 0
+    kind: str = ""
+    """The type of a container, whose pieces are the value; empty for a string."""
+
+
+class Call(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A command, with the cluster time of the member that received it."""
+
+    time_ms: int
+    args: list[bytes]
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+_cell = msgspec.msgpack.Decoder(Cell).decode
+_call = msgspec.msgpack.Decoder(Call).decode
+_database = Databases(LEVEL)[0]  # empty between two calls: making one takes longer than a command
+
+_TOO_LARGE = Failure(
+    f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "
+    "sent whole whenever it changes"
+)
+
+
+def _lua() -> OneKey:
+    """Return the interpreter for scripts on a register."""
+    databases = _database.databases
+    if not isinstance(databases.engine, OneKey):
+        databases.engine = OneKey()
+    return databases.engine
+
+
+def _held(cell: Cell) -> Value:
+    """Return the value of a key."""
+    if not cell.kind:
+        return cell.value
+    container = KINDS[cell.kind]()
+    for piece in _decode(cell.value):
+        container.add(piece)
+    return container
+
+
+def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
+    """The change function: return the `Cell` of a key after `command`, a `Call`, and the reply."""
+    call, db = _call(command), _database
+    cell = Cell(b"") if value is None else _cell(value)
+    (key,) = keys_of(call.args)
+    db.time_ms = db.now_ms = max(call.time_ms, cell.time_ms)
+    if value is not None and not 0 < cell.deadline_ms <= db.time_ms:
+        db.put(key, _held(cell))
+        if cell.deadline_ms:
+            db.expire(key, cell.deadline_ms)
+    if call.args[0].upper() in SCRIPTS:
+        _lua().key = key
+    reply = run(db, call.args)
+    after, deadline_ms = db.value(key), db.deadline(key) or 0
+    db.remove(key)
+    if after is None:
+        return None, reply
+    # Only cells that can expire keep the time: elsewhere a read leaves the cell unchanged.
+    time_ms = db.time_ms if deadline_ms else 0
+    if isinstance(after, bytes):
+        return _encode(Cell(after, deadline_ms, time_ms)), reply
+    packed = _encode(list(after.pieces()))
+    if len(packed) > max(MAX_STRING, len(cell.value)):
+        return value, _TOO_LARGE
+    return _encode(Cell(packed, deadline_ms, time_ms, after.kind)), reply
+
+
+def keys_of(args: Sequence[bytes]) -> set[bytes]:
+    """Return the keys that `args` name; none for commands that do not concern keys."""
+    command = DATA.get(args[0])
+    return set() if command is None else set(command.keys_of(args))
+
+
+GRACE_MS = 10_000
+"""One member removes an expired key, after this time a second member tries, and so on."""
+
+
+class CasPaxosRegisters:
+    """Every command about one key."""
+
+    name = "caspaxos"
+    knows = LEVEL
+
+    def __init__(self) -> None:
+        self._seen: Table[bytes, Register] = Table()
+        self._deadlines: list[tuple[int, int, bytes]] = []  # a heap: when to check, deadline, key
+        self._scripts = KnownScripts()
+        self.level = 0
+        """The level of features that registers may need: see
+        `comitia.machines.redis.command_spec`."""
+
+    def usable(self, known: int) -> int:
+        """Return the feature level for commands when all members have reported `known`."""
+        return max(self.level, known)
+
+    def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
+        """Return commands that remove expired keys, among those that this member holds.
+
+        It is enough to read such a key: the change function removes it if it has expired.
+        """
+        assert isinstance(node, CasPaxos)
+        _, new = node.registers.difference(self._seen)
+        self._seen = node.registers
+        members = node.system.members
+        for key, register in new:
+            if not key:
+                continue  # this register holds the members, and no cell
+            if (value := register.state.value) is not None and _cell(value).kind:
+                self.level = max(self.level, 1)
+            if deadline_ms := _deadline(register):
+                place = members.index(node.id) if node.id in members else 0
+                turn = (crc32(key) + place) % len(members)
+                heappush(self._deadlines, (deadline_ms + turn * GRACE_MS, deadline_ms, key))
+        commands: list[Command] = []
+        while self._deadlines and self._deadlines[0][0] <= now_ms and len(commands) < most:
+            _, deadline_ms, key = heappop(self._deadlines)
+            if _deadline(node.registers.get(key)) == deadline_ms:  # otherwise it was written since
+                commands.append([b"GET", key])
+        return commands
+
+    def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
+        """Return the request for `args`, or the reply if no request is needed."""
+        command = DATA.find(args)
+        if not isinstance(command, Failure) and command.group == "scripting":
+            if args[0].upper() == b"SCRIPT":
+                return self._scripts.answer(args)
+            written_out = self._scripts.written_out(args)
+            if written_out is None:
+                return NO_SCRIPT
+            args = written_out
+        keys = set() if isinstance(command, Failure) else keys_of(args)
+        if isinstance(command, Failure) and args[0].upper() not in (b"EXEC", b"WATCH", b"UNWATCH"):
+            return command
+        if len(keys) != 1:
+            return _refusal(self.name, args, "each key is a register of its own")
+        (key,) = keys
+        if not isinstance(command, Failure):
+            self.level = max(self.level, command.level)
+        if not key:
+            return Failure("ERR the empty key is reserved: caspaxos keeps its membership there")
+        return Change(token, key, _encode(Call(now_ms, list(args))))
+
+    def reply(self, request: Request, result: Any) -> Reply:
+        """Return the reply for the client."""
+        reply: Reply = result
+        return reply
+
+
+def _deadline(register: Register | None) -> int:
+    value = None if register is None else register.state.value
+    return 0 if value is None else _cell(value).deadline_ms
+
+
+class AbdRegisters:
+    """GET key, and SET key value."""
+
+    name = "abd"
+    knows = LEVEL
+    level = 0
+
+    def usable(self, known: int) -> int:
+        """Return the newest features: commands that need them then learn why they are missing."""
+        return LEVEL
+
+    def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
+        """Return nothing: no key has a deadline here."""
+        return []
+
+    def request(self, token: int, args: Command, now_ms: int) -> Request | Failure:
+        """Return the request for `args`, or the reason why there is none."""
+        match [args[0].upper(), *args[1:]]:
+            case [b"GET", key]:
+                return ReadRegister(token, key)
+            case [b"SET", key, value]:
+                return WriteRegister(token, key, value)
+            case _:
+                return _refusal(self.name, args, "only GET key and SET key value need no consensus")
+
+    def reply(self, request: Request, result: Any) -> Reply:
+        """Return the reply for the client."""
+        return result if isinstance(request, ReadRegister) else OK
+
+
+def _refusal(protocol: str, args: Command, why: str) -> Failure:
+    name = args[0][:40].decode(errors="replace").upper()
+    return Failure(f"ERR {name} is not served by {protocol} in this form: {why}")

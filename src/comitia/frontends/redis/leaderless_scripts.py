@@ -1,0 +1,73 @@
+"""Scripts where each key is a separate register: they name one key, and use no other.
+
+No log brings the texts of scripts to all members.  So each member remembers the scripts of its own
+clients, and sends the text with each request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from comitia.machines.redis import DATA
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.command_spec import LEVEL, Command
+from comitia.machines.redis.commands import run
+from comitia.machines.redis.databases import Databases
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.scripts.engine import Engine
+from comitia.machines.redis.scripts.script_cache import name_of
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.state_machine import Command as Args
+
+ELSEWHERE = Failure("ERR each key is a register of its own: a script may use only the key it names")
+_BY_NAME = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
+"""The commands for scripts that registers execute."""
+
+
+class OneKey(Engine):
+    """Runs scripts that may use one key."""
+
+    def __init__(self) -> None:
+        self.key = b""
+        super().__init__(DATA, self._run_other)
+
+    def _check(self, command: Command, args: Sequence[bytes]) -> None:
+        if set(command.keys_of(args)) != {self.key}:
+            raise Refusal(ELSEWHERE)
+
+    def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
+        def function(db: Keyspace, args: Sequence[bytes]) -> Reply:
+            self._check(command, args)
+            reply: Reply = command.function(db, args)
+            return reply
+
+        return function
+
+    def _run_other(self, db: Keyspace, args: Sequence[bytes]) -> Reply:
+        command = DATA.find(args)
+        if isinstance(command, Failure):
+            return command
+        self._check(command, args)
+        return run(db, args)
+
+
+class KnownScripts:
+    """The scripts that the clients of one member have sent."""
+
+    def __init__(self) -> None:
+        self._db = Databases(LEVEL)[0]  # holds no keys
+
+    def answer(self, args: Args) -> Reply:
+        """Return the reply to a subcommand of SCRIPT."""
+        return run(self._db, args)
+
+    def written_out(self, args: Args) -> Args | None:
+        """Return a script call with the script's text instead of its name; None if unknown."""
+        texts, name = self._db.databases.texts, args[0].upper()
+        if name not in _BY_NAME:
+            if name == b"EVAL":
+                texts.add(name_of(args[1]), args[1])
+            return args
+        text = texts.use(args[1].lower())
+        return None if text is None else [_BY_NAME[name], text, *args[2:]]

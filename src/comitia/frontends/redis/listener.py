@@ -1,0 +1,26 @@
+"""The Redis port of one member: it accepts clients, and knows every command that they may send."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.frontends.redis.commands.diagnostics import show
+from comitia.frontends.redis.commands.table import TABLE
+from comitia.frontends.redis.connection import Connection
+from comitia.frontends.redis.shared_state import Doorway
+from comitia.machines.state_machine import Command
+
+
+class Door(Doorway):
+    """Accepts Redis clients and passes their commands to its backend."""
+
+    table = TABLE
+    own = frozenset(command.name for command in TABLE.everything() if command.local)
+    """The names of the commands that this member answers by itself."""
+
+    def connection(self) -> Connection:
+        return Connection(self)
+
+    def show(self, asked: Sequence[tuple[Command, object]]) -> None:
+        """Show commands, with their senders, to the clients that monitor."""
+        show(self, asked)

@@ -1,0 +1,189 @@
+"""Handles a client's commands one by one, and collects their replies."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from time import perf_counter
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.actions import NO_REPLY, Answer, NoReply, Submit, Wait
+from comitia.frontends.redis.commands.restore import LARGE, restored
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command
+from comitia.machines.redis.databases import addressing
+from comitia.machines.reply import Failure, Reply, Several
+from comitia.wire.redis.parser import MAX_BULK, TooLong
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+
+HTTP = frozenset({b"POST", b"HOST:"})
+"""HTTP requests begin so: a browser was tricked into connecting, and its body could be commands."""
+
+
+class Portion:
+    """The commands that are answered together."""
+
+    def __init__(self) -> None:
+        self._slots: deque[tuple[bool, Reply | Submit]] = deque()  # whether it is answered, and how
+        self.submitted: list[Submit] = []
+        self.paused = False
+        """Whether the next command waits, because of CLIENT PAUSE."""
+
+    def take(self, connection: Connection, commands: deque[list[bytes]]) -> None:
+        """Take commands from the left of `commands` until one must wait for earlier replies."""
+        while commands and not connection.closing:
+            answer = self._answer(connection, commands[0])
+            if answer is None:
+                return
+            args = commands.popleft()
+            if connection.copies is not None:
+                connection.door.tracking.sent(connection, args, answer[0])
+            if isinstance(answer[0], NoReply):
+                continue
+            reply = answer[0]
+            if isinstance(reply, Submit):
+                self.submitted.append(reply)
+            heard = not (connection.silent or connection.silent_once)
+            connection.silent_once = False
+            self._slots.append((heard, reply))
+            if isinstance(reply, Submit) and reply.last:
+                return
+
+    def _answer(self, connection: Connection, args: list[bytes]) -> tuple[Answer] | None:
+        """Return the answer to one command, or None if it must be the first of a portion."""
+        transaction = connection.transaction
+        if type(args) is TooLong:
+            transaction.spoil()
+            return (Failure(args.text),)
+        command = connection.door.table.find(args)
+        if isinstance(command, Failure):
+            if args[0].upper() in HTTP:
+                connection.closing = True
+                return (NO_REPLY,)
+            if args[0].upper() == b"EXEC":
+                return (transaction.refuse(connection, command),)
+            transaction.spoil()
+            return (command,)
+        connection.said = command.name.encode()
+        if connection.restricted:
+            denial = connection.door.access.forbids(connection, command, args)
+            if denial is not None:
+                transaction.spoil()
+                return (denial,)
+        if connection.subscribed and (failure := refusal(connection, command)) is not None:
+            transaction.spoil()
+            return (failure,)
+        if connection.door.loading and "loading" not in command.flags:
+            transaction.spoil()
+            return (Submit(args, False),)  # so that it is refused
+        elsewhere = connection.database and not command.local
+        level = max(command.level, 1 if elsewhere else 0)
+        if not connection.door.allows(level):
+            transaction.spoil()
+            return (TOO_NEW,)
+        if connection.door.tight and "denyoom" in command.flags:
+            transaction.spoil()
+            return (TOO_MUCH,)
+        if connection.door.pause.on and connection.door.pause.holds(
+            command, connection.transaction.commands
+        ):
+            self.paused = not self._slots
+            return None
+        if transaction.open and not command.at_once:
+            in_parts = connection.door.telling is not None and connection.door.allows(2)
+            return (transaction.queue(command, args, in_parts),)
+        if command.waits is not None and (ms := _patience(command, args)) is not None:
+            return None if self._slots else (Wait(command, args, ms),)
+        if command.name == "RESTORE" and sum(map(len, args)) - len(args[3]) > MAX_BULK:
+            return (Failure(TooLong.text),)  # only its payload may exceed the limit
+        if command.name == "RESTORE" and len(args[3]) > LARGE:
+            if connection.door.telling is not None:  # its log may take it in parts
+                return None if self._slots else (restored(connection, args),)
+            if len(args[3]) > MAX_BULK:
+                return (Failure(TooLong.text),)
+        if not command.local:
+            # After the next write, the log says that all members know it.
+            writes = command.writes or level > connection.door.level
+            finish = partial(counted, connection, args) if command.group == "pubsub" else None
+            return (Submit(for_log(connection, command, args), writes, finish),)
+        if self._slots and not command.free:
+            return None
+        return (own(connection, command, args),)
+
+    def replies(self, replies: Sequence[Reply]) -> list[Reply]:
+        """Return the replies for the client, given the next replies to `submitted`."""
+        rest = deque(replies)
+        heard: list[Reply] = []
+        while self._slots:
+            answered, reply = self._slots[0]
+            if isinstance(reply, Submit):
+                if not rest:
+                    break
+                finish, reply = reply.finish, rest.popleft()
+                if finish is not None:
+                    reply = finish(reply)
+            self._slots.popleft()
+            if answered or type(reply) is Several:
+                heard.append(reply)
+        return heard
+
+    @property
+    def answered(self) -> bool:
+        """Return whether all its replies were returned."""
+        return not self._slots
+
+
+def _patience(command: Command, args: Sequence[bytes]) -> int | None:
+    """Return for how many ms a command waits; None if it does not, or is invalid."""
+    assert command.waits is not None
+    try:
+        return command.waits.ms(args)
+    except Refusal:
+        return None
+
+
+def for_log(connection: Connection, command: Command, args: Sequence[bytes]) -> list[bytes]:
+    """Return the command in the form of the log: with its database and a script's permissions."""
+    addressed = addressing(connection.database, args)
+    if command.group != "scripting":
+        return addressed
+    if connection.restricted and connection.user is not None:
+        addressed = [b"AS", connection.user.name, *addressed]
+    return [b"TIGHT", *addressed] if connection.door.tight and command.writes else addressed
+
+
+def counted(connection: Connection, args: Sequence[bytes], reply: Reply) -> Reply:
+    """Return the reply to PUBLISH with this member's subscribers, which the log cannot know."""
+    return reply if isinstance(reply, Failure) else connection.door.subscriptions.heard(args)
+
+
+def refusal(connection: Connection, command: Command) -> Failure | None:
+    """Return why a subscribed client may not send `command`, if RESP2 forbids it."""
+    allowed = command.group == "pubsub" and command.name.endswith("SUBSCRIBE")
+    if connection.version > 2 or allowed or command.name in ("PING", "QUIT", "RESET"):
+        return None
+    return Failure(
+        f"ERR Can't execute '{command.name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / "
+        "PING / QUIT / RESET are allowed in this context"
+    )
+
+
+def own(connection: Connection, command: Command, args: Sequence[bytes]) -> Answer:
+    """Return the answer to one of this member's own commands."""
+    begun_s = perf_counter()
+    try:
+        answer: Answer = command.function(connection, args)
+    except Refusal as refusal:
+        answer = refusal.failure
+    if not isinstance(answer, Submit):  # otherwise the backend counts the commands it executes
+        measures, name = connection.door.measures, command.name.lower().encode()
+        measures.count(name, 1, perf_counter() - begun_s)
+        if isinstance(answer, Failure):
+            measures.failed(name, answer)
+        if measures.watch is not None:
+            measures.watch([(addressing(connection.database, args), connection)])
+    return answer

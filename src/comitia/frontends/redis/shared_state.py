@@ -1,0 +1,160 @@
+"""The shared state of a Redis port's connections: the clients, and everything they need."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from comitia import extension
+from comitia.frontends.redis import status_report
+from comitia.frontends.redis.blocked_clients import Room
+from comitia.frontends.redis.client_cache import Tracking
+from comitia.frontends.redis.client_pause import Pause
+from comitia.frontends.redis.command_parsing import RedisVocabulary
+from comitia.frontends.redis.event_dispatch import telling
+from comitia.frontends.redis.maxmemory import Bounds
+from comitia.frontends.redis.memory_usage import used_bytes
+from comitia.frontends.redis.permissions import Access, plain
+from comitia.frontends.redis.pipeline_abort import NOT_LOADED, Refusing
+from comitia.frontends.redis.subscriptions import Subscriptions
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.databases import COUNT
+from comitia.node.application import Hosting
+from comitia.node.service_reports import Summary
+from comitia.service.backend import Backend, Served
+from comitia.service.command_stats import Measures
+from comitia.service.listener import Port
+from comitia.service.replicated import Service
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.connection import Connection
+
+
+class Doorway(Port["Connection"]):
+    """Accepts Redis clients and passes their commands to `backend`."""
+
+    table: CommandTable
+    """Every command that clients may send."""
+    plain = plain(0)
+    """The commands that need no further check: see `comitia.frontends.redis.permissions.plain`."""
+    full = b"-ERR max number of clients reached\r\n"
+
+    def __init__(self, backend: Backend, max_clients: int = 10_000, databases: int = COUNT) -> None:
+        """Clients may choose among this many `databases`."""
+        super().__init__(backend.intake, max_clients)
+        self.backend, self.databases = backend, databases
+        self.packs = extension.USED and type(backend) is Service
+        """Whether the backend takes packed commands: see `comitia.extension`."""
+        self.host: Hosting | None = None
+        """The host of the member behind this door; a gateway has none."""
+        self.loading = False
+        """Whether the backend is still being restored."""
+        self._restored = backend
+        self.tight = False
+        """Whether the stored data exceed the limit."""
+        self.bounds: Bounds | None = None
+        """Watches the limit."""
+        self.level = 0
+        """The feature level that the backend has been seen to execute."""
+        self.telling = telling(backend)
+        """The source of changes; None behind a backend without a copy of the state."""
+        self.room = Room(self)
+        """The room where clients wait for keys to be filled."""
+        self.subscriptions = Subscriptions(self)
+        """The subscribers of messages."""
+        self.tracking: Tracking = Tracking(self)
+        """The clients that keep copies."""
+        self.pause = Pause()
+        """The pause of clients, if somebody ordered one."""
+        self.measures: Measures = backend.measures if isinstance(backend, Served) else Measures()
+        """Counts the clients' commands, and their durations."""
+        self.measures.vocabulary = RedisVocabulary()
+        self.monitors: dict[int, Connection] = {}
+        """The clients that monitor all commands."""
+        self.begun_bytes = used_bytes()
+        """The memory of this process before there were clients."""
+        self.access = Access(self)
+        """The users and their permissions."""
+
+    async def wait(self, listen: socket.socket) -> None:
+        """Answer -LOADING to clients on `listen` until `open`, whenever the loop is free."""
+        self.load(True)
+        await self.start(listen)
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        """The member serves: serve clients, including those that have waited."""
+        self.host = host
+        if self.bounds is not None:
+            self.bounds.start()
+        if self.loading:
+            self.load(False)
+        else:
+            await self.start(listen)
+
+    async def close(self) -> None:
+        if self.bounds is not None:
+            self.bounds.stop()
+        await super().close()
+
+    def summary(self) -> Summary:
+        return status_report.complete(super().summary(), self)
+
+    def refuse_more(self, tight: bool) -> None:
+        """Begin or stop refusing the commands that need memory."""
+        if tight != self.tight:
+            self.tight = tight
+            self.plain = plain(self.level, tight)
+            self.access.refresh()
+
+    def allows(self, level: int) -> bool:
+        """Return whether all members know the features of `level`.  While this member loads, it
+        cannot tell, and executes nothing.
+        """
+        backend = self._restored
+        if level > self.level < backend.level:
+            self.level = backend.level
+            self.plain = plain(self.level, self.tight)
+            self.access.refresh()
+        return self.loading or level <= self.level or level <= backend.usable
+
+    def load(self, loading: bool) -> None:
+        """Refuse the commands that need the backend while it is `loading`."""
+        self.loading = loading
+        self.backend = Refusing(NOT_LOADED) if loading else self._restored
+
+    def welcome(self, connection: Connection, transport: asyncio.Transport) -> None:
+        """A client has connected."""
+        super().welcome(connection, transport)
+        if connection.id:
+            self.access.welcome(connection)
+
+    def goodbye(self, connection: Connection) -> None:
+        """A client has gone."""
+        self.subscriptions.leave(connection)
+        self.tracking.end(connection)
+        self.pause.leave(connection)
+        self.hide(connection)
+        super().goodbye(connection)
+
+    def kill(self, connections: Iterable[Connection], by: Connection) -> None:
+        """Close connections; the client that asks for it gets its answer first."""
+        for connection in connections:
+            if connection is by:
+                connection.closing = True
+            else:
+                connection.close()
+
+    def hide(self, connection: Connection) -> None:
+        """Stop showing commands to this client."""
+        if self.monitors.pop(connection.id, None) and not self.monitors:
+            self.measures.watch = None
+            if self.telling is not None:
+                self.telling.calls.watch(False)
+
+    @property
+    def keys(self) -> int:
+        """Return how many keys this member stores in the databases of Redis."""
+        told = [each for name, each in self.backend.stored().items() if name.startswith("db")]
+        return sum(int(each.split(",")[0].removeprefix("keys=")) for each in told)

@@ -1,0 +1,132 @@
+"""A client's logins as a user of the cluster, and its identities for ACLs.
+
+A `digest` credential is a login if it has the name and password of a user that may use this
+service.  Any other is an identity of the program's own, as in ZooKeeper, which admits nobody.
+`super` stands for the user `default`, and passes every ACL if that user is an operator.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from comitia.machines.zookeeper import acl
+from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
+from comitia.machines.zookeeper.records import AUTH_FAILED, Refused
+from comitia.node.admin.login_throttle import Guesses, Guessing
+from comitia.service.machine_backend import Right
+from comitia.wire.zookeeper.sasl import Exchange
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.connection import Client
+    from comitia.frontends.zookeeper.listener import Door
+
+SERVICE: Final = "zookeeper"
+
+
+def _source(client: Client) -> str:
+    return client.address.rpartition(":")[0].strip("[]")
+
+
+class Logins:
+    """Checks the credentials of one member's clients."""
+
+    def __init__(self, door: Door) -> None:
+        self._door, self._guard = door, door.backend.guard
+        self._exchanges: dict[Client, Exchange] = {}
+        self._old: dict[Client, list[Identity]] = {}  # in place of logins, until the upgrade
+        # Every wrong response differs, even for one old password: it must hinder only its user.
+        self._guesses: defaultdict[bytes, Guesses] = defaultdict(Guesses)
+        self._guard.follow_users(self._review)
+
+    def _right(self, user: bytes) -> Right:
+        if user == DEFAULT and not self._guard.protected:
+            return Right.NONE  # it takes any password, and so proves nothing
+        return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
+
+    def is_operator(self, client: Client) -> bool:
+        """Return whether `client` may operate the cluster: without a password, everybody may."""
+        users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
+        return not self._guard.protected or Right.OPERATOR in map(self._right, users)
+
+    def prove(self, client: Client, *identities: Identity) -> None:
+        """`client` has these identities from now on."""
+        client.identities = [*dict.fromkeys((*client.identities, *identities))]
+        shown = client.identities
+        if not self._door.machine.tree.upgraded:  # older members know no users in ACLs
+            shown = [each for each in shown if each[0] not in (LOGIN, SASL)]
+            shown += self._old.get(client, ())
+        client.credentials = acl.joined(shown)
+
+    def upgraded(self) -> None:
+        """All members know users in ACLs from now on."""
+        self._old.clear()
+        for client in self._door.connections.values():
+            self.prove(client)
+
+    def forget(self, client: Client) -> None:
+        """`client` has gone."""
+        self._exchanges.pop(client, None)
+        self._old.pop(client, None)
+
+    def _admit(self, client: Client, *identities: Identity) -> None:
+        client.admitted = True
+        self._door.note_stranger(client.id, False)
+        self.prove(client, *identities)
+
+    def digest(self, client: Client, secret: bytes) -> None:
+        """`client` has sent `user:password`."""
+        name, _, password = secret.partition(b":")
+        user = DEFAULT if name == b"super" else name
+        right, digest = self._right(user), acl.digest_of(secret)
+        words = user.decode("utf-8", "replace"), password.decode("utf-8", "replace")
+        try:
+            logs_in = right > Right.NONE and self._guard.verifies(*words, _source(client))
+        except Guessing as guessing:  # the client tries again, as after any lost connection
+            self._door.complain(str(guessing))
+            client.close()
+            return
+        if not logs_in:
+            self.prove(client, digest)
+            return
+        if not self._door.machine.tree.upgraded:
+            self._old[client] = [*dict.fromkeys((*self._old.get(client, ()), digest))]
+        supreme = name == b"super" and right is Right.OPERATOR
+        self._admit(client, (LOGIN, user), *[SUPER] * supreme)
+
+    def sasl(self, client: Client, token: bytes) -> bytes:
+        """Return the answer to a message of SASL; raises Refused."""
+        exchange = self._exchanges.pop(client, None)
+        if exchange is None:
+            if token:
+                raise self._refusal(client, "the only mechanism is DIGEST-MD5")
+            exchange = self._exchanges[client] = Exchange(secrets.token_hex(16).encode())
+            return exchange.challenge
+        user = exchange.read(token)
+        name = user.decode("utf-8", "replace")
+        if self._right(user) is Right.NONE:
+            raise self._refusal(client, f"{name!r} is no user with the rule +@{SERVICE}")
+        if not (keys := self._guard.sasl_keys(name)):
+            raise self._refusal(client, f"set the password of {name!r} again, by ACL SETUSER")
+        try:
+            self._guesses[user].check(_source(client), user, token)
+        except Guessing as guessing:
+            raise self._refusal(client, str(guessing)) from None
+        if (confirmation := exchange.confirmation(keys)) is None:
+            self._guesses[user].wrong(_source(client), user, token)
+            raise self._refusal(client, f"wrong password for {name!r}")
+        self._admit(client, (LOGIN if user == DEFAULT else SASL, user))
+        return confirmation
+
+    def _refusal(self, client: Client, reason: str) -> Refused:
+        self._door.complain(f"SASL from {client.address}: {reason}")
+        return Refused(AUTH_FAILED)
+
+    def _review(self) -> None:
+        """Disconnect the clients whose users have lost their rights."""
+        for client in [*self._door.connections.values()]:
+            users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
+            demoted = SUPER in client.identities and self._right(DEFAULT) < Right.OPERATOR
+            if demoted or Right.NONE in map(self._right, users):
+                client.close()

@@ -1,0 +1,569 @@
+"""One client: its session, and the order of its replies and events.
+
+Requests are answered in the order of their arrival, and each sees the tree at its own moment:
+
+- Reads wait until the cluster has confirmed that this member's tree is recent.
+- Writes go to the log together.  The machine hands out each reply before it executes the next
+  write, and the reads between the two are answered right then.  Reads behind a write need no other
+  confirmation.  Only a single write of a client without watches need not be so prompt: no read and
+  no event can get out of order with it.
+- A long read runs in slices.  Later requests wait for it, and so do the events of later changes.
+
+Replies and events share one buffer, and an event enters it when its change is made.  So a reply
+that sets a watch leaves before the watch's event, and an event leaves before any reply that shows
+its change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import secrets
+from collections import deque
+from collections.abc import Coroutine, Sequence
+from contextlib import nullcontext
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+from comitia.frontends.zookeeper import four_letter_words, import_requests, watches
+from comitia.frontends.zookeeper.local_requests import LOCAL, unknown
+from comitia.frontends.zookeeper.session_renewal import PATIENCE, renew_after_s, speak_for_s
+from comitia.machines.reply import Reply
+from comitia.machines.sliced_work import Sliced
+from comitia.machines.state_machine import Command
+from comitia.machines.zookeeper import acl, records
+from comitia.machines.zookeeper.machine import ATTACHED, SENDER
+from comitia.machines.zookeeper.reads import READS, Answer
+from comitia.machines.zookeeper.records import (
+    AUTH,
+    CLOSE,
+    EXISTS,
+    FAULTS,
+    GET_DATA,
+    INT,
+    LONG,
+    NO_NODE,
+    PING,
+    SASL,
+    Refused,
+    code_of,
+    read_string,
+)
+from comitia.machines.zookeeper.writes import WORDS
+from comitia.service.backend import nobody
+from comitia.service.connection import NOTED, UNREAD, Connection
+from comitia.service.outcome import GivenUp
+from comitia.system.logging import Journal
+from comitia.wire.zookeeper import jute
+from comitia.wire.zookeeper.jute import BEFORE_RESULT, REPLY
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.listener import Door
+
+LEADERLESS_S: Final = 2.0
+"""A member without a leader holds a new client this long, so that the client does not spin."""
+STRANGER_S: Final = 10.0
+"""The time in which a client must ask for a session and, if there is a password, give it."""
+PIECE: Final = 256 << 10
+"""Replies are sent when they reach this many bytes; no more are made unless the client reads."""
+BETWEEN: Final = 32
+"""The most reads between the writes that go to the log together: their replies cannot wait.  There
+are fewer if such replies could exceed `UNREAD` bytes.
+"""
+LINGERING_S: Final = 0.05
+"""How often a client's ended session is checked for nodes that are left."""
+NO_SESSION: Final = bytes(8)
+
+_LOGGED: Final = frozenset((*WORDS, CLOSE))
+_WATCHING: Final = {
+    EXISTS: watches.DATA,
+    GET_DATA: watches.DATA,
+    records.GET_CHILDREN: watches.CHILDREN,
+    records.GET_CHILDREN2: watches.CHILDREN,
+}
+_FOR_ALL: Final = frozenset((PING, AUTH, SASL, CLOSE))
+"""A client may send these before it is admitted."""
+_LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
+"""The connection ends with these errors."""
+
+log = Journal("comitia")
+
+
+class Client(Connection):
+    """A connection to a ZooKeeper client."""
+
+    # With all these in its dictionary, each object would need a table of their names.
+    __slots__ = (
+        "_asked_s", "_attachment", "_awaited", "_behind", "_confirmed", "_first", "_frames",
+        "_leaving", "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
+        "_speaks_until_s", "_task", "_timer", "admitted", "credentials", "door", "identities",
+        "received", "sent", "session", "timeout_s", "told",
+    )  # fmt: skip
+
+    def __init__(self, door: Door) -> None:
+        super().__init__(door)
+        self.door = door
+        self.session = b""
+        """The name of its session, once it has one."""
+        self.timeout_s = 0.0
+        self.identities: list[acl.Identity] = []
+        self.credentials = b""
+        """The identities in the form that the machine takes."""
+        self.admitted = False
+        """Whether the client has logged in, or need not."""
+        self.told = 0
+        """No earlier connection of the session was sent an event above this zxid."""
+        self.received = self.sent = 0
+        self._first = b""  # the bytes that came before the session
+        self._frames = jute.Frames(door.backend.settings.zookeeper_max_request_bytes)
+        self._requests: deque[jute.Request] = deque()  # not yet answered
+        self._confirmed = False  # the tree is recent enough for all of `_requests`
+        self._awaited = 0  # calls to the backend that have not answered yet
+        self._asked_s = 0.0  # when the reads that wait for confirmation arrived
+        self._out: list[bytes] = []
+        self._size = 0  # of `_out`
+        self._owed = False  # `_out` contains a reply
+        self._attachment = self._serial = 0  # see `SENDER`
+        self._renewed_s = self._renew_s = self._speaks_until_s = 0.0  # see `renewals`
+        self._leaving = False  # the client has asked to close its session
+        self._timer: asyncio.TimerHandle | None = None
+        self._task: asyncio.Task[None] | None = None  # makes a long reply, or waits for one
+        self._behind: list[bytes] | None = None  # the events that wait for a long reply
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if peer := transport.get_extra_info("peername"):
+            self.door.logins.prove(self, (b"ip", peer[0].partition("%")[0].encode()))
+        self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        listens = self.door.watches.listens(self)
+        super().connection_lost(exc)
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+        if not self.admitted and self.session == LONG.pack(self._attachment):
+            # Clients without the password must leave no new sessions behind.
+            self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, nobody)
+        elif listens and self.door.machine.tree.upgraded:  # see `missed`
+            left = [b"LEFT", self._next_sender(False), LONG.pack(self.door.machine.tree.zxid)]
+            self.door.backend.write([left], 64, nobody)
+        self._requests.clear()
+        self._out.clear()
+
+    @property
+    def outstanding(self) -> int:
+        """Return the number of requests that wait for their replies."""
+        return len(self._requests)
+
+    # -- the session --
+
+    def _begin(self, data: bytes) -> None:
+        """Handle bytes before the session: a word of four letters, or the request for a session."""
+        data = self._first = self._first + data
+        if (answer := four_letter_words.answer(self.door, data[:4])) is not None:
+            if isinstance(answer, bytes):
+                self._say_last(answer)
+            else:
+                self._wait_for(self._long_word(answer))
+            return
+        try:
+            found = jute.connect_in(data)
+        except (jute.BadFrame, *FAULTS) as fault:
+            self._give_up(str(fault) if isinstance(fault, jute.BadFrame) else "a malformed connect")
+            return
+        if found is None:
+            return
+        connect, self._first = found
+        settings = self.door.backend.settings
+        timeout_ms = max(connect.timeout_ms, settings.zookeeper_min_session_timeout_ms)
+        timeout_ms = min(timeout_ms, settings.zookeeper_max_session_timeout_ms)
+        connect = connect._replace(timeout_ms=timeout_ms)
+        command: Command
+        if connect.session == NO_SESSION:
+            connect = connect._replace(password=secrets.token_bytes(12) + self.door.mark)
+            command = [b"OPEN", INT.pack(timeout_ms), connect.password]
+        else:
+            times = INT.pack(timeout_ms), LONG.pack(0)
+            command = [b"ATTACH", connect.session, *times, connect.password, self.door.mark]
+        self.busy, self._awaited, asked_s = True, 1, monotonic()
+        self.door.ensemble.greet()
+        # By the time of the reply, this member has applied all that the client can have seen.
+        self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
+
+    def _attached(
+        self, connect: jute.Connect, asked_s: float, replies: Sequence[Reply] | GivenUp
+    ) -> None:
+        if not self._answered(replies):
+            return
+        assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
+        session, self._attachment, _ = ATTACHED.unpack(replies[0])
+        if session == NO_SESSION:
+            self._end_with(connect.session, jute.connected(0, session, bytes(16), connect.modern))
+            return
+        self.session, self.timeout_s = session, connect.timeout_ms / 1000
+        self.door.attach(self, self._attachment)
+        self._reply(jute.connected(connect.timeout_ms, session, connect.password, connect.modern))
+        self._requests += self._frames.cut(self._first)
+        self._first = b""
+        self.renewed(asked_s)
+
+    def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
+        """Take no request until `work` has answered the present one."""
+        self.busy, self._awaited, self._task = True, 1, self.door.start_task(work)
+
+    def _say_last(self, data: bytes) -> None:
+        self._task, self._awaited, self.busy = None, 0, False
+        self.write(data)
+        self.finish()
+
+    async def _long_word(self, steps: Sliced[bytes]) -> None:
+        async with self.door.long_replies:
+            text = await self.door.budget.slices.run(steps)
+        if len(text) > PIECE and self._timer is not None:  # it may take as long as it reads
+            self._timer.cancel()
+            self.door.note_stranger(self.id, False)
+        self._say_last(text)
+
+    def _end_with(self, session: bytes, frame: bytes) -> None:
+        """Tell the client that its session has ended, but only when its nodes are gone."""
+        self._awaited = int(self.door.machine.lingers(session))
+        if self._awaited:
+            if self._transport is not None:
+                asyncio.get_running_loop().call_later(LINGERING_S, self._end_with, session, frame)
+        elif self.session:
+            self.closing, self._speaks_until_s = True, math.inf
+            self._go_on(frame)
+        else:
+            self._say_last(frame)
+
+    def _look(self) -> None:
+        """Disconnect a client that gets no session here, or does not give the password."""
+        if self.session and self.admitted:
+            self._timer = None
+        elif self._awaited and not self.door.backend.facts()["leader"]:
+            self.close()
+        elif not self._awaited and monotonic() > self.since_s + STRANGER_S:
+            self.abort()
+        else:
+            self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+
+    def renewed(self, asked_s: float) -> None:
+        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+        self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
+        self._speaks_until_s = max(self._speaks_until_s, asked_s + speak_for_s(self.timeout_s))
+        if self._out:
+            self._settle()
+            self.proceed()
+
+    def detached(self) -> None:
+        """The session has ended, or another connection has taken it."""
+        if not self._leaving:
+            self.close()
+
+    def _give_up(self, reason: str) -> None:
+        log.warning("ZooKeeper client disconnected", client=self.address, reason=reason)
+        self._cut = True
+        self.finish()
+
+    # -- requests --
+
+    def take(self, data: bytes) -> None:
+        if not self.session:
+            self._begin(data)
+            return
+        if self.last_s > self._renew_s and self.admitted:
+            self.door.renewals.want(self, urgent=False)
+        requests = self._frames.cut(data)
+        if len(data) > NOTED or not requests:
+            self.door.budget.unfinished.note(self)
+        alone = len(requests) == 1 and not self._requests
+        if alone and requests[0][1] == PING:
+            self._go_on(REPLY.pack(16, requests[0][0], self.door.machine.tree.zxid, 0))
+            return
+        self._requests += requests
+        self._confirmed = False
+        if not (alone and self.admitted) or self._out:
+            self._advance()
+        elif (word := WORDS.get(requests[0][1])) is not None:  # as `_advance` would, but sooner
+            self.busy = True
+            self._write(word, requests[0][2], self in self.door.watches.held)
+        elif requests[0][1] in READS:
+            self.busy, self._awaited, self._asked_s = True, 1, self.last_s
+            self.door.backend.sync(self._synced)
+        else:
+            self._advance()
+
+    def _keep(self, data: bytes) -> None:
+        if self.session and self.admitted and self.last_s > self._renew_s:
+            self.door.renewals.want(self, urgent=False)  # its ping waits behind a long reply
+        super()._keep(data)
+
+    def resume(self) -> bool:
+        if not (self._requests or self._frames.fault):
+            return False
+        self._advance()
+        return True
+
+    @property
+    def lacks(self) -> bool:
+        return bool(self._requests)
+
+    @property
+    def unfinished(self) -> int:
+        return self._kept + self._frames.pending
+
+    @property
+    def unread(self) -> int:
+        return super().unread + self._size
+
+    def _advance(self) -> None:
+        """Answer requests until one has to wait for the cluster, or a piece of replies is full."""
+        requests = self._requests
+        while requests and self._size < PIECE and not self.closing:
+            operation = requests[0][1]
+            if not self.admitted and operation not in _FOR_ALL:
+                self._reply(self._answer(refusal=records.AUTH_REQUIRED))
+            elif operation in _LOGGED:
+                self._submit()
+                break
+            elif self._confirmed or operation in _FOR_ALL:
+                if not (frame := self._answer()):
+                    break
+                self._reply(frame)
+            else:
+                self._awaited, self._asked_s = 1, self.last_s
+                self.door.backend.sync(self._synced)
+                break
+        if self._awaited and not self._out:
+            self.busy = True
+            return
+        self._settle()
+        if self._frames.fault and not requests and not self.closing:
+            self._give_up(self._frames.fault)
+        elif not self.busy and (requests or self.closing):
+            asyncio.get_running_loop().call_soon(self.proceed)  # other clients have their turn
+
+    def _answered(self, replies: Sequence[Reply] | GivenUp) -> bool:
+        """The backend has answered a call: return whether the connection goes on.
+
+        ZooKeeper has one way to say that a request was given up: the connection is lost.
+        """
+        self._awaited -= 1
+        if type(replies) is GivenUp:
+            self.door.refused(replies.behind)
+            self.close()
+        return self._transport is not None and not self._transport.is_closing()
+
+    def _synced(self, replies: Sequence[Reply] | GivenUp) -> None:
+        if type(replies) is GivenUp and replies.behind.reason.passes and self._is_patient():
+            self.door.backend.sync(self._synced)
+        elif self._answered(replies) and (frame := self._answer()):
+            self._go_on(frame)
+
+    def _go_on(self, frame: bytes) -> None:
+        """Send the reply `frame`, and go on: no call to the backend is under way."""
+        now_s = monotonic()
+        more = self._requests or self._out or self.closing or self._frames.fault
+        if more or now_s >= self._speaks_until_s:
+            self._reply(frame)
+            self._confirmed = True
+            self._advance()
+        else:  # as usual, this reply is all there is to do
+            self.received += 1
+            self.sent += 1
+            self.busy = False
+            self.door.latency.add(now_s - self.last_s)
+            self.write(frame)
+        if not self.busy and (self._kept or self._ended):
+            self.proceed()
+
+    def _is_patient(self) -> bool:
+        """Return whether the client had better wait for an election than lose its connection."""
+        return not self.closing and monotonic() < self._asked_s + self.timeout_s * PATIENCE
+
+    def _submit(self) -> None:
+        """Hand the next writes to the log, each in a call that is answered at its own moment."""
+        reads = 0
+        prompt = len(self._requests) > 1 or self in self.door.watches.held
+        for _, operation, request in self._requests:
+            if operation == CLOSE:
+                sender = self._next_sender(prompt)
+                self._leaving = True
+                self.door.backend.write([[b"CLOSE", sender]], 64, self._written)
+                return
+            if operation in WORDS:
+                self._write(WORDS[operation], request, prompt)
+                continue
+            reads += 1
+            largest = self.door.backend.settings.zookeeper_max_request_bytes
+            if reads > min(BETWEEN, UNREAD // largest) or operation not in _SHORT:
+                return
+
+    def _next_sender(self, prompt: bool) -> bytes:
+        """Return the `SENDER` of the next write, whose reply is awaited from now on."""
+        sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
+        self._serial += 1
+        self._awaited += 1
+        return sender
+
+    def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
+        sender = self._next_sender(prompt)
+        if word == b"LOAD" and import_requests.refusal(self):
+            self.close()  # as after an unknown operation; the gap in the senders stops later writes
+            return
+        size = 64 + len(request) + len(self.credentials)
+        self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
+
+    def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
+        """The machine has executed a write and, if that was prompt, nothing after it."""
+        if not self._answered(replies):
+            return
+        reply = replies[0]
+        if not isinstance(reply, bytes) or (error := reply[8:12]) in _LOST:
+            self.close()
+            return
+        if error != _NO_ERROR:
+            self.door.errors += 1
+        xid, operation, _ = self._requests.popleft()
+        frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
+        if operation == CLOSE:
+            self._end_with(self.session, frame)
+        elif self._awaited:
+            self._reply(frame)
+            while self._requests[0][1] not in _LOGGED:
+                self._reply(self._answer())
+        else:
+            self._go_on(frame)
+
+    def _answer(self, refusal: int = 0) -> bytes:
+        """Take the first request, and return its reply from this member's tree as it is now.
+
+        A long read is only begun, and nothing is returned.
+        """
+        body: Answer
+        xid, operation, request = self._requests.popleft()
+        tree, error = self.door.machine.tree, 0
+        try:
+            if refusal:
+                raise Refused(refusal)
+            if operation == GET_DATA and (found := tree.simply(request)):
+                body = found
+            elif operation in READS:
+                path, at = read_string(request, 0)
+                if operation not in _WATCHING or request[at : at + 1] == b"\0":
+                    body = READS[operation](tree, path, self.credentials)
+                elif at < len(request):
+                    body = self._read_and_watch(operation, path)
+                else:
+                    raise Refused(records.MALFORMED)
+            else:
+                body = LOCAL.get(operation, unknown)(self, request)
+        except FAULTS as fault:
+            # Java's client reads a token from every reply to SASL, and fails if it is a null one.
+            error, body = code_of(fault), INT.pack(-1) * (operation == SASL)
+            self.door.errors += 1
+            if error in _LAST or operation not in _ANSWERED:
+                self.closing = True
+        if not isinstance(body, bytes):
+            self._wait_for(self._long_read(xid, operation, body))
+            return b""
+        zxid = 0 if operation in (AUTH, SASL) else tree.zxid
+        return REPLY.pack(16 + len(body), xid, zxid, error) + body
+
+    async def _long_read(self, xid: int, operation: int, steps: Sliced[bytes]) -> None:
+        door, sets_watches = self.door, operation in (records.SET_WATCHES, records.SET_WATCHES2)
+        async with nullcontext() if sets_watches else door.long_replies:
+            frame = await door.budget.slices.run(self._framed(xid, steps, sets_watches))
+        events, self._behind, self._task = self._behind or (), None, None
+        self._reply(frame)
+        for event in events:
+            self.notify(event)
+        self._awaited, self._confirmed = 0, True
+        self._advance()
+        self.proceed()
+
+    def _framed(self, xid: int, steps: Sliced[bytes], events_first: bool) -> Sliced[bytes]:
+        """Return the reply to a long read, with the zxid of its first step."""
+        zxid, self._behind = self.door.machine.tree.zxid, None if events_first else []
+        try:
+            error, body = 0, (yield from steps)
+        except FAULTS as fault:
+            error, body = code_of(fault), b""
+            self.door.errors += 1
+        return REPLY.pack(16 + len(body), xid, zxid, error) + body
+
+    def _read_and_watch(self, operation: int, path: bytes) -> Answer:
+        door = self.door
+        try:
+            body = READS[operation](door.machine.tree, path, self.credentials)
+        except Refused as refused:
+            if operation == EXISTS and refused.code == NO_NODE:
+                door.watches.add(self, watches.DATA, path)
+            raise
+        if not isinstance(body, bytes):
+            return self._list_and_watch(path, body)
+        door.watches.add(self, _WATCHING[operation], path)
+        return body
+
+    def _list_and_watch(self, path: bytes, steps: Sliced[bytes]) -> Sliced[bytes]:
+        self.door.machine.tree.find(path, self.credentials, acl.READ)
+        self.door.watches.add(self, watches.CHILDREN, path)
+        return (yield from steps)
+
+    # -- replies and events --
+
+    def _reply(self, frame: bytes) -> None:
+        self._out.append(frame)
+        self._size += len(frame)
+        self._owed = True
+        self.received += 1
+
+    def notify(self, event: bytes) -> None:
+        """Send an event soon, behind the replies so far."""
+        if self._behind is not None:
+            self._behind.append(event)
+            return
+        if not self._out:
+            self.door.flush_soon(self)
+        self._out.append(event)
+        self._size += len(event)
+
+    def _settle(self) -> None:
+        self.flush()
+        self.busy = self._owed or self._awaited > 0
+
+    def flush(self) -> None:
+        """Send the replies and events, unless the session may have ended: see `renewals`."""
+        if not self._out or self._transport is None or self._transport.is_closing():
+            return
+        now_s = monotonic()
+        if now_s < self._speaks_until_s:
+            frames, self._out, self._size = self._out, [], 0
+            self.sent += len(frames)
+            if self._owed:
+                self._owed = False
+                self.door.latency.add(now_s - self.last_s)
+            # With TLS, kazoo overlooks a frame that shares a record with the one before it.
+            for piece in frames if self.door.tls else (b"".join(frames),):
+                self.write(piece)  # the member's budget ends a client that does not read
+            return
+        if self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
+            self.door.renewals.want(self, urgent=True)
+        self.door.budget.unread.note(self)
+
+
+_ANSWERED: Final = frozenset((*READS, *LOCAL))
+"""After any other operation that is no write, ZooKeeper disconnects the client."""
+_SHORT: Final = frozenset(
+    (EXISTS, GET_DATA, PING, records.GET_ACL, records.SYNC, records.ADD_WATCH)
+)
+"""These requests are never long, and so may stand between writes that go to the log together."""
+_NO_ERROR: Final = INT.pack(0)
+_LOST: Final = (
+    INT.pack(records.CONNECTION_LOSS),
+    INT.pack(records.EXPIRED),
+    INT.pack(records.MOVED),
+)

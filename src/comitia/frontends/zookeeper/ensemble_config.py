@@ -1,0 +1,92 @@
+"""Keeps `/zookeeper/config` up to date: clients such as Curator find the members there.
+
+The node changes through the log, so it is the same at all members and can be watched.  The leader
+looks after it while there are sessions, even if it has no ZooKeeper port; a cluster without
+ZooKeeper clients writes nothing.  Each member also corrects it before its first session, which must
+not find the node empty or, after a restore, find the members of another cluster in it.
+
+On the same occasions a member upgrades the tree, once all members have feature level 3.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, cast
+
+from comitia.machines.reply import Reply
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.records import INT, STAT, VERSION
+from comitia.machines.zookeeper.tree import CONFIG, parts_of
+from comitia.node.application import Hosting
+from comitia.service.backend import nobody
+from comitia.service.machine_backend import Beside
+from comitia.service.outcome import GivenUp
+from comitia.system.periodic import Regularly
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+LOOK_S: Final = 1.0
+
+
+class Ensemble:
+    """Compares the node with the members that this one knows of."""
+
+    def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
+        self._backend, self._machine = backend, machine
+        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._compared = False
+
+    def start(self, host: Hosting) -> None:
+        """The member serves."""
+        self._host = cast("Host", host)
+        self._looking.start()
+
+    def stop(self) -> None:
+        """Stop looking."""
+        self._looking.stop()
+
+    def greet(self) -> None:
+        """A client is about to ask for its session."""
+        self._upgrade()
+        if not self._compared:
+            self._compare()
+
+    def _look(self) -> None:
+        if self._machine.sessions and self._backend.leads:
+            self._upgrade()
+            self._compare()
+
+    def _upgrade(self) -> None:
+        if not self._machine.tree.upgraded and self._backend.usable >= 3:
+            self._backend.write([[b"UPGRADE"]], 16, nobody)
+
+    def _compare(self) -> None:
+        node = self._machine.tree.get(CONFIG)
+        assert node is not None
+        parts = parts_of(node)
+        old = parts.data[4:].decode(errors="replace").splitlines()[:-1]  # without the version
+        new = self._servers(old)
+        if new == old or (len(new) == 1 and not old):  # a lone ZooKeeper server lists none either
+            self._compared = True
+            return
+        # With the version, so that a member that lags behind undoes no later change.
+        version = INT.pack(STAT.unpack(parts.stat)[VERSION])
+        servers = "".join(f"{line}\n" for line in new).encode()
+        self._backend.write([[b"CONFIG", version, servers]], len(servers), self._written)
+
+    def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
+        self._compared |= type(replies) is not GivenUp
+
+    def _servers(self, old: list[str]) -> list[str]:
+        """Return a line for each member; one that is down keeps its `old` address for clients."""
+        view, served = self._host.view, self._host.served_by("zookeeper")
+        known = {line.partition(";")[0].rpartition(":")[0]: line.partition(";")[2] for line in old}
+        lines = []
+        for id in sorted({*view.voters, *view.learners}):
+            if (place := self._host.links.book.place(id)) is not None:
+                server = f"server.{id}={place.peer}:0"  # there is no port for elections
+                role = "participant" if id in view.voters else "observer"
+                clients = served[id] if id in served else known.get(server)
+                lines.append(f"{server}:{role};{clients}" if clients else f"{server}:{role}")
+        return lines

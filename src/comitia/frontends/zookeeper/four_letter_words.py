@@ -1,0 +1,239 @@
+"""The words of four letters: a connection that begins with one gets some text, and ends.
+
+The texts have ZooKeeper's form, which its exporters and health checks parse.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import resource
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from time import monotonic
+from typing import TYPE_CHECKING, Final, cast
+
+from comitia.machines.sliced_work import Sliced, finish
+from comitia.machines.zookeeper.reads import PAGE, Answer
+from comitia.node.admin.fault_tolerance import full_disk, trouble
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.connection import Client
+    from comitia.frontends.zookeeper.listener import Door
+    from comitia.node.host import Host
+
+VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
+"""Clients choose their requests by the number, and some insist on a date."""
+NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
+
+Lines = Iterator[str | None]
+"""None stands for a step of work without a line."""
+
+
+class Latency:
+    """The times from the arrival of requests to their replies."""
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._least_s = self._sum_s = self._most_s = 0.0
+
+    def add(self, took_s: float) -> None:
+        """Count one time."""
+        if took_s < self._least_s or not self._count:
+            self._least_s = took_s
+        if took_s > self._most_s:
+            self._most_s = took_s
+        self._count += 1
+        self._sum_s += took_s
+
+    def in_ms(self) -> tuple[int, float, int]:
+        """Return the least, the mean and the longest."""
+        mean_ms = round(1000 * self._sum_s / max(self._count, 1), 4)
+        return int(1000 * self._least_s), mean_ms, int(1000 * self._most_s)
+
+
+def _text(path: bytes) -> str:
+    return path.decode("utf-8", "replace")
+
+
+def _mode(door: Door) -> str:
+    assert door.host is not None
+    view = door.host.view
+    if door.host.node.id not in view.voters:
+        return "observer"
+    if len(view.voters) == 1 and not view.learners:
+        return "standalone"
+    return "leader" if door.backend.leads else "follower"
+
+
+def figures(door: Door) -> dict[str, object]:
+    """Return the figures of `mntr`, without the prefix of their names."""
+    assert door.host is not None
+    tree, clients = door.machine.tree, door.connections.values()
+    least_ms, mean_ms, most_ms = door.latency.in_ms()
+    found: dict[str, object] = {
+        "version": VERSION,
+        "server_state": _mode(door),
+        "avg_latency": mean_ms,
+        "max_latency": most_ms,
+        "min_latency": least_ms,
+        "packets_received": door.received + sum(each.received for each in clients),
+        "packets_sent": door.sent + sum(each.sent for each in clients),
+        "num_alive_connections": len(clients),
+        "outstanding_requests": sum(each.outstanding for each in clients),
+        "znode_count": len(tree),
+        "watch_count": len(door.watches),
+        "ephemerals_count": sum(map(len, tree.ephemerals.values())),
+        "approximate_data_size": tree.size,
+        "global_sessions": len(door.machine.sessions),
+        "connection_rejected": door.rejected,
+        "quorum_size": len(door.host.view.voters),
+        "uptime": int(1000 * (monotonic() - door.since_s)),
+        "open_file_descriptor_count": len(os.listdir("/dev/fd")),
+        "max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+    }
+    if found["server_state"] == "leader":
+        found |= _followers(cast("Host", door.host))
+    return found
+
+
+def _followers(host: Host) -> dict[str, int]:
+    """Return the figures of a leader, by which alerts and Solr judge the whole ensemble."""
+    voters, learners = {*host.view.voters} - {host.id}, {*host.view.learners}
+    synced = {id for id in voters | learners if trouble(host, id) is None}
+    return {
+        "learners": len((voters | learners).intersection(host.links.connected)),
+        "synced_followers": len(synced & voters),
+        "synced_observers": len(synced & learners),
+        "pending_syncs": 0,
+    }
+
+
+def _mntr(door: Door) -> Iterator[str]:
+    return (f"zk_{name}\t{value}" for name, value in figures(door).items())
+
+
+def _srvr(door: Door, clients: Iterable[str] = ()) -> Iterator[str]:
+    found = figures(door)
+    yield f"Zookeeper version: {VERSION}"
+    yield from clients
+    yield "Latency min/avg/max: {}/{}/{}".format(*door.latency.in_ms())
+    yield f"Received: {found['packets_received']}"
+    yield f"Sent: {found['packets_sent']}"
+    yield f"Connections: {found['num_alive_connections']}"
+    yield f"Outstanding: {found['outstanding_requests']}"
+    yield f"Zxid: {door.machine.tree.zxid:#x}"
+    yield f"Mode: {found['server_state']}"
+    yield f"Node count: {found['znode_count']}"
+
+
+def _client(client: Client, brief: bool) -> str:
+    facts = f"queued={client.outstanding},recved={client.received},sent={client.sent}"
+    if client.session and not brief:
+        facts += f",sid={int.from_bytes(client.session):#x},to={client.timeout_s * 1000:.0f}"
+    return f" /{client.address}[{int(bool(client.session))}]({facts})"
+
+
+def _cons(door: Door, brief: bool = False) -> list[str]:
+    return [*(_client(each, brief) for each in door.connections.values()), ""]
+
+
+def _stat(door: Door) -> Iterator[str]:
+    return _srvr(door, ["Clients:", *_cons(door, brief=True)])
+
+
+def _conf(door: Door) -> Iterator[str]:
+    yield f"{'secureClientPort' if door.tls else 'clientPort'}={door.port}"
+    yield f"maxClientCnxns={door.max_clients}"
+    yield f"minSessionTimeout={door.backend.settings.zookeeper_min_session_timeout_ms}"
+    yield f"maxSessionTimeout={door.backend.settings.zookeeper_max_session_timeout_ms}"
+    yield f"jute.maxbuffer={door.backend.settings.zookeeper_max_request_bytes}"
+    yield f"serverId={door.backend.facts()['member']}"
+
+
+def _envi(door: Door) -> Iterator[str]:
+    yield "Environment:"
+    yield f"zookeeper.version={VERSION}"
+    yield f"host.name={platform.node()}"
+    yield f"python.version={platform.python_version()}"
+    yield f"os.name={platform.system()}"
+    yield f"os.arch={platform.machine()}"
+    yield f"os.version={platform.release()}"
+
+
+def _dump(door: Door) -> Lines:
+    sessions, ephemerals = {**door.machine.sessions}, {**door.machine.tree.ephemerals}
+    yield "SessionTracker dump:"
+    yield f"Global Sessions({len(sessions)}):"
+    for name, session in sessions.items():
+        yield f"{int.from_bytes(name):#x}\t{session.timeout_ms}ms"
+    yield "ephemeral nodes dump:"
+    yield f"Sessions with Ephemerals ({len(ephemerals)}):"
+    for name, paths in ephemerals.items():
+        yield f"{int.from_bytes(name):#x}:"
+        yield from (f"\t{_text(path)}" for path in [*paths])
+
+
+def _wchs(door: Door) -> Lines:
+    paths = 0
+    for _ in door.watches.paths():
+        paths += 1
+        yield None
+    yield f"{len(door.watches.held)} connections watching {paths} paths"
+    yield f"Total watches:{len(door.watches)}"
+
+
+def _wchc(door: Door) -> Lines:
+    for client, held in [*door.watches.held.items()]:
+        yield f"{int.from_bytes(client.session):#x}"
+        for mode, path in [*held]:
+            listed = any((each, path) in held for each in range(mode))
+            yield None if listed else f"\t{_text(path)}"
+
+
+def _wchp(door: Door) -> Lines:
+    for path in door.watches.paths():
+        yield _text(path)
+        yield from (f"\t{int.from_bytes(each.session):#x}" for each in door.watches.watchers(path))
+
+
+_PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
+    b"mntr": _mntr,
+    b"srvr": _srvr,
+    b"conf": _conf,
+    b"wchs": _wchs,
+    b"isro": lambda door: ["rw" if full_disk(cast("Host", door.host)) is None else "ro"],
+}
+_PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
+    b"stat": _stat,
+    b"cons": _cons,
+    b"envi": _envi,
+    b"dump": _dump,
+    b"wchc": _wchc,
+    b"wchp": _wchp,
+}
+"""These words show clients, paths or the machine, and cannot carry a password."""
+_LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
+"""The cost of these words grows with the data, which may change while they are answered."""
+
+
+def answer(door: Door, word: bytes) -> Answer | None:
+    """Return the answer to `word`; None if it is no such word."""
+    if word == b"ruok":
+        return b"imok"
+    if (lines := _PUBLIC.get(word) or _PRIVATE.get(word)) is None:
+        return None
+    if word in _PRIVATE and door.backend.guard.protected:
+        return word + b" is not executed because this cluster has a password.\n"
+    if word != b"envi" and (door.backend.outdated or not door.backend.facts()["leader"]):
+        return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
+    steps = _joined(lines(door), "\n" * (word != b"isro"))
+    return steps if word in _LONG else finish(steps)
+
+
+def _joined(lines: Iterable[str | None], end: str) -> Sliced[bytes]:
+    rest, pieces = iter(lines), []
+    while page := [*islice(rest, PAGE)]:
+        pieces.append("".join([line + end for line in page if line is not None]).encode())
+        yield
+    return b"".join(pieces)

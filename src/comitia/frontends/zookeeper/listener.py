@@ -1,0 +1,209 @@
+"""The port for ZooKeeper's clients, and the changes of the tree on their way to them."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Coroutine, Iterable, Sequence
+from functools import partial
+from hashlib import blake2b
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+from comitia.frontends.zookeeper import status_report
+from comitia.frontends.zookeeper.auth import Logins
+from comitia.frontends.zookeeper.ensemble_config import Ensemble
+from comitia.frontends.zookeeper.four_letter_words import Latency
+from comitia.frontends.zookeeper.missed_events import History
+from comitia.frontends.zookeeper.quota import write_when_full
+from comitia.frontends.zookeeper.session_renewal import Renewals
+from comitia.frontends.zookeeper.watches import Watches
+from comitia.machines.sliced_work import finish
+from comitia.machines.zookeeper.acl import OPEN, READ, permissions
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.reads import PAGE
+from comitia.machines.zookeeper.records import LONG
+from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
+from comitia.node.application import Hosting
+from comitia.node.service_reports import Excerpt, Summary
+from comitia.service.listener import Port
+from comitia.service.machine_backend import Beside
+from comitia.service.outcome import NotExecuted
+from comitia.system.logging import Journal
+from comitia.wire.zookeeper import jute
+
+if TYPE_CHECKING:
+    from prometheus_client.core import Metric
+
+    from comitia.frontends.zookeeper.connection import Client
+
+COMPLAIN_S: Final = 10.0
+"""The least time between two lines of the log about a lasting refusal."""
+LONG_REPLIES: Final = 4
+"""The most long replies that are made at the same time: each needs a copy of what it lists."""
+
+log = Journal("comitia")
+
+
+class Door(Port["Client"]):
+    """All ZooKeeper clients of one member."""
+
+    def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
+        super().__init__(backend.intake)
+        self.backend, self.machine = backend, machine
+        backend.when_full = partial(write_when_full, backend, machine)
+        self.host: Hosting | None = None
+        self.mark = b""
+        """Ends each password.  A cluster restored from a backup has another name and mark."""
+        self.watches: Watches[Client] = Watches()
+        self.history = History(machine.tree.zxid)
+        self.renewals = Renewals(backend)
+        self.ensemble = Ensemble(backend, machine)
+        self.logins = Logins(self)
+        self.long_replies = asyncio.Semaphore(LONG_REPLIES)
+        self.latency = Latency()
+        self.received = self.sent = 0
+        """The frames of the clients that have gone."""
+        self.errors = 0
+        """The number of replies with an error code."""
+        self._attached: dict[bytes, Client] = {}
+        self._left: dict[bytes, int] = {}  # by session without a connection: see `Client.told`
+        self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
+        self._unflushed: list[Client] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._follows = False
+        self._complained_s = -COMPLAIN_S
+
+    async def wait(self, listen: socket.socket) -> None:
+        """Follow the tree while the log is replayed: returning clients may have missed that."""
+        self._follow()
+
+    def attend(self, host: Hosting) -> None:
+        self.ensemble.start(host)
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        self.host = host
+        self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
+        self._follow()
+        await super().open(host, listen)
+
+    async def close(self) -> None:
+        await super().close()
+        self.renewals.stop()
+        self.ensemble.stop()
+        for task in self._tasks:
+            task.cancel()
+
+    def connection(self) -> Client:
+        from comitia.frontends.zookeeper.connection import Client  # most nodes never need it
+
+        return Client(self)
+
+    def welcome(self, connection: Client, transport: asyncio.Transport) -> None:
+        super().welcome(connection, transport)
+        connection.admitted = not self.backend.guard.protected
+        self.note_stranger(connection.id, True)
+
+    def attach(self, client: Client, attachment: int) -> None:
+        """`client` has taken its session, at the zxid `attachment`."""
+        client.told = self._taken_over[1] if self._taken_over[0] == attachment else attachment
+        self._attached[client.session] = client
+        self.note_stranger(client.id, not client.admitted)
+
+    def goodbye(self, connection: Client) -> None:
+        if connection.id in self.connections:
+            self.received += connection.received
+            self.sent += connection.sent
+        super().goodbye(connection)
+        self._unwatch(connection)
+        self.logins.forget(connection)
+        if self._attached.get(connection.session) is connection:
+            del self._attached[connection.session]
+
+    def _unwatch(self, client: Client) -> None:
+        steps = self.watches.forget(client)
+        if len(self.watches.held.get(client, ())) > PAGE:
+            next(steps)
+            self.start_task(self.budget.slices.run(steps))
+        else:
+            finish(steps)
+
+    def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `work` until it is done, or until the port closes."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._task_done)
+        return task
+
+    def _task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.remove(task)
+        if not task.cancelled():
+            task.result()  # the loop reports a failure
+
+    def refused(self, why: NotExecuted) -> None:
+        """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
+        self.failures += 1
+        if not why.reason.passes:
+            self.complain(why.text)
+
+    def complain(self, reason: str) -> None:
+        """Log why clients are refused, but not too often."""
+        if monotonic() > self._complained_s + COMPLAIN_S:
+            self._complained_s = monotonic()
+            log.warning("ZooKeeper clients refused", reason=reason)
+
+    # -- for operators --
+
+    def summary(self) -> Summary:
+        return status_report.complete(super().summary(), self)
+
+    def metrics(self) -> Iterable[Metric]:
+        return status_report.metrics(self) if self.port else ()
+
+    def excerpt(self, prefix: bytes) -> Excerpt:
+        return status_report.excerpt(self.machine.tree, prefix)
+
+    # -- changes --
+
+    def _follow(self) -> None:
+        if not self._follows:
+            self._follows, self.history = True, History(self.machine.tree.zxid)
+            self.machine.follow(self._changed)
+
+    def _changed(self, changes: Sequence[Change] | None) -> None:
+        if changes is None:  # clients come back with their watches, and learn what they missed
+            self.history = History(self.machine.tree.zxid)
+            self._left.clear()
+            for client in [*self.connections.values()]:
+                client.close()
+            return
+        self.history.extend(changes)
+        watched = self.watches.held
+        for zxid, kind, path, acl in changes:
+            if kind == UPGRADED:
+                self.logins.upgraded()
+            elif kind == LEFT:
+                self._left[path] = LONG.unpack(acl)[0]
+            elif kind == DETACHED:
+                self._taken_over = zxid, self._left.pop(path, zxid)
+                if (attached := self._attached.pop(path, None)) is not None:
+                    self._unwatch(attached)
+                    attached.detached()
+            elif (
+                watched and kind <= CHILDREN_CHANGED and (watchers := self.watches.fire(kind, path))
+            ):
+                event = jute.event(zxid, kind, path)
+                for client in watchers:
+                    if acl == OPEN or permissions(acl, client.credentials) & READ:
+                        client.notify(event)
+
+    def flush_soon(self, client: Client) -> None:
+        """Send the events of `client` when the present batch has been executed."""
+        if not self._unflushed:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unflushed.append(client)
+
+    def _flush(self) -> None:
+        clients, self._unflushed = self._unflushed, []
+        for client in clients:
+            client.flush()

@@ -1,0 +1,142 @@
+"""The requests that a member answers by itself, apart from the reads of one path.
+
+Each returns the bytes of its reply, or raises one of the `FAULTS` of records; a long one returns a
+generator that does so, like the long reads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from comitia.frontends.zookeeper import import_requests
+from comitia.frontends.zookeeper.missed_events import Return
+from comitia.frontends.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
+from comitia.machines.sliced_work import Sliced
+from comitia.machines.zookeeper import acl, bulk_import, records
+from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
+from comitia.machines.zookeeper.records import (
+    INT,
+    LONG,
+    Refused,
+    read_string,
+    string,
+)
+from comitia.wire.zookeeper import jute
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.connection import Client
+
+MAX_IDENTITIES: Final = 32
+MAX_SECRET: Final = 1024
+
+
+def _ping(client: Client, request: bytes) -> bytes:
+    return b""
+
+
+def _auth(client: Client, request: bytes) -> bytes:
+    scheme, at = read_string(request, 4)
+    secret, _ = read_string(request, at)
+    if scheme == b"ip":
+        return b""  # every client has this identity from the start
+    if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
+        raise Refused(records.AUTH_FAILED)
+    client.door.logins.digest(client, secret)
+    return b""
+
+
+def _sasl(client: Client, request: bytes) -> bytes:
+    if len(client.identities) >= MAX_IDENTITIES:
+        raise Refused(records.AUTH_FAILED)
+    return string(client.door.logins.sasl(client, read_string(request, 0)[0]))
+
+
+def _who_am_i(client: Client, request: bytes) -> bytes:
+    users = [
+        (b"digest", name.partition(b":")[0]) if scheme in (b"digest", acl.LOGIN) else (scheme, name)
+        for scheme, name in client.identities
+    ]
+    return INT.pack(len(users)) + acl.joined(users)
+
+
+def _multi_read(client: Client, request: bytes) -> Answer:
+    return multi_read(client.door.machine.tree, request, client.credentials)
+
+
+def _ephemerals(client: Client, request: bytes) -> Sliced[bytes]:
+    prefix = read_string(request, 0)[0].strip()
+    paths, found = [*client.door.machine.tree.ephemerals.get(client.session, ())], []
+    for at in range(0, len(paths), PAGE):
+        found += [path for path in paths[at : at + PAGE] if path.startswith(prefix)]
+        yield
+    return b"".join((yield from encoded(found)))
+
+
+def _add_watch(client: Client, request: bytes) -> bytes:
+    path, at = read_string(request, 0)
+    (mode,) = INT.unpack_from(request, at)
+    if mode not in (0, 1):
+        raise Refused(records.BAD_ARGUMENTS)
+    client.door.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
+    return INT.pack(0)
+
+
+def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
+    path, at = read_string(request, 0)
+    watches = client.door.watches
+    if (modes := NAMED.get(INT.unpack_from(request, at)[0])) is None:
+        raise Refused(records.MALFORMED)
+    found = [mode for mode in modes if watches.has(client, mode, path)]
+    if not found:
+        raise Refused(records.NO_WATCHER)
+    for mode in found if remove else ():
+        watches.remove(client, mode, path)
+    return b""
+
+
+def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the paths of a setWatches, each with the number of its vector."""
+    at = LONG.size
+    for index in range(vectors):
+        (count,), at = INT.unpack_from(request, at), at + INT.size
+        for _ in range(count):
+            path, at = read_string(request, at)
+            yield index, path
+
+
+def _set_watches(vectors: int, client: Client, request: bytes) -> Sliced[bytes]:
+    """Set a page of watches in each step, as if the client had sent several requests."""
+    back, watched = Return(client, *LONG.unpack_from(request)), _watched(vectors, request)
+    while page := [*islice(watched, PAGE)]:
+        paths = [[path for index, path in page if index == each] for each in range(5)]
+        for zxid, kind, path, _ in back.events(paths):
+            client.notify(jute.event(zxid, kind, path))
+        yield
+    return b""
+
+
+def _refuse(code: int, client: Client, request: bytes) -> bytes:
+    raise Refused(code)
+
+
+unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
+
+LOCAL: Final[dict[int, Callable[[Client, bytes], Answer]]] = {
+    records.PING: _ping,
+    records.AUTH: _auth,
+    records.SASL: _sasl,
+    records.WHO_AM_I: _who_am_i,
+    records.MULTI_READ: _multi_read,
+    records.GET_EPHEMERALS: _ephemerals,
+    records.ADD_WATCH: _add_watch,
+    records.CHECK_WATCHES: partial(_check_watches, False),
+    records.REMOVE_WATCHES: partial(_check_watches, True),
+    records.SET_WATCHES: partial(_set_watches, 3),
+    records.SET_WATCHES2: partial(_set_watches, 5),
+    bulk_import.LIMIT: import_requests.limit,
+    bulk_import.VERIFY: import_requests.verify,
+    records.RECONFIG: partial(_refuse, records.NO_RECONFIG),
+}

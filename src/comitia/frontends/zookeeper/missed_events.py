@@ -1,0 +1,141 @@
+"""The events that a client missed while it had no connection.
+
+A client that comes back names its watches and the last zxid that it has seen in a reply.  The Stat
+of a node shows whether an ordinary watch has missed its event, as in ZooKeeper.  For persistent
+watches, and for a node that has come and gone, each member keeps the latest changes.
+
+The client's zxid says nothing about the events that it has received since.  So a persistent watch
+gets only the changes that no member can have sent it: those after the earlier connection ended, if
+its member has said so in the log, and otherwise those after the new one took the session.  If the
+member no longer has all of them, the watch gets none, as in ZooKeeper.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING, Final
+
+from comitia.frontends.zookeeper.watches import CHILDREN, DATA, PERSISTENT, RECURSIVE
+from comitia.machines.zookeeper.acl import OPEN, READ, permissions
+from comitia.machines.zookeeper.records import CZXID, MZXID, PZXID, STAT
+from comitia.machines.zookeeper.tree import (
+    CHILDREN_CHANGED,
+    CREATED,
+    DATA_CHANGED,
+    DELETED,
+    Change,
+    stat_of,
+)
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.connection import Client
+
+KEPT: Final = 65_536
+"""The number of changes that a member keeps."""
+FEW: Final = 64
+"""Up to this many watches, a change is first compared with each of their paths."""
+
+
+class History:
+    """The latest changes of the tree."""
+
+    def __init__(self, zxid: int) -> None:
+        """No change above `zxid` has happened yet."""
+        self._begins = zxid
+        self._changes: deque[Change] = deque(maxlen=KEPT)
+        self.extend = self._changes.extend
+
+    def reaches(self, zxid: int) -> bool:
+        """Return whether all changes above `zxid` are kept."""
+        return zxid >= (self._changes[0][0] if len(self._changes) == KEPT else self._begins)
+
+    def since(self, zxid: int) -> list[Change]:
+        """Return the kept changes above `zxid`, the oldest first."""
+        return [*takewhile(lambda each: each[0] > zxid, reversed(self._changes))][::-1]
+
+
+class Return:
+    """A client that has seen the zxid `seen` sets its watches again."""
+
+    def __init__(self, client: Client, seen: int) -> None:
+        self._client, self._seen = client, seen
+        door = client.door
+        self._tree, self._history, self._watches = door.machine.tree, door.history, door.watches
+
+    def events(self, paths: Sequence[Sequence[bytes]]) -> list[Change]:
+        """Return the missed events in order, and set the watches that have not ended with one.
+
+        `paths` are those of data, exist, child, persistent and recursive watches.
+        """
+        data, exist, child, persistent, recursive = paths
+        found = self._lasting(persistent, recursive) if persistent or recursive else []
+        told = {each[:3] for each in found}
+        ordinary = chain(
+            self._of_existing(data, DATA),
+            self._of_missing(exist),
+            self._of_existing(child, CHILDREN),
+        )
+        found += [each for each in dict.fromkeys(ordinary) if each[:3] not in told]
+        return sorted(found, key=lambda each: each[0])
+
+    def _stat(self, path: bytes) -> tuple[int, ...] | None:
+        node = self._tree.get(path)
+        return None if node is None else STAT.unpack(stat_of(node))
+
+    def _of_existing(self, paths: Sequence[bytes], mode: int) -> Iterator[Change]:
+        field, kind = (MZXID, DATA_CHANGED) if mode == DATA else (PZXID, CHILDREN_CHANGED)
+        for path in paths:
+            if (stat := self._stat(path)) is None:
+                yield self._missing_since(path), DELETED, path, OPEN
+            elif stat[field] > self._seen:
+                yield stat[field], kind, path, OPEN
+            else:
+                self._watches.add(self._client, mode, path)
+
+    def _of_missing(self, paths: Sequence[bytes]) -> Iterator[Change]:
+        created: dict[bytes, int] | None = None
+        for path in paths:
+            zxid = 0
+            if (stat := self._stat(path)) is not None:
+                zxid = stat[CZXID]
+            elif self._missing_since(path) > self._seen:
+                if created is None:
+                    since = self._history.since(self._seen)
+                    created = {each[2]: each[0] for each in since if each[1] == CREATED}
+                zxid = created.get(path, 0)
+            if stat is not None or zxid:
+                yield zxid, CREATED, path, OPEN
+            else:
+                self._watches.add(self._client, DATA, path)
+
+    def _missing_since(self, path: bytes) -> int:
+        """Return the latest zxid at which a node that is missing can have been deleted."""
+        stat, end = self._stat(b"/"), 0
+        while (end := path.find(b"/", end + 1)) > 0 and (deeper := self._stat(path[:end])):
+            stat = deeper
+        assert stat is not None
+        return stat[PZXID]
+
+    def _lasting(self, persistent: Sequence[bytes], recursive: Sequence[bytes]) -> list[Change]:
+        client, watches = self._client, self._watches
+        told = max(self._seen, client.told)
+        changes = self._history.since(told) if self._history.reaches(told) else []
+        if len(roots := (*persistent, *recursive)) <= FEW:  # much quicker than `covers`
+            changes = [each for each in changes if each[2].startswith(roots)]
+        # A client may spread its watches over several requests, and needs each event once.
+        changes = [
+            each
+            for each in changes
+            if each[1] <= CHILDREN_CHANGED and not watches.covers(client, each[1], each[2])
+        ]
+        for mode, paths in (PERSISTENT, persistent), (RECURSIVE, recursive):
+            for path in paths:
+                watches.add(client, mode, path)
+        return [
+            (zxid, kind, path, acl)
+            for zxid, kind, path, acl in changes
+            if watches.covers(client, kind, path)
+            if acl == OPEN or permissions(acl, client.credentials) & READ
+        ]

@@ -1,0 +1,83 @@
+"""Writes to a tree that is out of quota: those that would make it grow get QUOTAEXCEEDED.
+
+A client's writes are numbered, and its replies keep their order.  So an empty multi goes through
+the log in the place of a refused write, and its reply is exchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from comitia.machines.reply import Reply
+from comitia.machines.state_machine import Command
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.records import (
+    CHECK,
+    DELETE,
+    FAULTS,
+    MULTI,
+    NO_MORE_STEPS,
+    QUOTA_EXCEEDED,
+    RESULT,
+    SET_ACL,
+    SET_DATA,
+)
+from comitia.machines.zookeeper.tree import Tree, acl_of, parts_of
+from comitia.machines.zookeeper.writes import SEQUENTIAL, WORDS, WRITES, Fields, failed_multi
+from comitia.service.machine_backend import Beside
+from comitia.service.outcome import Done, GivenUp
+
+_OPERATIONS = {word: operation for operation, word in WORDS.items()}
+
+
+def write_when_full(
+    backend: Beside, machine: ZooKeeper, commands: Sequence[Command], size: int, done: Done
+) -> None:
+    """Execute `commands`, unless they are a client's write that needs more memory."""
+    (word, *arguments), *_ = commands  # each write of a client comes alone
+    if word in WRITES and (refusal := _refusal(machine.tree, word, arguments[1])):
+        commands = [[WORDS[MULTI], arguments[0], NO_MORE_STEPS, b""]]
+        size, done = 64, partial(_refuse, done, *refusal)
+    backend.write_anyway(commands, size, done)
+
+
+def _refusal(tree: Tree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
+    """Return the error and the body of the reply to a write that would make the tree grow."""
+    if word == b"LOAD":
+        return QUOTA_EXCEEDED, b""
+    try:
+        operation, fields = _OPERATIONS[word], WRITES[word][0](request, 0)
+    except FAULTS:
+        return None  # the machine has an error for that
+    if operation != MULTI:
+        return (QUOTA_EXCEEDED, b"") if _grows(tree, operation, fields) else None
+    steps, changed = fields[0], set()
+    for place, (operation, _, step) in enumerate(steps):
+        # The tree does not show what an earlier step has done to the same node.
+        again = step[0] in changed and operation not in (CHECK, DELETE)
+        if again or _grows(tree, operation, step):
+            return 0, failed_multi(len(steps), place, QUOTA_EXCEEDED)
+        if operation != CHECK:
+            changed.add(step[0])
+    return None
+
+
+def _grows(tree: Tree, operation: int, fields: Fields) -> bool:
+    """Return whether a step needs more memory; one that is bound to fail needs none."""
+    if operation in (CHECK, DELETE):
+        return False
+    node = tree.get(fields[0])
+    if operation == SET_DATA:
+        return node is not None and len(fields[1]) > len(parts_of(node).data)
+    if operation == SET_ACL:
+        return node is not None and len(fields[1]) > len(acl_of(node))
+    return node is None or fields[3] in SEQUENTIAL
+
+
+def _refuse(done: Done, error: int, body: bytes, replies: Sequence[Reply] | GivenUp) -> None:
+    reply: Any = replies[0]
+    if isinstance(reply, bytes) and not RESULT.unpack_from(reply)[1]:  # the session is in order
+        replies = [RESULT.pack(RESULT.unpack_from(reply)[0], error) + body]
+    done(replies)

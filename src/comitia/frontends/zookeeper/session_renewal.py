@@ -1,0 +1,117 @@
+"""Keeps the sessions of this member's clients alive, with one command for many of them.
+
+Let T be a session's timeout, and S the spare time of `comitia.service.lease_deadlines`: T/8, but a
+few seconds at most.  The cluster ends a session T + S after its last renewal at the earliest.  A
+client believes in its session until it has heard nothing for 2/3 T.  Two rules connect these times:
+
+- A member renews a session when it hears from the client and the last renewal is S old.  So the
+  session lasts for T after the client's last word.
+- A member sends a client nothing unless it asked for a renewal less than (T + S)/3 ago, and the
+  cluster has decided that renewal.  So the client stops believing 2/3 S before another can take its
+  locks, even if the member is cut off and knows of nothing.  Idle clients send a ping every T/3,
+  which therefore waits for no renewal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from time import monotonic
+from typing import Final, Protocol
+
+from comitia.machines.reply import Reply
+from comitia.service.backend import Backend
+from comitia.service.lease_deadlines import spare_ms
+from comitia.service.outcome import GivenUp
+
+GATHER: Final = 1 / 4
+"""A renewal that nothing waits for may wait for others, for this part of the spare time."""
+PATIENCE, LEAST_PATIENCE_S = 1 / 4, 2.0
+"""If a renewal takes longer, the member disconnects the client, which can still try another."""
+
+
+def renew_after_s(timeout_s: float) -> float:
+    """Return the age of the last renewal from which a word of the client causes another."""
+    return spare_ms(round(1000 * timeout_s)) / 1000
+
+
+def speak_for_s(timeout_s: float) -> float:
+    """Return how long a member may send a client anything after it has asked for a renewal."""
+    return (timeout_s + renew_after_s(timeout_s)) / 3
+
+
+class Renewed(Protocol):
+    """A connection with a session."""
+
+    session: bytes
+    timeout_s: float
+
+    def renewed(self, asked_s: float) -> None:
+        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+
+    def close(self) -> None:
+        """Disconnect the client."""
+
+
+class Renewals:
+    """The renewals that this member is about to ask for, and those under way."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._wanted: dict[Renewed, None] = {}
+        self._under_way: set[Renewed] = set()
+        self._timer: asyncio.TimerHandle | None = None
+        self._due_s = 0.0
+
+    def want(self, connection: Renewed, urgent: bool) -> None:
+        """Renew a session soon, or at once if it is `urgent`, unless that is under way."""
+        if connection in self._under_way:
+            return
+        self._wanted[connection] = None
+        wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * GATHER
+        due_s = monotonic() + wait_s
+        if self._timer is None or due_s < self._due_s:
+            self.stop()
+            self._due_s = due_s
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._ask)
+
+    def stop(self) -> None:
+        """Ask for nothing until a renewal is wanted again."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _ask(self) -> None:
+        asked, self._wanted, self._timer = self._wanted, {}, None
+        self._under_way.update(asked)
+        self._send(asked, asked_s := monotonic())
+        asyncio.get_running_loop().call_later(LEAST_PATIENCE_S, self._look, asked, asked_s)
+
+    def _send(self, asked: dict[Renewed, None], asked_s: float) -> None:
+        names = b"".join([each.session for each in asked])
+        self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
+
+    def _done(
+        self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | GivenUp
+    ) -> None:
+        if type(replies) is GivenUp and replies.behind.reason.passes and asked:
+            self._send(asked, asked_s)
+            return
+        connections = [*asked]
+        asked.clear()
+        self._under_way.difference_update(connections)
+        for connection in connections:
+            if type(replies) is GivenUp:
+                connection.close()
+            else:
+                connection.renewed(asked_s)
+
+    def _look(self, asked: dict[Renewed, None], asked_s: float) -> None:
+        waited_s = monotonic() - asked_s
+        for connection in [each for each in asked if waited_s > each.timeout_s * PATIENCE]:
+            del asked[connection]
+            self._under_way.remove(connection)
+            connection.close()
+        if asked:
+            asyncio.get_running_loop().call_later(0.25, self._look, asked, asked_s)

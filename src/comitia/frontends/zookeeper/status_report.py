@@ -1,0 +1,109 @@
+"""The figures, alarms, metrics and excerpts of the ZooKeeper service, for operators."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterator
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from comitia.frontends.zookeeper.four_letter_words import figures
+from comitia.machines.zookeeper.acl import READ, permissions
+from comitia.machines.zookeeper.tree import Tree, acl_of, parent_of, parts_of
+from comitia.node.service_reports import (
+    EXAMINED,
+    MOST,
+    Excerpt,
+    Held,
+    Key,
+    Summary,
+    beginning,
+    string_key,
+    text_of,
+)
+
+if TYPE_CHECKING:
+    from comitia.frontends.zookeeper.listener import Door
+
+FULL = "writes that need memory are refused: delete nodes, or raise zookeeper_quota_bytes"
+
+_CONTENDER = re.compile(rb"[-_/](?:lock|latch)[-_]+(\d{10})\Z")
+"""The end of a node's name in the exclusive locks and elections of Curator and kazoo."""
+
+
+def complete(summary: Summary, door: Door) -> Summary:
+    """Add the figures of ZooKeeper to those of its port."""
+    received = door.received + sum(each.received for each in door.connections.values())
+    summary.local["watches"] = len(door.watches)
+    summary.stored = {"keys": len(door.machine.tree), "sessions": len(door.machine.sessions)}
+    summary.totals = {"requests": received + door.failures, "errors": door.errors} | summary.totals
+    if door.backend.quota.full:
+        summary.alarms["QUOTAEXCEEDED"] = FULL
+    door.backend.report(summary, bool(door.port))
+    return summary
+
+
+def metrics(door: Door) -> Iterator[Metric]:
+    """Yield the numbers of `mntr`, which ZooKeeper exports to Prometheus without their prefix."""
+    for name, value in figures(door).items():
+        if isinstance(value, int | float):
+            yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
+
+
+def excerpt(tree: Tree, prefix: bytes) -> Excerpt:
+    """Return nodes and locks, as far as their ACLs let anyone read them."""
+    keys, more = _nodes(tree, prefix)
+    return Excerpt(keys=keys, more=more, held=_locks(tree))
+
+
+def _data(tree: Tree, path: bytes) -> bytes | None:
+    """Return the data of a node that exists and that anyone may read, with its list of children."""
+    node = tree.get(path)
+    if node is None or not permissions(acl_of(node), b"") & READ:
+        return None
+    return parts_of(node).data[4:]
+
+
+def _nodes(tree: Tree, prefix: bytes) -> tuple[list[Key], bool]:
+    """Return the highest nodes whose paths begin with `prefix`, and whether there may be more."""
+    found: dict[bytes, Key] = {}
+    parents, left = deque([parent_of(prefix)]), EXAMINED
+    while parents and len(found) <= MOST and left:
+        if _data(tree, parent := parents.popleft()) is None:
+            continue
+        for name in islice(tree.children(parent), left):
+            left -= 1
+            path = parent.rstrip(b"/") + b"/" + name
+            if not path.startswith(prefix) or (path == b"/zookeeper" and len(prefix) < 2):
+                continue
+            if (data := _data(tree, path)) is None:
+                found[path] = Key(name=text_of(path), type="private", size=0)
+            else:
+                found[path] = string_key(path, data)
+                parents.append(path)
+            if len(found) > MOST:
+                break
+    return [found[path] for path in sorted(found)[:MOST]], len(found) > MOST or not left
+
+
+def _locks(tree: Tree) -> list[Held]:
+    queues: dict[bytes, list[tuple[bytes, bytes, bytes]]] = {}
+    owned = ((session, path) for session, paths in tree.ephemerals.items() for path in paths)
+    for session, path in islice(owned, EXAMINED):
+        if contender := _CONTENDER.search(path):
+            queues.setdefault(parent_of(path), []).append((contender[1], path, session))
+    held = []
+    for lock, queue in sorted(queues.items())[:MOST]:
+        # With other children, or with some that were not examined, the holder is not known.
+        if _data(tree, lock) is not None and len(tree.children(lock)) == len(queue):
+            _, path, session = min(queue)
+            data = _data(tree, path)
+            holder = "" if data is None else beginning(data) or f"0x{session.hex()}"
+            waiters = len(queue) - 1
+            held.append(
+                Held(name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[])
+            )
+    return held

@@ -1,0 +1,254 @@
+"""Queues into which an item may go more than once: a search over the next item to leave.
+
+Items leave a queue in the order in which they went in.  So the search pairs each insert with the
+removal of its item, one pair after the other, and fixes the order of inserts only when their items
+are removed.  A pair may be next if no remaining operation had to go before it: no insert or removal
+had returned before this insert was called, no removal before this removal.  Of equal inserts, and
+of equal removals, the one that returns first goes first.  A removal that found nothing goes when
+all items inserted before it are out.
+
+A correct history seldom needs more than a few steps back.  If many are needed, the search follows
+all choices together, pair by pair.  Suppose two choices have removed equal items.  One of them is
+needless if its operations, compared one by one, return later and it is no earlier in time: its
+remaining operations then have earlier deadlines.  So an incorrect history soon runs out of choices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from comitia.history.models import INSERTS
+from comitia.history.operation import UNKNOWN, Operation
+from comitia.history.registers.operation_kinds import Order
+from comitia.history.timeline import NEVER, ranks
+from comitia.history.verdict import Expired, GaveUp
+
+_PATIENCE: Final = 1024
+"""The number of pairs tried, or states compared, between two looks at the clock."""
+PATIENT: Final = 10_000
+"""After this many steps a correct history almost always has an order, even if some
+never returned.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class _State:
+    """The pairs removed so far, and the earliest moment at which the last of them happened."""
+
+    inserts: int = 0
+    removals: int = 0
+    """The completed operations, as bits."""
+    put: int = -1
+    """No remaining insert can take effect before this moment."""
+    got: int = -1
+    """No remaining removal can take effect before this moment."""
+    counts: int = 0
+    """The number of completed operations of each kind, as the digits of one number."""
+
+
+Step = tuple[_State, int, int]
+"""(state after, insert, removal); _NOBODY for a removal that found nothing."""
+_NOBODY: Final = -1
+
+
+def repeats(
+    operations: Sequence[Operation], expired: Expired, tries: int = _PATIENCE
+) -> Order | None:
+    """Return an order that explains a queue, or None; raise GaveUp if time runs out.
+
+    After `tries` single steps the search follows all choices together.
+    """
+    return _Repeats(operations, expired).order(tries)
+
+
+class _Repeats:
+    def __init__(self, operations: Sequence[Operation], expired: Expired) -> None:
+        self._calls, self._ends = ranks(operations)
+        self._operations, self._expired = operations, expired
+        order = sorted(range(len(operations)), key=self._calls.__getitem__)
+        self._inserts = [i for i in order if operations[i].f in INSERTS]
+        self._removals = [i for i in order if operations[i].f not in INSERTS]
+        self._lost = any(operations[i].output is UNKNOWN for i in self._removals)
+        kinds: dict[Any, int] = {}
+        digit = len(operations).bit_length()
+        self._kind = [
+            kinds.setdefault((o.f in INSERTS, o.value if o.f in INSERTS else o.output), len(kinds))
+            for o in operations
+        ]
+        self._count = [1 << digit * kind for kind in self._kind]
+        self._due = sum(1 << n for n, i in enumerate(self._removals) if self._ends[i] != NEVER)
+
+    def order(self, tries: int) -> Order | None:
+        """Search depth first, but follow all choices at once if that goes back too often."""
+        start = _State()
+        if not self._due:
+            return self._told([], start)
+        seen = {start}
+        path: list[Step] = []
+        frames = [self._steps(start)]
+        while frames:
+            step = next(frames[-1], None)
+            if step is None:
+                frames.pop()
+                del path[-1:]
+            elif step[0] not in seen:
+                seen.add(step[0])
+                if len(seen) % _PATIENCE == 0 and self._expired():
+                    raise GaveUp(f"out of time after {len(seen)} steps")
+                if len(seen) > tries + 2 * len(self._removals):
+                    return self._of_all(start)
+                path.append(step)
+                if not self._due & ~step[0].removals:
+                    return self._told(path, step[0])
+                frames.append(self._steps(step[0]))
+        return None
+
+    def _of_all(self, start: _State) -> Order | None:
+        """Follow all choices that matter, pair by pair."""
+        came: list[dict[_State, tuple[_State, Step]]] = []
+        states, compared, look = [start], 0, _PATIENCE
+        while states:
+            alike: dict[int, list[_State]] = {}
+            came.append({})
+            for state in states:
+                for step in self._steps(state):
+                    after = step[0]
+                    same = alike.setdefault(after.counts, [])
+                    compared += 1 + len(same)
+                    if compared >= look:
+                        look = compared + _PATIENCE
+                        if self._expired():
+                            raise GaveUp(f"out of time after {compared} comparisons")
+                    if any(self._spares(other, after) for other in same):
+                        continue
+                    same[:] = [other for other in same if not self._spares(after, other)]
+                    same.append(after)
+                    came[-1][after] = state, step
+                    if not self._due & ~after.removals:
+                        return self._told(_back(came, after), after)
+            states = [state for same in alike.values() for state in same]
+        return None
+
+    def _spares(self, one: _State, other: _State) -> bool:
+        """Can every continuation of `other`, which did as many of each kind, follow `one` too?"""
+        return (
+            one.put <= other.put
+            and one.got <= other.got
+            and self._sooner(self._inserts, one.inserts, other.inserts)
+            and self._sooner(self._removals, one.removals, other.removals)
+        )
+
+    def _sooner(self, side: list[int], one: int, other: int) -> bool:
+        """Did the operations that only `one` did return before those that only `other`
+        did, kind by kind?
+        """
+        return one == other or all(
+            mine <= others
+            for mine, others in zip(
+                self._returns(side, one & ~other), self._returns(side, other & ~one), strict=True
+            )
+        )
+
+    def _returns(self, side: list[int], done: int) -> list[int]:
+        """Return when the `done` operations returned, by kind."""
+        found = []
+        while done:
+            i = side[done.bit_length() - 1]
+            found.append((self._kind[i], self._ends[i]))
+            done &= ~(1 << done.bit_length() - 1)
+        return [end for _, end in sorted(found)]
+
+    def _open(self, side: list[int], done: int, before: int) -> tuple[list[int], int]:
+        """Return the places of the operations of one side that may go next, and their first return.
+
+        An operation called after `before`, or after another had returned, may not go next.
+        """
+        found: list[int] = []
+        at = (~done & (done + 1)).bit_length() - 1  # the first one left
+        while at < len(side) and self._calls[side[at]] < before:
+            if not done >> at & 1:
+                found.append(at)
+                before = min(before, self._ends[side[at]])
+            at += 1
+        return found, before
+
+    def _steps(self, state: _State) -> Iterator[Step]:
+        """Yield the pairs that may be next, the most urgent first."""
+        ends, operations = self._ends, self._operations
+        removals, last_out = self._open(self._removals, state.removals, NEVER)
+        if last_out <= state.got:
+            return
+        inserts, _ = self._open(self._inserts, state.inserts, last_out)
+        by_value: dict[Any, list[int]] = {}
+        for n in self._best(self._inserts, inserts):
+            by_value.setdefault(operations[self._inserts[n]].value, []).append(n)
+        removals = self._best(self._removals, removals)
+        removals.sort(key=lambda n: ends[self._removals[n]])
+        for n in removals:
+            output = operations[self._removals[n]].output
+            if output is None:
+                yield from self._taken(state, None, n)
+            elif output is not UNKNOWN:
+                for insert in by_value.get(output, ()):
+                    yield from self._taken(state, insert, n)
+        for n in removals if self._lost else ():
+            if operations[self._removals[n]].output is UNKNOWN:
+                for insert in (i for same in by_value.values() for i in same):
+                    yield from self._taken(state, insert, n)
+
+    def _best(self, side: list[int], places: list[int]) -> list[int]:
+        """Leave out operations that have an equal one with an earlier call and return."""
+        least: dict[tuple[Any, Any], int] = {}
+        found = []
+        for n in places:  # in the order of their calls
+            o = self._operations[side[n]]
+            what = o.value if o.f in INSERTS else None, o.output
+            if self._ends[side[n]] < least.get(what, NEVER + 1):
+                least[what] = self._ends[side[n]]
+                found.append(n)
+        return found
+
+    def _taken(self, state: _State, insert: int | None, removal: int) -> Iterator[Step]:
+        """Yield the step that takes this pair, unless that makes a remaining operation too late."""
+        o = self._removals[removal]
+        inserts, put, i = state.inserts, state.put, _NOBODY
+        if insert is not None:
+            i = self._inserts[insert]
+            inserts |= 1 << insert
+            put = max(put, self._calls[i])
+        got = max(state.got, put, self._calls[o])
+        if insert is None:
+            put = got
+        if self._ends[o] < got or (i != _NOBODY and self._ends[i] < put):
+            return
+        counts = state.counts + self._count[o] + (0 if i == _NOBODY else self._count[i])
+        after = _State(inserts, state.removals | 1 << removal, put, got, counts)
+        if (
+            self._open(self._inserts, after.inserts, NEVER)[1] > put
+            and self._open(self._removals, after.removals, NEVER)[1] > got
+        ):
+            yield after, i, o
+
+    def _told(self, path: list[Step], last: _State) -> Order:
+        """Return the order that a path represents; items that nobody removed go in at the end."""
+        points: list[tuple[int, int, int, int]] = []
+        for place, (state, insert, removal) in enumerate(path):
+            if insert != _NOBODY:
+                points.append((state.put, place, 0, insert))
+            points.append((state.got, place, 1, removal))
+        for n, i in enumerate(self._inserts):
+            if not last.inserts >> n & 1 and self._ends[i] != NEVER:
+                points.append((max(last.put, self._calls[i]), len(path) + n, 0, i))
+        points.sort()
+        return [self._operations[i] for *_, i in points]
+
+
+def _back(came: list[dict[_State, tuple[_State, Step]]], last: _State) -> list[Step]:
+    """Return the steps that led to `last`."""
+    path: list[Step] = []
+    for layer in reversed(came):
+        last, step = layer[last]
+        path.append(step)
+    return path[::-1]

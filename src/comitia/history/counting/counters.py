@@ -1,0 +1,333 @@
+"""Counters that only count up, or only down: a search from each observed sum to the next.
+
+Such a counter passes every sum once.  So an operation that observed a sum (a read, or an addition
+with an answer) took effect while the counter had that value, and these observers have a fixed
+order.  The remaining question is which of the other additions came before each observer.  All those
+that returned before any observer of this or a smaller sum was called belong there.  The difference
+comes from a choice among those called before any observer of this or a greater sum returned.
+
+All choices for one sum are followed together.  They stay few:
+
+- Of equal additions that are open, the one that returns first goes first.
+- If two choices have the same amounts, one is needless if its additions, compared one by one,
+  return later: the remaining ones then have earlier deadlines.
+
+A choice contains all that matters of the past, so the search may begin at any sum, with every
+choice that leads to it.  If it finds no continuation from there, the counter is wrong, whatever
+happened before.  The shortest such stretch is the contradiction.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
+from math import gcd
+from operator import le
+from typing import Any, Final, NamedTuple
+
+from comitia.history.minimal_counterexample import bounded, minimal, relaxed
+from comitia.history.models import READS
+from comitia.history.operation import UNKNOWN, Operation
+from comitia.history.registers.operation_kinds import Order
+from comitia.history.timeline import NEVER, ranks
+from comitia.history.verdict import Expired, GaveUp, never
+
+_NARROW: Final = 64
+"""The number of choices followed for one sum at first; if none survives, four times as many."""
+_MORE: Final = 16
+"""The factor by which more choices are examined to find them."""
+_WIDEST: Final = 1 << 16
+"""Up to this difference a table of the reachable sums is used."""
+_PATIENCE: Final = 256
+"""The number of choices examined between two looks at the clock."""
+
+Choice = tuple[int, ...]
+"""Additions that came before a sum, although they had not returned when it was requested."""
+
+
+def gain(operation: Operation) -> Any:
+    """Return what an operation adds to a counter."""
+    if operation.f in READS:
+        return 0
+    amount = 1 if operation.value is None else operation.value
+    return -amount if operation.f in ("decr", "dec") else amount
+
+
+def adds_nothing(operation: Operation) -> bool:
+    """Did this addition neither change nor observe the sum?"""
+    return operation.f not in READS and operation.output is None and not gain(operation)
+
+
+def one_way(operations: Sequence[Operation]) -> bool:
+    """Do all these operations add whole numbers of one sign, and show whole numbers?"""
+    if any(type(o.output) is not int and o.output not in (None, UNKNOWN) for o in operations):
+        return False
+    gains = {gain(o) for o in operations}
+    return all(type(amount) is int for amount in gains) and (min(gains) >= 0 or max(gains) <= 0)
+
+
+class _Cut(NamedTuple):
+    """A moment at which a sum may have been passed."""
+
+    due: int
+    """Additions that return before this rank came before it."""
+    known: int
+    """Additions called after this rank came later."""
+
+
+class Sums:
+    """The sums that a counter passes, and the additions that may have led to each."""
+
+    def __init__(
+        self, operations: Sequence[Operation], initial: int = 0, expired: Expired = never
+    ) -> None:
+        self._operations, self._initial, self._expired = operations, initial, expired
+        calls, ends = ranks(operations)
+        self._call, self._end = calls, ends
+        self._gain = [abs(gain(o)) for o in operations]
+        self._down = any(gain(o) < 0 for o in operations)
+        seen: dict[tuple[int, int], list[int]] = {}
+        self._free: list[int] = []
+        """Additions that did not answer, by their calls."""
+        for i in sorted(range(len(operations)), key=calls.__getitem__):
+            o = operations[i]
+            if ends[i] != NEVER and (o.f in READS or o.output is not None):
+                sum_after = (o.output or 0) - initial
+                before = (-sum_after if self._down else sum_after) - self._gain[i]
+                # An addition that answered changes the counter: it is the last to observe its sum.
+                seen.setdefault((before, calls[i] + 1 if self._gain[i] else 0), []).append(i)
+            elif self._gain[i]:
+                self._free.append(i)
+        self.levels = [seen[at] for at in sorted(seen)]
+        """The operations that observed one sum, by sum."""
+        self._sums = [at for at, _ in sorted(seen)]
+        given = [sum(self._gain[i] for i in level) for level in self.levels]
+        self._given = list(accumulate(given, initial=0))
+        """The total of the additions with answers before each sum."""
+        self._asked = list(accumulate((max(calls[i] for i in level) for level in self.levels), max))
+        """The last call among the operations that observed this sum or a smaller one."""
+        first = [min(ends[i] for i in level) for level in self.levels]
+        self._known = list(accumulate(reversed(first), min))[::-1]
+        """The first return among the operations that observed this sum or a greater one."""
+        by_end = sorted(self._free, key=ends.__getitem__)
+        self._ends = [ends[i] for i in by_end]
+        self._returned = list(accumulate((self._gain[i] for i in by_end), initial=0))
+        self._calls = [calls[i] for i in self._free]
+        self._looks = 0
+
+    def order(self) -> Order | int:
+        """Return an order, or the place of a sum that cannot be passed.
+
+        Raises GaveUp when time is up.
+        """
+        width = _NARROW
+        while True:
+            path, all_followed = self._follow(0, len(self.levels), width)
+            if len(path) == len(self.levels):
+                return self._told(path)
+            if all_followed or self._begins(len(path), width) is not None:
+                return len(path)
+            width *= 4
+
+    def _told(self, path: list[dict[Choice, Choice]]) -> Order:
+        """Return the order that a path represents; unobserved additions come last, in order
+        of their calls.
+        """
+        chosen: list[Choice] = []
+        choice = next(iter(path[-1])) if path else ()
+        for found in reversed(path):
+            chosen.append(choice)
+            choice = found[choice]
+        order: list[int] = []
+        done: set[int] = set()
+        waiting = sorted(self._free, key=self._end.__getitem__, reverse=True)
+        for level, choice, due in zip(self.levels, reversed(chosen), self._asked, strict=True):
+            new = [i for i in choice if i not in done]
+            while waiting and self._end[waiting[-1]] < due:
+                if waiting[-1] not in done:
+                    new.append(waiting[-1])
+                waiting.pop()
+            done.update(new)
+            order.extend(sorted(new, key=self._call.__getitem__))
+            order.extend(sorted(level, key=self._call.__getitem__))
+        order.extend(i for i in self._free if i not in done and self._end[i] != NEVER)
+        return [self._operations[i] for i in order]
+
+    def _follow(self, first: int, last: int, width: int) -> tuple[list[dict[Choice, Choice]], bool]:
+        """Pass the sums from one place to another, with any past before the first.
+
+        Returns for each sum that can be passed its choices, each with the one before it; and
+        whether all choices were followed.
+        """
+        path: list[dict[Choice, Choice]] = []
+        if not self.levels:
+            return path, True
+        due, all_followed = self._certain(first), True
+        called = 0
+        is_open: list[int] = []
+        choices: Sequence[Choice] = [()]
+        for n in range(first, last):
+            if n > first and self._asked[n - 1] > min(self._end[i] for i in self.levels[n]):
+                # an observer of a smaller sum was called after one of a greater sum returned
+                return path, all_followed
+            more = bisect_left(self._calls, max(self._known[n], self._asked[n]))
+            is_open.extend(self._free[called:more])
+            called = max(called, more)
+            is_open = [i for i in is_open if self._end[i] > due]
+            found: dict[Choice, Choice] = {}
+            for before in choices:
+                for count, after in enumerate(self._ways(before, due, n, is_open)):
+                    if count == _MORE * width:
+                        all_followed = False
+                        break
+                    found.setdefault(after, before)
+            best = self._best(found)
+            if len(best) > width:
+                all_followed = False
+                best = best[:width]
+            if not best:
+                return path, all_followed
+            choices, due = best, self._asked[n]
+            path.append({after: found[after] for after in best})
+        return path, all_followed
+
+    def _certain(self, place: int) -> int:
+        """Return the rank up to which every returned addition is part of the sum at this place."""
+        return min(self._asked[place], self._known[place])
+
+    def _best(self, found: Iterable[Choice]) -> list[Choice]:
+        """Leave out needless choices; those that leave the most additions open come first."""
+        alike: dict[tuple[int, ...], list[tuple[tuple[int, ...], Choice]]] = {}
+        for choice in found:
+            held = sorted((self._gain[i], self._end[i]) for i in choice)
+            same = alike.setdefault(tuple(g for g, _ in held), [])
+            ends = tuple(end for _, end in held)
+            if any(all(map(le, other, ends)) for other, _ in same):
+                continue
+            same[:] = [x for x in same if not all(map(le, ends, x[0]))]
+            same.append((ends, choice))
+        return sorted((c for same in alike.values() for _, c in same), key=len)
+
+    def _ways(self, before: Choice, due: int, n: int, is_open: list[int]) -> Iterator[Choice]:
+        """Yield the choices for the sum at place `n` that may follow one for the sum before."""
+        returned = self._returned[bisect_left(self._ends, due)]
+        left = self._sums[n] - self._given[n] - returned - sum(self._gain[i] for i in before)
+        if left < 0:
+            return
+        rest = [i for i in is_open if i not in before]
+        rest.sort(key=self._end.__getitem__)
+        for cut in self._cuts(n, rest):
+            if any(self._end[i] < cut.due and self._call[i] > cut.known for i in rest):
+                continue
+            alike: dict[int, list[int]] = {}
+            for i in rest:
+                if self._call[i] < cut.known:
+                    alike.setdefault(self._gain[i], []).append(i)
+            kinds = [
+                (amount, same, sum(self._end[i] < cut.due for i in same))
+                for amount, same in sorted(alike.items(), reverse=True)
+            ]
+            for chosen in self._made_up(left, kinds):
+                yield tuple(sorted(i for i in (*before, *chosen) if self._end[i] > self._asked[n]))
+
+    def _cuts(self, n: int, rest: list[int]) -> Iterator[_Cut]:
+        """Yield the moments at which the sum at place `n` may have been passed."""
+        asked, known = self._asked[n], self._known[n]
+        yield _Cut(asked, min(asked, known))
+        for i in rest:
+            if asked < self._call[i] < known:
+                yield _Cut(self._call[i] + 1, self._call[i] + 1)
+
+    def _made_up(self, left: int, kinds: list[tuple[int, list[int], int]]) -> Iterator[list[int]]:
+        """Yield additions of these kinds that make up a difference, the first of each kind."""
+        fixed = sum(amount * due for amount, _, due in kinds)
+        spare = [amount * (len(same) - due) for amount, same, due in kinds]
+        left -= fixed
+        if not 0 <= left <= sum(spare):
+            return
+        unit = gcd(*(amount for amount, _, _ in kinds)) or 1
+        if left % unit:
+            return
+        wanted = left // unit
+        tables = [1]
+        """Bit by bit: the sums that the last kinds can reach."""
+        if wanted <= _WIDEST:
+            for amount, same, due in reversed(kinds):
+                table = tables[-1]
+                for _ in range(len(same) - due):
+                    table |= table << amount // unit
+                tables.append(table & (2 << wanted) - 1)
+        tables.reverse()
+        most = [*accumulate(reversed(spare), initial=0)][::-1]
+
+        def further(place: int, left: int) -> Iterator[list[int]]:
+            self._look_at_clock()
+            if place == len(kinds):
+                if not left:
+                    yield []
+                return
+            if left > most[place]:
+                return
+            if wanted <= _WIDEST and not tables[place] >> left // unit & 1:
+                return
+            amount, same, due = kinds[place]
+            for count in range(min(len(same) - due, left // amount), -1, -1):
+                for rest in further(place + 1, left - count * amount):
+                    yield [*same[: due + count], *rest]
+
+        yield from further(0, left)
+
+    def _look_at_clock(self) -> None:
+        self._looks += 1
+        if self._looks % _PATIENCE == 0 and self._expired():
+            raise GaveUp(f"out of time after {self._looks} choices")
+
+    def _begins(self, place: int, width: int) -> int | None:
+        """Return the place of a sum shortly before `place` from which that one
+        cannot be reached.
+        """
+        span = 1
+        while span <= 2 * place + 1:
+            first = max(0, place - span)
+            path, all_followed = self._follow(first, place + 1, width)
+            if len(path) < place + 1 - first and all_followed:
+                return first
+            span *= 2
+        return None
+
+    def cause(self, place: int) -> list[Operation]:
+        """Return few operations that show why the sum at `place` cannot be passed.
+
+        Additions that returned before one of these operations was called, and those with
+        answers, are assumed.
+        """
+        first = self._begins(place, _NARROW * _MORE) or 0
+        first = bisect_left(self._asked, self._asked[first])  # observers called that late
+        # observers that returned that early
+        last = bisect_right(self._known, self._known[place]) - 1
+        asked = self._certain(first)
+        given = self._given[first] + self._returned[bisect_left(self._ends, asked)]
+        reached = self._initial + (-given if self._down else given)
+        latest = max(self.levels[first], key=self._call.__getitem__)
+        seen = [i for level in self.levels[first : last + 1] for i in level if i != latest]
+        until = max(self._end[i] for i in (latest, *seen))
+        added = [i for i in self._free if self._end[i] > asked and self._call[i] < until]
+        near = [self._operations[i] for i in (*seen, *added)]
+
+        def broken(hard: Sequence[Operation]) -> bool:
+            if self._expired():
+                return False
+            kept = set(hard)
+            others = [relaxed(o) for o in near if o not in kept and gain(o)]
+            sums = Sums([self._operations[latest], *hard, *others], reached, bounded(self._expired))
+            try:
+                path, all_followed = sums._follow(0, len(sums.levels), _NARROW * _MORE)
+            except GaveUp:
+                return False
+            return all_followed and len(path) < len(sums.levels)
+
+        start = [self._operations[latest]]
+        if broken([]):
+            return start
+        return start + minimal([o for o in near if o.end is not None], broken)

@@ -1,0 +1,120 @@
+"""Checks that count instead of looking for an order: a set's elements, a bank's total.
+
+They are the checks of Jepsen's tests with the same names, and are weaker than linearizability: a
+set may show an element late as long as it is not lost, a bank may show an old state as long as
+nothing is missing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from comitia.history.counting.grow_only_sets import twice
+from comitia.history.models import READS, Bank
+from comitia.history.operation import UNKNOWN, HistoryError, Operation, in_words
+from comitia.history.timeline import NEVER
+from comitia.history.verdict import Contradiction
+
+Tally = tuple[str, Contradiction | None]
+"""(what was counted, the contradiction if any)."""
+
+
+def elements(operations: Sequence[Operation], key: Any) -> Tally:
+    """Distinguish elements that stay from those that are lost, or that no later read could show.
+
+    An element is known from the first return of its `add`, or of a read that shows it.  It is lost
+    when the last read called after that lacks it; stale when some read called after that lacks it,
+    and a later one shows it.
+    """
+    adds: dict[Any, Operation] = {}
+    for o in operations:  # an element added again is known from the first return
+        if o.f == "add" and (
+            o.value not in adds or (o.end or NEVER) < (adds[o.value].end or NEVER)
+        ):
+            adds[o.value] = o
+    reads = [
+        (o, frozenset(o.output or ()))
+        for o in operations
+        if o.f in READS and o.output is not UNKNOWN
+    ]
+    known = {value: add.end for value, add in adds.items() if add.end is not None}
+    for read, shown in reads:
+        if len(shown) < len(read.output or ()):
+            return "", Contradiction(key, (read,), twice(read))
+        for value in shown:
+            if value not in adds:
+                return "", Contradiction(key, (read,), f"nobody added {in_words(value)}")
+            known[value] = min(known.get(value, NEVER), read.end or 0)
+    present: dict[Any, Operation] = {}
+    absent: dict[Any, Operation] = {}
+    without, within = set(adds), set(adds)
+    for read, shown in sorted(reads, key=lambda pair: pair[0].call, reverse=True):
+        present.update(dict.fromkeys(within & shown, read))
+        within -= shown
+        lacking = without - shown
+        absent.update(dict.fromkeys(lacking, read))
+        without -= lacking
+    late = {value for value, read in absent.items() if known.get(value, read.call) < read.call}
+    lost = [v for v in adds if v in late and not _after(present.get(v), absent[v])]
+    stale = [v for v in adds if v in late and _after(present.get(v), absent[v])]
+    stable = sum(_after(present.get(v), absent.get(v)) for v in adds)
+    if not lost and not stable:
+        raise HistoryError("no element was read after it had been added: nothing is known")
+    never = len(adds) - stable - len(lost)
+    count = f"{stable} elements stay, {len(stale)} of them were stale"
+    count += f", {len(lost)} are lost, {never} were never read"
+    if not lost:
+        return count, None
+    value = lost[0]
+    why = f"{in_words(value)} is lost: it was there, and the last read lacks it; {count}"
+    return count, Contradiction(key, (adds[value], absent[value]), why)
+
+
+def _after(present: Operation | None, absent: Operation | None) -> bool:
+    return present is not None and (absent is None or absent.call < present.call)
+
+
+def balances(model: Bank, operations: Sequence[Operation], key: Any) -> Tally:
+    """Check that every read shows the same accounts, with the same total, and none below zero."""
+    reads = [o for o in operations if o.f in READS and o.output is not UNKNOWN]
+    if not reads:
+        raise HistoryError("nobody read the bank's accounts: nothing is known")
+    shown = {read: dict(_accounts(read)) for read in reads}
+    accounts = set().union(*shown.values())
+    if not accounts and not model.total:
+        raise HistoryError("no read shows an account: nothing is known")
+    sums = {read: sum(v for v in held.values() if v is not None) for read, held in shown.items()}
+    total = Counter(sums.values()).most_common(1)[0][0] if model.total is None else model.total
+    wrong: list[Contradiction] = []
+    for read, held in shown.items():
+        lacks = [name for name in accounts if held.get(name) is None]
+        below = [name for name, held_now in held.items() if held_now is not None and held_now < 0]
+        if lacks:
+            why = f"{read} shows nothing for account {in_words(min(lacks, key=str))}"
+            wrong.append(Contradiction(key, (read,), why))
+        elif sums[read] != total:
+            right = next((other for other in reads if sums[other] == total), None)
+            pair = (read,) if model.total is not None or right is None else (read, right)
+            why = f"{read} shows a total of {sums[read]}, and not {total}"
+            wrong.append(Contradiction(key, tuple(sorted(pair, key=lambda o: o.call)), why))
+        elif below and not model.negative:
+            why = f"{read} shows account {in_words(below[0])} below zero"
+            wrong.append(Contradiction(key, (read,), why))
+    count = f"{len(reads)} reads, {len(wrong)} of them wrong, total {total}"
+    if not wrong:
+        return count, None
+    first = wrong[0]
+    return count, Contradiction(key, first.operations, f"{first.why}; {count}")
+
+
+def _accounts(read: Operation) -> Any:
+    """Return the pairs of account and balance that a read shows."""
+    try:
+        return dict(read.output or ()).items()
+    except (TypeError, ValueError) as error:
+        raise HistoryError(
+            f"process {read.process}: a read of a bank shows accounts and balances, as a map; "
+            f"not {in_words(read.output)}"
+        ) from error

@@ -1,0 +1,287 @@
+"""Finds the smallest contradiction: operations that cannot all be correct, whatever the others did.
+
+To *relax* an operation is to forget that it returned: it may have taken effect at any time after
+its call, or never, with any output; one that only observes is left out.  Relaxing makes a history
+easier to explain, never harder.  So there are minimal sets of operations that no order explains
+though all others are relaxed, and Junker's QuickXplain (2004) finds one with few checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, TypeVar
+
+from comitia.history.model import Model
+from comitia.history.operation import UNKNOWN, Operation
+from comitia.history.registers.operation_kinds import OTHER, SWAP, WRITE, Moves
+from comitia.history.registers.sweep import Stuck, Sweep
+from comitia.history.search import Search
+from comitia.history.timeline import ranks
+from comitia.history.verdict import Contradiction, Expired, GaveUp, never
+
+T = TypeVar("T")
+
+_FIRST_WINDOW = 8
+_FIRST_EVENTS = 64
+_STEPS = 20_000
+"""A check that examines more configurations than this proves nothing."""
+_TOLD = 20
+"""With more operations than this, an explanation does not list which returned before which."""
+_LOOKS = 40
+"""The number of looks at the clock that one check may take; after that the operation stays."""
+_EFFORT = 200
+"""The number of looks at the clock that all checks may take together, which keeps
+them to seconds.
+"""
+
+
+def minimal(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
+    """Return a minimal part of `items` that is still broken, if all of them together are.
+
+    Every set that contains a broken one must be broken.
+    """
+
+    def explain(background: list[T], fresh: bool, rest: Sequence[T]) -> list[T]:
+        if fresh and broken(background):
+            return []
+        if len(rest) == 1:
+            return list(rest)
+        half = len(rest) // 2
+        left, right = rest[:half], rest[half:]
+        second = explain([*background, *left], True, right)
+        first = explain([*background, *second], bool(second), left)
+        return first + second
+
+    return explain([], False, items) if items else []
+
+
+def narrowed(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
+    """Do as `minimal`, but try the last few items first, then four times as many, and so on."""
+    width = _FIRST_WINDOW
+    while width < len(items) and not broken(items[-width:]):
+        width *= 4
+    if width >= len(items) and not broken(items):
+        return list(items)  # too expensive to check again: no smaller set is known
+    return minimal(items[-width:], broken)
+
+
+def of_register(moves: Moves, stuck: Stuck, key: Any, expired: Expired = never) -> Contradiction:
+    """Return the contradiction near the moment where a sweep got stuck.
+
+    Once time runs out no set counts as broken, so this returns the smallest one found until then.
+    """
+    operations = moves.operations
+    window = Window(moves, stuck, _FIRST_EVENTS, expired)
+    while not window.whole and not window.broken(window.items):
+        window = Window(moves, stuck, 4 * window.events, expired)
+    chosen = narrowed(window.items, window.broken)
+    core = sorted((operations[i] for i in chosen), key=lambda o: o.call)
+    values = {moves.old[i] for i in chosen if moves.kind[i] != WRITE}
+    writers = [
+        operations[i]
+        for i, kind in enumerate(moves.kind)
+        if kind in (WRITE, SWAP) and moves.new[i] in values and i not in chosen
+    ]
+    last = max(o.end or o.call for o in core)
+    near = sorted((o for o in writers if o.call <= last), key=lambda o: o.call)
+    return Contradiction(key, tuple(core), why(core), tuple(near[-4:]))
+
+
+def tightened(moves: Moves, found: Contradiction, expired: Expired = never) -> Contradiction:
+    """Return the contradiction without its unnecessary operations."""
+    core = set(found.operations)
+    chosen = [i for i, o in enumerate(moves.operations) if o in core]
+    if len(chosen) == 1 or not _broken(moves, expired, chosen):
+        return found
+    needed = {moves.operations[i] for i in minimal(chosen, partial(_broken, moves, expired))}
+    spared = tuple(o for o in found.operations if o not in needed)
+    kept = tuple(o for o in found.operations if o in needed)
+    return replace(found, operations=kept, context=(*found.context, *spared))
+
+
+def contradicts(moves: Moves, stuck: Stuck, events: int, expired: Expired = never) -> bool:
+    """Do the last `events` calls and returns before this moment contradict each other?"""
+    window = Window(moves, stuck, events, expired)
+    return window.broken(window.items)
+
+
+class Window:
+    """The operations near a moment, without assumptions about earlier or later ones.
+
+    A change called before the window may or may not have happened, unless it is a blind write that
+    returns within.  The same is true of operations that return after the window, and the window may
+    begin from any state.  So if the operations of a window have no order, the history has none.
+    """
+
+    def __init__(self, moves: Moves, stuck: Stuck, events: int, expired: Expired = never) -> None:
+        """`events`: how many calls and returns before the moment `stuck` the window begins."""
+        self.events, self._expired = events, expired
+        self._moves = moves
+        calls, ends = ranks(moves.operations)
+        self._call = calls.__getitem__
+        moment, horizon = stuck
+        self._begin = moment - events
+        self.whole = self._begin <= 0
+        """Does the window begin with the history?"""
+        self.items: list[int] = []
+        """Operations that return within the window, the nearest to the moment last."""
+        self._soft: list[int] = []
+        """Other changes, which may have happened."""
+        for i, (call, end) in enumerate(zip(calls, ends, strict=True)):
+            if call > horizon or end < self._begin:
+                continue
+            before = call < self._begin
+            if end <= horizon and (not before or moves.kind[i] == WRITE):
+                self.items.append(i)
+            elif moves.kind[i] in (WRITE, SWAP):
+                self._soft.append(i)
+        self.items.sort(key=lambda i: (-abs(ends[i] - moment), ends[i]))
+
+    def broken(self, hard: Sequence[int]) -> bool:
+        """Is it certain that these items have no order, even if the others are relaxed?"""
+        if self._expired():
+            return False
+        chosen = set(hard)
+        spared = [i for i in self.items if i not in chosen]
+        pending = _that_matter(self._moves, hard, sorted((*self._soft, *spared), key=self._call))
+        less = self._moves.only(hard)
+        _add_relaxed(less, self._moves, pending)
+        sweep = Sweep(less, self._expired, _STEPS)
+        if not self.whole:
+            sweep.begin_anywhere(sum(self._call(i) < self._begin for i in (*hard, *pending)))
+        try:
+            return sweep.stuck() is not None
+        except GaveUp:
+            return False
+
+
+def _broken(moves: Moves, expired: Expired, hard: Sequence[int]) -> bool:
+    """Is it certain that `hard` has no order, even if the others are relaxed?"""
+    if expired():
+        return False
+    less = moves.only(hard)
+    kept = set(hard)
+    everything = sorted(range(len(moves.operations)), key=lambda i: moves.operations[i].call)
+    others = [i for i in everything if i not in kept]
+    _add_relaxed(less, moves, _that_matter(moves, hard, others))
+    try:
+        return Sweep(less, expired, _STEPS).stuck() is not None
+    except GaveUp:
+        return False
+
+
+def _add_relaxed(less: Moves, moves: Moves, which: Iterable[int]) -> None:
+    for i in which:
+        less.add(relaxed(moves.operations[i]), moves.kind[i], moves.old[i], moves.new[i])
+
+
+def _that_matter(moves: Moves, hard: Sequence[int], others: Iterable[int]) -> list[int]:
+    """Return the `others` whose changes could matter to `hard` if relaxed.
+
+    Between two hard operations no sequence of relaxed ones needs two equal changes, so the oldest
+    equal ones suffice, as many as there are hard operations.  And only changes that lead to a value
+    that a hard operation must find matter.
+    """
+    matters = {moves.old[i] for i in hard if moves.kind[i] != WRITE}
+    anything = any(moves.kind[i] == OTHER for i in hard)
+    changes = [i for i in others if moves.kind[i] in (WRITE, SWAP)]
+    swaps = [i for i in changes if moves.kind[i] == SWAP]
+    grown = True
+    while grown:
+        size = len(matters)
+        matters.update(moves.old[i] for i in swaps if moves.new[i] in matters)
+        grown = len(matters) > size
+    counts: dict[Any, int] = {}
+    kept = []
+    for i in changes:
+        kind, old, new = moves.kind[i], moves.old[i], moves.new[i]
+        if not anything and new not in matters:
+            continue
+        counts[kind, old, new] = counts.get((kind, old, new), 0) + 1
+        if counts[kind, old, new] <= len(hard):
+            kept.append(i)
+    return kept
+
+
+def relaxed(operation: Operation) -> Operation:
+    """Return `operation` as if it had never returned."""
+    if operation.end is None:
+        return operation
+    o = operation
+    return Operation(o.process, o.f, o.value, UNKNOWN, o.call, None, o.key, o.call_ns, None)
+
+
+Possible = Callable[[Sequence[Operation], Expired], bool]
+"""Can these operations be explained?"""
+
+
+def of_search(
+    operations: Sequence[Operation],
+    model: Model,
+    key: Any,
+    expired: Expired,
+    possible: Possible | None = None,
+) -> Contradiction:
+    """Return a contradiction among operations that the general search cannot explain.
+
+    Operations that are too expensive to check again stay, so the set may not be minimal.
+    """
+    initial = model.initial(key)
+
+    def by_search(history: Sequence[Operation], expired: Expired) -> bool:
+        return Search(history, model, expired).explain(initial) is not None
+
+    explained = possible or by_search
+    tired = bounded(expired, _EFFORT)
+
+    def broken(hard: Sequence[Operation]) -> bool:
+        if tired():
+            return False
+        kept = set(hard)
+        history = [o if o in kept else relaxed(o) for o in operations]
+        try:
+            return not explained(history, bounded(tired))
+        except GaveUp:
+            return False
+
+    returned = sorted((o for o in operations if o.end is not None), key=lambda o: o.end or 0)
+    low, high = 0, len(returned)
+    while low < high:  # find the shortest beginning that is broken
+        middle = (low + high) // 2
+        low, high = (low, middle) if broken(returned[:middle]) else (middle + 1, high)
+    chosen = narrowed(returned[:low], broken)
+    core = tuple(sorted(chosen, key=lambda o: o.call))
+    return Contradiction(key, core, why(core))
+
+
+def bounded(expired: Expired, most: int = _LOOKS) -> Expired:
+    """Return a function that also returns True after `most` calls."""
+    looks = 0
+
+    def stop() -> bool:
+        nonlocal looks
+        looks += 1
+        return looks > most or expired()
+
+    return stop
+
+
+def why(core: Sequence[Operation]) -> str:
+    """Describe in words which operations contradict each other."""
+    if len(core) == 1:
+        (only,) = core
+        return f"{only} [{only.process}]: nothing called before it returned explains that"
+    if len(core) > _TOLD:
+        return f"no order of these {len(core)} explains what they returned"
+    lines: list[str] = []
+    for later in core:
+        before = [o for o in core if o.end is not None and o.end < later.call]
+        nearest = [o for o in before if not any(p.call > (o.end or 0) for p in before)]
+        lines.extend(
+            f"{o} [{o.process}] returned before {later} [{later.process}] was called"
+            for o in nearest
+        )
+    joined = "; ".join(lines) if lines else "all of them overlap"
+    return f"no order of these {len(core)} explains what they returned; {joined}"

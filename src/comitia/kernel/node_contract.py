@@ -1,0 +1,228 @@
+"""The laws of a node, checked.  Every runtime reports the same mistake in the same words.
+
+`admit` looks at a node before its first step, in every runtime.  `ValuesLaw` catches a step that
+changes a value in place, or binds one that can change; `glance` is its quick half, for production.
+`crosses` checks that a message survives the codec.  `DiskBeforeWire` catches a runtime that
+releases a message before the state behind it is durable.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Mapping, Sequence
+from copy import copy, deepcopy
+from functools import cache, lru_cache
+from typing import Any
+
+import msgspec
+
+from comitia.kernel.codec import Codec
+from comitia.kernel.message import Message
+from comitia.kernel.node import LawBroken as LawBroken
+from comitia.kernel.node import Node
+from comitia.kernel.persistent_log import Log
+from comitia.kernel.persistent_map import Table
+from comitia.kernel.purity_check import CHANCE, asks_outside
+from comitia.kernel.stable_state import StableCodec, Values, stable_names
+
+INSTEAD: Mapping[type, str] = {
+    list: "a tuple or a Log",
+    deque: "a tuple or a Log",
+    dict: "a Table",
+    OrderedDict: "a Table",
+    defaultdict: "a Table",
+    Counter: "a Table",
+    set: "a frozenset",
+    bytearray: "bytes",
+}
+"""For each mutable type that people reach for first, the immutable value that replaces it."""
+
+MOST_OPTIONS = (1 << 32) - 1
+"""The simulator draws 32 bits for a choice."""
+
+
+def changeable(value: Any) -> str:
+    """Say which part of `value` can change, and what to use instead; empty if nothing can."""
+    try:
+        hash(value)
+    except TypeError:
+        parts: Any = ()
+        if isinstance(value, tuple):
+            parts = value
+        elif isinstance(value, Table):
+            parts = (part for pair in value.items() for part in pair)
+        elif isinstance(value, Log):
+            parts = tuple(value)
+        elif isinstance(value, msgspec.Struct):
+            parts = msgspec.structs.astuple(value)
+        inside = next(filter(None, map(changeable, parts)), "")
+        kind = type(value)
+        if inside:
+            return inside
+        instead = next((INSTEAD[base] for base in kind.__mro__ if base in INSTEAD), "")
+        return f"a {kind.__name__}, which can change; use {instead or 'a Record'}"
+    return ""
+
+
+def admit(node: Node) -> None:
+    """Raise LawBroken when the contract is broken already before the first step of `node`."""
+    cls: Any = type(node)
+    kind = cls.__name__
+    if not hasattr(node, "id"):
+        raise LawBroken(f"{kind} has no id; let its __init__ begin with super().__init__(id)")
+    for name in stable_names(cls):
+        if not hasattr(node, name):
+            raise LawBroken(f"{kind}.stable names {name}, which __init__ does not set")
+    if said := asks_outside(cls):
+        raise LawBroken(said, "Determinism")
+    for name, value in vars(node).items():
+        if type(value).__module__ == "random":
+            raise LawBroken(f"{kind}.{name} holds dice, which no node has; {CHANCE}", "Determinism")
+    ValuesLaw(node)
+
+
+def glance(node: Node) -> None:
+    """Raise LawBroken when an attribute of `node` is of a kind that can change.
+
+    A production host calls this after every turn.  If a step appended to a stable list, the host
+    would see no change and never write it to disk.
+    """
+    if not INSTEAD.keys().isdisjoint(map(type, vars(node).values())):
+        ValuesLaw(node)
+
+
+def crosses(codec: Codec | None, message: Message) -> None:
+    """Raise LawBroken when `message` would not arrive on a network as it was sent.
+
+    Without a codec, which models may lack, only the values in the message are checked.
+    """
+    name = type(message).__name__
+    for field in getattr(message, "__struct_fields__", ()):
+        if said := changeable(getattr(message, field)):
+            raise LawBroken(f"{name}.{field} holds {said}")
+    if codec is None:
+        return
+    try:
+        arrived = codec.decode(codec.encode(message))
+    except ValueError as error:
+        raise LawBroken(f"{name} cannot cross a network: {error}", "Codec") from error
+    if arrived != message:
+        raise LawBroken(
+            f"{message} would arrive as {arrived}; mend the types of its fields", "Codec"
+        )
+
+
+@lru_cache(maxsize=4096)
+def must_be_a_span(after: Any) -> None:
+    """Raise LawBroken when a timer cannot be set to fire within `after`."""
+    match after:
+        case (int(low), int(high)) if 0 <= low <= high:
+            return
+    raise LawBroken(f"set_timer takes after=(low, high), whole ms, and not {after!r}", "Timers")
+
+
+def must_be_options(options: Any) -> None:
+    """Raise LawBroken when a node cannot choose among `options` alike in every runtime."""
+    if not isinstance(options, Sequence):  # a set has another order in each process
+        kind = type(options).__name__
+        raise LawBroken(f"choose takes a tuple, a list or a range, and no {kind}", "Determinism")
+    if not options or (isinstance(options, range) and options[MOST_OPTIONS:]):
+        raise LawBroken(f"choose takes 1 to {MOST_OPTIONS:,} options: {options!r}", "Determinism")
+
+
+def seal(value: Any) -> Any:
+    """Return a seal of `value`, which stays equal as long as `value` is not changed in place."""
+    # Logs and tables cache their hash, which would hide a change in place: hash their items.
+    if isinstance(value, Log):
+        return hash((value.first, *value))
+    if isinstance(value, Table):
+        return hash(tuple(value.items()))
+    by_identity: Any = object.__hash__
+    if type(value).__hash__ is by_identity and value is not None and not callable(value):
+        return repr(value.__reduce_ex__(2))  # compared by identity, so its hash never tells
+    return hash(value)
+
+
+class ValuesLaw:
+    """Every attribute holds an immutable, hashable value; a step only rebinds attributes."""
+
+    def __init__(self, node: Node) -> None:
+        """Seal the state of `node` before a step; call `check` after it."""
+        self._node = node
+        kind: Any = type(node)
+        self._shared = _shared(kind)
+        self._sealed = {name: (value, self._hash(name, value)) for name, value in _state(node)}
+
+    def _hash(self, name: str, value: Any) -> Any:
+        try:
+            return seal(value)
+        except TypeError as error:
+            said = changeable(value) or f"a {type(value).__name__}, which can change"
+            raise LawBroken(f"{type(self._node).__name__}.{name} holds {said}") from error
+
+    def check(self) -> None:
+        """Raise LawBroken if the step changed a value in place or bound a mutable one.
+
+        The state after the step is then sealed for the next `check`.
+        """
+        for name, (value, seal) in self._sealed.items():
+            if self._hash(name, value) != seal:
+                where = f"{type(self._node).__name__}.{name}"
+                raise LawBroken(f"{where} was changed in place; bind a new value instead")
+        for name, value, begun in self._shared:
+            if value != begun:
+                kind = type(value).__name__
+                raise LawBroken(
+                    f"{type(self._node).__name__}.{name} is a {kind} of the class, which all nodes "
+                    "share and no crash forgets, and it was changed; let __init__ bind "
+                    f"{INSTEAD[type(value)]}"
+                )
+        before = self._sealed
+        self._sealed = {
+            name: kept
+            if (kept := before.get(name)) is not None and kept[0] is value
+            else (value, self._hash(name, value))
+            for name, value in _state(self._node)
+        }
+
+
+@cache
+def _shared(kind: type) -> tuple[tuple[str, Any, Any], ...]:
+    """Return the mutable values bound in the class, each with its name and a copy of its start."""
+    found = []
+    for name in dict.fromkeys(name for owner in kind.__mro__ for name in vars(owner)):
+        value = getattr(kind, name, None)
+        if type(value) in INSTEAD and not name.startswith("__"):
+            begun = deepcopy(value)
+            found.append((name, value, begun if begun == value else copy(value)))
+    return tuple(found)
+
+
+def _state(node: Node) -> list[tuple[str, Any]]:
+    return list(vars(node).items())
+
+
+class DiskBeforeWire:
+    """No output of a turn leaves before the stable state of that turn is on disk."""
+
+    def __init__(self, codec: StableCodec) -> None:
+        self._codec = codec
+        self._durable: Values | None = None
+
+    def on_durable(self, values: Values) -> None:
+        """The disk now holds these stable attributes."""
+        self._durable = values
+
+    def on_release(self, node: Node) -> None:
+        """The runtime is about to release what `node` said; raise LawBroken if it is too early."""
+        for name, now, disk in zip(
+            self._codec.names,
+            self._codec.values(node),
+            self._durable or (None,) * len(self._codec.names),
+            strict=True,
+        ):
+            if self._durable is None or (now is not disk and now != disk):
+                raise LawBroken(
+                    f"{type(node).__name__}.{name} is {now!r}, the disk holds {disk!r}, "
+                    "and a message is leaving"
+                )

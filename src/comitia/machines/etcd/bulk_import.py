@@ -1,0 +1,86 @@
+"""An import: keys with their own revisions, versions and leases go into a store that is empty.
+
+The client calls `/comitia.Import/Load` by gRPC, or posts JSON to `/v3/import/load`, once for each
+part of at most 1.5 MiB (one key of that size fits).  Only root may, if clients must authenticate.
+
+    message LoadRequest {
+      int64 ID = 1;                          // any number but 0, the same in all parts
+      repeated mvccpb.KeyValue kvs = 2;
+      repeated LeaseGrantRequest leases = 3; // TTL = 1, ID = 2
+      int64 revision = 4;                    // only in the last part: the revision of the store
+      int64 count = 5;                       // only in the last part: the number of all keys
+    }
+    message LoadResponse { ResponseHeader header = 1; int64 count = 2; }  // keys so far
+
+Keys and leases may come in any order.  Clients see nothing before the last part, and then all at
+once: the store has `revision`, is compacted at it, and the leases begin with their full time.  The
+client may repeat any part whose outcome it does not know.  A part with another ID discards an
+unfinished import.  Every part is refused once a client has written a key.
+"""
+
+from __future__ import annotations
+
+from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.key_value import Record, record
+from comitia.machines.etcd.leases import LONGEST_S
+from comitia.machines.etcd.mvcc_store import Store
+from comitia.machines.etcd.requests import Load
+
+NOT_EMPTY = Status(
+    Code.FAILED_PRECONDITION, "comitia: an import needs a store in which no key was ever written"
+)
+LAST_REVISION = 1 << 62
+
+
+def _wrong(text: str) -> Refused:
+    return Refused(Status(Code.INVALID_ARGUMENT, f"comitia: the import {text}"))
+
+
+class Loading:
+    """An unfinished import."""
+
+    def __init__(self, id: int, leases: dict[int, int] | None = None, newest: int = 1) -> None:
+        self.id = id
+        self.leases = leases or {}
+        """The time to live of each lease."""
+        self.newest = newest
+        """The highest revision of any key."""
+        self.store = Store()
+        self.records: list[Record] = []
+        """The records in the order of their arrival, for snapshots."""
+
+    def add(self, part: Load) -> None:
+        """Add the keys and leases of `part`, or raise Refused and add none."""
+        if not part.ID or not all(each.ID and each.TTL <= LONGEST_S for each in part.leases):
+            raise _wrong("needs an ID, and for each lease an ID and a TTL that etcd allows")
+        new: dict[bytes, Record] = {}
+        for kv in part.kvs:
+            if not (kv.key and kv.version > 0 and 0 < kv.create_revision <= kv.mod_revision):
+                raise _wrong(f"has impossible numbers for the key {kv.key[:80]!r}")
+            made = record(
+                kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.lease, kv.value
+            )
+            if self.store.live.get(kv.key, new.get(kv.key, made)) != made:
+                raise _wrong(f"has the key {kv.key[:80]!r} twice")
+            if kv.key not in self.store.live:
+                new[kv.key] = made
+        self.keep(list(new.values()))
+        self.leases |= {each.ID: each.TTL for each in part.leases}
+        self.newest = max([self.newest, *(kv.mod_revision for kv in part.kvs)])
+
+    def keep(self, records: list[Record]) -> None:
+        """Add the records of new keys."""
+        self.records += records
+        self.store.load(records)
+
+    def finish(self, part: Load) -> Store:
+        """Return the complete store.  Raises Refused if something is missing."""
+        store = self.store
+        if part.count != len(store.live):
+            raise _wrong(f"has {len(store.live)} keys, not {part.count}")
+        if not self.newest <= part.revision <= LAST_REVISION:
+            raise _wrong(f"has a key of revision {self.newest}, and cannot end at {part.revision}")
+        if missing := store.attached.keys() - self.leases.keys():
+            raise _wrong(f"has keys of the lease {min(missing)}, but not that lease")
+        store.revision = store.floor = store.compacted = part.revision
+        return store

@@ -1,0 +1,163 @@
+"""The reads whose cost grows with the data, in slices.
+
+Each shows the moment of its first slice, whatever is written or compacted before its last, and
+returns the reply that the machine gives to the same request.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+from comitia.machines.etcd import errors, range_query, transactions
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.key_value import Record, is_deletion, listed, numbers_of
+from comitia.machines.etcd.mvcc_store import Copy, Store
+from comitia.machines.etcd.record_pages import in_order, light_pages_of, pages_of
+from comitia.machines.etcd.requests import Lease, Range, Txn
+from comitia.machines.etcd.users import READ
+from comitia.machines.sliced_work import Sliced
+from comitia.machines.varints import number, varint
+
+if TYPE_CHECKING:
+    from comitia.machines.etcd.machine import Etcd
+
+LONGEST_RESPONSE = (1 << 31) - 1
+"""The most bytes of a message of gRPC."""
+
+T = TypeVar("T")
+
+
+def select(
+    machine: Etcd, credentials: bytes, request: Range
+) -> Sliced[tuple[int, list[Record], bytes]]:
+    """Return the revision, the records of a range, and the last fields of the response."""
+    range_query.validate(request)
+    if rights := machine.rights(credentials):
+        rights.require(READ, request.key, request.range_end)
+    with machine.store.copy() as copy:
+        copy.check(request.revision)
+        records, _, last = yield from range_query.select(copy.store, request, copy.revision)
+    return copy.revision, records, last
+
+
+def transaction(machine: Etcd, credentials: bytes, request: Txn) -> Sliced[tuple[int, bytes]]:
+    """Execute a transaction that only reads."""
+    machine.admit(credentials, request)
+    with machine.store.copy() as copy:
+        pieces = yield from _branch(copy, request, LONGEST_RESPONSE)
+    return copy.revision, b"".join(pieces)
+
+
+def _branch(copy: Copy, request: Txn, room: int) -> Sliced[list[bytes]]:
+    """Return the response to a transaction in pieces, which have at most `room` bytes."""
+    holds = True
+    for compare in request.compare:
+        holds = holds and (yield from transactions.holds(copy.store, compare, copy.revision))
+    response = [number(2, holds)]
+    for operation in request.success if holds else request.failure:
+        if isinstance(step := operation.request, Txn):
+            field, pieces = 4, [transactions.header(0), *(yield from _branch(copy, step, room))]
+        else:
+            assert isinstance(step, Range), "the transaction only reads"
+            copy.check(step.revision)
+            records, _, last = yield from range_query.select(copy.store, step, copy.revision)
+            kvs = yield from _listed(2, records, room)
+            field, pieces = 1, [transactions.header(copy.revision), *kvs, last]
+        room -= sum(map(len, pieces))
+        response += _delimited(3, _delimited(field, pieces))
+    return response
+
+
+def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
+    return [varint(field << 3 | 2) + varint(sum(map(len, pieces))), *pieces]
+
+
+def _listed(field: int, items: Iterable[bytes], room: int) -> Sliced[list[bytes]]:
+    """Return a repeated field in pieces.  Raises Refused if it needs more than `room` bytes."""
+    pages = []
+    for page in light_pages_of(items):
+        pages.append(page)
+        if (room := room - sum(map(len, page))) < 0:
+            raise Refused(errors.RESPONSE_TOO_LARGE)
+        yield
+    pieces = []
+    for page in _drained(pages):
+        pieces.append(listed(field, page))
+        yield
+    return pieces
+
+
+def _drained(pages: list[T]) -> Iterator[T]:
+    """Yield `pages`, and let go of each: freeing a million references at once takes long, too."""
+    pages.reverse()
+    while pages:
+        yield pages.pop()
+
+
+def time_to_live(
+    machine: Etcd, credentials: bytes, request: Lease
+) -> Sliced[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
+    """Return the response without the remaining time, and the name and time of the lease."""
+    rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
+    revision, response = machine.store.revision, number(2, request.ID)
+    if lease is None:
+        return revision, response + number(3, -1)
+    name = machine.leases.name(request.ID)
+    pages = list(pages_of(machine.store.attached.get(request.ID, ()))) if request.keys else []
+    if rights is not None:
+        for page in pages:
+            rights.require_each(READ, page)
+            yield
+    pieces = yield from _listed(5, (yield from in_order(_drained(pages))), LONGEST_RESPONSE)
+    return revision, b"".join([response, number(4, lease.ttl_s), *pieces]), name, lease.ttl_s
+
+
+def leases(machine: Etcd, credentials: bytes) -> Sliced[tuple[int, bytes]]:
+    """List all leases."""
+    machine.rights(credentials)
+    revision = machine.store.revision
+    ids = yield from in_order(_drained(list(pages_of(machine.leases.held))))
+    pieces = yield from _listed(2, (number(1, id) for id in ids), LONGEST_RESPONSE)
+    return revision, b"".join(pieces)
+
+
+def checksum(machine: Etcd, revision: int) -> Sliced[tuple[int, int, int]]:
+    """Return the newest revision, the compacted one, and the CRC of the keys at `revision`."""
+    crc = 0
+    with machine.store.copy() as copy:
+        copy.check(revision)
+        for page in copy.pages(revision if revision > 0 else copy.revision):
+            yield
+            for light in light_pages_of(page):
+                crc = zlib.crc32(b"".join(light), crc)
+                yield
+    return copy.revision, copy.compacted, crc
+
+
+def next_leader(
+    machine: Etcd, begin: bytes, end: bytes, revision: int
+) -> Sliced[tuple[int, Record | None]]:
+    """Return the first revision from `revision` on at which a range has a key, and its oldest key
+    then; or the newest revision and None.  Revisions that were compacted are skipped.
+    """
+    with machine.store.copy() as copy:
+        revision, first = max(revision, copy.floor), None
+        for keys in copy.store.key_pages(begin, end, revision):
+            found = (_from(copy.store, key, revision) for key in keys)
+            # Keys that were created between the slices may have been passed over.
+            known = [each for each in found if each and _created(each) <= copy.revision]
+            first = min([first, *known] if first else known, key=_created, default=None)
+            yield
+    return (max(revision, _created(first)), first) if first else (copy.revision, None)
+
+
+def _from(store: Store, key: bytes, revision: int) -> Record | None:
+    """Return the first record that `key` has at `revision` or later."""
+    found = store.at(key, revision) or store.after(key, revision)
+    return None if found is None or is_deletion(found) else found
+
+
+def _created(record: Record) -> int:
+    return numbers_of(record)[0]

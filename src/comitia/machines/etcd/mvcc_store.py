@@ -1,0 +1,412 @@
+"""Keys with their history: the store can show every revision since the last compaction.
+
+A record is kept once, and found in two ways: by its key, for reads, and by its revision, for
+watches.  A compaction only moves a number; each member then frees the records by itself, a few at
+a time.  Snapshots and long reads need no copy: they read an old revision, which the store keeps.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Generator, Iterator
+from itertools import accumulate, chain, islice, repeat
+from operator import itemgetter
+from weakref import WeakSet
+
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.key_index import Order
+from comitia.machines.etcd.key_value import (
+    Record,
+    deletions,
+    following,
+    is_deletion,
+    key_of,
+    lease_of,
+    mod_of,
+    record,
+)
+
+EVERYTHING = b"\0"
+"""As the end of a range: all keys from its beginning on."""
+PAGE = 1000
+"""The number of records that take about a millisecond."""
+OVERHEAD = 250
+"""The bytes of memory that a record needs besides its own."""
+KEY_COPIES = 2
+"""Besides its records, the tables of live keys and of histories may each hold a copy of a key."""
+
+Event = tuple[bytes, Record, Record | None]
+"""A key, its new record, and its record before, if it existed."""
+_new = itemgetter(1)
+
+
+def within(key: bytes, begin: bytes, end: bytes) -> bool:
+    """Return whether `key` is in a range; a range without an end is one key."""
+    return begin <= key and (key < end or end == EVERYTHING) if end else key == begin
+
+
+def _footprint(records: list[Record]) -> int:
+    return sum(map(len, records)) + OVERHEAD * len(records)
+
+
+def _stop(begin: bytes, end: bytes) -> bytes | None:
+    """Return the end of a range as an `Order` takes it."""
+    return None if end == EVERYTHING else end or begin + b"\0"
+
+
+def _check(revision: int, compacted: int, newest: int) -> None:
+    if revision > newest:
+        raise Refused(errors.FUTURE_REVISION)
+    if 0 < revision < compacted:
+        raise Refused(errors.COMPACTED)
+
+
+class Store:
+    """All keys.  `put` and `delete` write the coming revision, and `commit` completes it."""
+
+    def __init__(self) -> None:
+        self.revision = 1
+        self.compacted = 0
+        """Clients cannot read revisions before this one."""
+        self.floor = 1
+        """The history begins with the keys of this revision, and has all events after it."""
+        self.live: dict[bytes, Record] = {}
+        self.attached: dict[int, set[bytes]] = {}
+        """The keys of each lease that has any."""
+        self.size = 0
+        """The bytes of all records that exist now."""
+        self.written = 0
+        """The memory that all records ever written have needed."""
+        self._offset = 0  # `footprint` less `written`: keys and loaded records, less freed ones
+        self.pending: list[Event] = []
+        """The events of the coming revision."""
+        self._order = Order()  # the keys of `live`
+        self._gone = Order()  # deleted keys that still have a history
+        self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
+        self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
+        self._freed = 0  # so many entries at the front of the log are empty
+        self._freeing: list[Record] = []  # what is left of the last of them
+        self._copies: WeakSet[Copy] = WeakSet()
+
+    # -- reading --
+
+    @property
+    def shown(self) -> int:
+        """Return the revision that reads show: inside a transaction, perhaps the coming one."""
+        return self.revision + 1 if self.pending else self.revision
+
+    @property
+    def first_event(self) -> int:
+        """Return the earliest revision at which a watch may begin."""
+        return self.floor + 1 if self.floor > 1 else self.compacted
+
+    @property
+    def footprint(self) -> int:
+        """Return the memory of all records that are not freed yet, and of their keys."""
+        return self.written + self._offset
+
+    def check(self, revision: int) -> None:
+        """Raise Refused unless `revision` can be read; zero and less mean the newest."""
+        _check(revision, self.compacted, self.revision)
+
+    def at(self, key: bytes, revision: int) -> Record | None:
+        """Return the record of `key` at `revision`, if it existed then."""
+        found = self.live.get(key)
+        if found is not None and mod_of(found) <= revision:
+            return found
+        if (older := self._older.get(key)) is None:
+            return None
+        place = bisect_right(older, revision, key=mod_of)
+        return older[place - 1] if place and not is_deletion(older[place - 1]) else None
+
+    def after(self, key: bytes, revision: int) -> Record | None:
+        """Return the first record of `key` that is newer than `revision`, even of a deletion."""
+        older = self._older.get(key, ())
+        if (place := bisect_right(older, revision, key=mod_of)) < len(older):
+            return older[place]
+        found = self.live.get(key)
+        return found if found is not None and mod_of(found) > revision else None
+
+    def key_pages(
+        self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
+    ) -> Iterator[list[bytes]]:
+        """Yield the keys that a range may have had at `revision` or since, in their order.
+
+        The store may change between two pages.  The first has `size` keys, if that is given.
+        """
+        stop, size = _stop(begin, end), min(size or PAGE, PAGE)
+        walk = Order.backwards if backwards else Order.between
+        while True:
+            keys = list(islice(walk(self._order, begin, stop), size))
+            if revision != self.shown and (gone := [*islice(walk(self._gone, begin, stop), size)]):
+                keys = sorted(keys + gone, reverse=backwards)[:size]
+            if keys:
+                yield keys
+            if len(keys) < size:
+                return
+            begin, stop = (begin, keys[-1]) if backwards else (keys[-1] + b"\0", stop)
+            size = min(2 * size, PAGE)
+
+    def pages(
+        self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
+    ) -> Iterator[list[Record]]:
+        """Yield the records of `key_pages` at `revision`; some pages may be empty."""
+        for keys in self.key_pages(begin, end, revision, backwards, size):
+            if revision == self.shown:
+                yield list(map(self.live.__getitem__, keys))
+            else:
+                yield list(filter(None, map(self.at, keys, repeat(revision))))
+
+    def keys(self, begin: bytes, end: bytes) -> list[bytes]:
+        """Return the keys that a range has now, in order."""
+        if end:
+            return list(self._order.between(begin, _stop(begin, end)))
+        return [begin] if begin in self.live else []
+
+    def span(self, begin: bytes, end: bytes) -> int:
+        """Return the most keys that a read of a range looks at; members differ in this."""
+        return self.count(begin, end) + self._gone.count(begin, _stop(begin, end))
+
+    def count(self, begin: bytes, end: bytes) -> int:
+        """Return the number of keys that a range has now."""
+        return self._order.count(begin, _stop(begin, end))
+
+    def count_at(self, begin: bytes, end: bytes, revision: int) -> Generator[None, None, int]:
+        """Return the number of keys that a range had at `revision`; yield after each page."""
+        count, newest = self.count(begin, end), self.shown
+        if revision == newest:
+            return count
+        if self.pending or self.span(begin, end) <= max(PAGE, newest - revision):
+            count = 0
+            for page in self.pages(begin, end, revision):
+                count += len(page)
+                yield
+            return count
+        # A client that lists a large range page by page asks for a recent revision.
+        since = chain.from_iterable(map(self.written_at, range(revision + 1, newest + 1)))
+        seen: set[bytes] = set()
+        for number, key in enumerate(map(key_of, since), 1):
+            if within(key, begin, end) and key not in seen:
+                seen.add(key)
+                count += (self.at(key, revision) is not None) - (self.at(key, newest) is not None)
+            if not number % PAGE:
+                yield
+        return count
+
+    def written_at(self, revision: int) -> tuple[Record, ...]:
+        """Return the records that a revision after `floor` wrote."""
+        entry = self._log[revision - self.revision - 1]
+        return entry if isinstance(entry, tuple) else (entry,)
+
+    # -- writing --
+
+    def put(self, key: bytes, value: bytes, lease: int) -> Record | None:
+        """Set `key`; return its record before.
+
+        `extension/etcd.h` repeats the simple case, and that of `commit`.
+        """
+        revision = self.revision + 1
+        before = self.live.get(key)
+        if before is None:
+            new = record(key, revision, revision, 1, lease, value)
+            self._add(key, new, lease)
+        else:
+            new = following(before, revision, lease, value)
+            self._replace(key, before, new, lease)
+        self.pending.append((key, new, before))
+        self.written += len(new) + OVERHEAD
+        return before
+
+    def delete(self, keys: list[bytes]) -> list[Record]:
+        """Delete `keys`, which exist and are sorted; return their records."""
+        deleted: list[Record] = []
+        for first in range(0, len(keys), PAGE):
+            page = keys[first : first + PAGE]
+            marks = deletions(page, self.revision + 1)
+            records = self._remove(page, marks)
+            self.pending += zip(page, marks, records, strict=True)
+            self.written += _footprint(marks)
+            deleted += records
+        return deleted
+
+    def commit(self) -> list[Event]:
+        """Complete the coming revision, which has changed something; return its events."""
+        events, self.pending = self.pending, []
+        self.revision += 1
+        self._log.append(events[0][1] if len(events) == 1 else tuple(map(_new, events)))
+        return events
+
+    def _add(self, key: bytes, new: Record, lease: int) -> None:
+        self.live[key] = new
+        self.size += len(new)
+        self._order.add(key)
+        if key in self._older:
+            self._gone.remove(key)
+        else:
+            self._offset += KEY_COPIES * len(key)
+        if lease:
+            self.attached.setdefault(lease, set()).add(key)
+
+    def _replace(self, key: bytes, before: Record, new: Record, lease: int) -> None:
+        self.live[key] = new
+        self.size += len(new) - len(before)
+        self._older.setdefault(key, []).append(before)
+        if not lease:
+            if self.attached:
+                self._detach(key, before)
+        elif key not in self.attached.get(lease, ()):
+            self._detach(key, before)
+            self.attached.setdefault(lease, set()).add(key)
+
+    def _remove(self, keys: list[bytes], marks: list[Record]) -> list[Record]:
+        records, older = list(map(self.live.pop, keys)), self._older
+        self.size -= sum(map(len, records))
+        if len(keys) == 1:
+            self._order.remove(keys[0])
+            self._gone.add(keys[0])
+        else:
+            self._order.remove_all(keys)
+            self._gone.add_all(keys)
+        for key, before, mark in zip(keys, records, marks, strict=True):
+            if (history := older.get(key)) is None:
+                older[key] = [before, mark]
+            else:
+                history += before, mark
+            if self.attached:
+                self._detach(key, before)
+        return records
+
+    def _detach(self, key: bytes, before: Record) -> None:
+        if lease := lease_of(before):
+            self.attached[lease].remove(key)
+            if not self.attached[lease]:
+                del self.attached[lease]
+
+    # -- compaction --
+
+    def compact(self, revision: int) -> None:
+        """Give up the revisions before `revision`, which stays with its events."""
+        self.compacted = revision
+        self.floor = max(self.floor, revision - 1)
+
+    def retains(self, size: int) -> bool:
+        """Return whether the events of the compacted revision, with the records that they have
+        replaced, take more memory than `size`.
+        """
+        events = self.written_at(self.compacted) if self.floor < self.compacted else ()
+        sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
+        return any(total > size for total in accumulate(sizes))
+
+    @property
+    def unfreed(self) -> bool:
+        """Return whether compacted records are still in memory."""
+        return len(self._log) > self.revision - self.floor
+
+    def free(self, most: int = PAGE) -> bool:
+        """Free the records of `most` compacted events; return whether there are more."""
+        if len(self._log) == self.revision - self.floor:
+            return False
+        floor = min([self.floor, *(copy.floor for copy in self._copies)])
+        unwanted = len(self._log) - (self.revision - floor)
+        for _ in range(most):
+            if not self._freeing:
+                if self._freed == unwanted:
+                    break
+                entry, self._log[self._freed] = self._log[self._freed], ()
+                self._freeing = list(entry) if isinstance(entry, tuple) else [entry]
+                self._freed += 1
+            self._trim(key_of(self._freeing.pop()), floor)
+        if self._freeing or self._freed < unwanted:
+            return True
+        del self._log[:unwanted]
+        self._freed = 0
+        return False
+
+    def _trim(self, key: bytes, floor: int) -> None:
+        """Drop the records of `key` that no revision from `floor` on shows."""
+        older = self._older.get(key)
+        if older is None:
+            return
+        if mod_of(self.live.get(key) or older[-1]) <= floor:
+            self._offset -= _footprint(self._older.pop(key))
+            if key not in self.live:
+                self._gone.remove(key)
+                self._offset -= KEY_COPIES * len(key)
+        elif place := bisect_right(older, floor, key=mod_of):
+            count = place if is_deletion(older[place - 1]) else place - 1
+            self._offset -= _footprint(older[:count])
+            del older[:count]
+            if not older:
+                del self._older[key]
+
+    # -- snapshots --
+
+    def copy(self) -> Copy:
+        """Return the present keys and history, which are not freed while the result is in use."""
+        made = Copy(self)
+        self._copies.add(made)
+        return made
+
+    def load(self, records: list[Record]) -> None:
+        """Add keys that existed at `floor`."""
+        self._offset += _footprint(records)
+        for each in records:
+            self._add(key_of(each), each, lease_of(each))
+
+    def replay(self, records: list[Record]) -> None:
+        """Add records of the history in their order; `commit` the last revision afterwards."""
+        self._offset += _footprint(records)
+        for each in records:
+            key = key_of(each)
+            if self.pending and mod_of(each) > self.revision + 1:
+                self.commit()
+            if is_deletion(each):
+                self._remove([key], [each])
+            elif (before := self.live.get(key)) is None:
+                self._add(key, each, lease_of(each))
+            else:
+                self._replace(key, before, each, lease_of(each))
+            self.pending.append((key, each, None))
+
+    def restored(self, written: int) -> None:
+        """The store has the records of a snapshot, for which this much had been `written`."""
+        self.written, self._offset = written, self.footprint - written
+
+
+class Copy:
+    """A store at one moment, which can be read while the store changes.
+
+    Its use ends with a `with` block, or else with the last reference to it.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.revision = store, store.revision
+        self.floor, self.compacted = store.floor, store.compacted
+
+    def __enter__(self) -> Copy:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.store._copies.discard(self)
+
+    def check(self, revision: int) -> None:
+        """Raise Refused unless `revision` could be read at that moment."""
+        _check(revision, self.compacted, self.revision)
+
+    def pages(self, revision: int) -> Iterator[list[Record]]:
+        """Yield the records of all keys at `revision`, by key; some pages may be empty."""
+        yield from self.store.pages(b"", EVERYTHING, revision)
+
+    def keys(self, revision: int) -> Iterator[Record]:
+        """Yield the records of all keys at `revision`, by key.
+
+        An empty record stands for a page of keys that did not exist then: the reader may pause.
+        """
+        for page in self.pages(revision):
+            yield from page or (b"",)
+
+    def history(self) -> Iterator[Record]:
+        """Yield the records of all events after `floor`, in order."""
+        for revision in range(self.floor + 1, self.revision + 1):
+            yield from self.store.written_at(revision)

@@ -1,0 +1,55 @@
+"""Pages of records, for the reads that run in slices: see `comitia.machines.sliced_work`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from itertools import islice
+from typing import Any, TypeVar
+
+from comitia.machines.etcd.mvcc_store import PAGE
+from comitia.machines.sliced_work import Sliced
+
+T = TypeVar("T")
+
+PAGE_BYTES = 256 << 10
+
+
+def pages_of(items: Iterable[T]) -> Iterator[list[T]]:
+    """Yield `items`, a page at a time."""
+    rest = iter(items)
+    while page := list(islice(rest, PAGE)):
+        yield page
+
+
+def light_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """Yield `records` in pages of at most `PAGE_BYTES`, or of one record."""
+    for page in pages_of(records):
+        step = max(1, PAGE_BYTES // max(map(len, page)))
+        yield from (page[at : at + step] for at in range(0, len(page), step))
+
+
+def gathered(pages: Iterable[list[T]], limit: int | None = None) -> Sliced[list[T]]:
+    """Return the first `limit` items of `pages`."""
+    found: list[T] = []
+    for page in pages:
+        found += page
+        if limit is not None and len(found) >= limit:
+            del found[limit:]
+            break
+        yield
+    return found
+
+
+def in_order(
+    pages: Iterable[list[T]],
+    key: Callable[[T], Any] | None = None,
+    reverse: bool = False,
+    limit: int | None = None,
+) -> Sliced[list[T]]:
+    """Return the first `limit` items of `pages` as `sorted` would: equal ones keep their order."""
+    runs: list[list[Any]] = []
+    for page in pages:
+        runs.append(sorted(page, key=key, reverse=reverse)[:limit])  # type: ignore[type-var,arg-type]
+        yield
+    return (yield from gathered(pages_of(merge(*runs, key=key, reverse=reverse)), limit))

@@ -1,0 +1,371 @@
+"""The rules as a `Machine`: commands in, replies out, snapshots.
+
+A command is a word and its arguments, numbers as decimal digits:
+
+| changes the state | reply |
+|---|---|
+| `OPEN session ttl_ms title` | the number of its renewal |
+| `RENEW session` | the same |
+| `EXPIRE session renewal` | 1 if it ended, 0 if there is none or it was renewed since |
+| `CLOSE session` | 1, or 0 if there was none |
+| `HOLD session request place size value [NOW]` | its number, 0 while it waits; with NOW None |
+| `MEET session request place size` | the same |
+| `WATCH session request place` | its number |
+| `DROP session request` | 1, or 0 if there is none: then the request never has an effect |
+| `COUNT counter by` | its new value |
+
+| only reads | reply |
+|---|---|
+| `SESSIONS` | `[session, renewal, ttl_ms]` of each |
+| `CLAIMS session` | `[request, number]` of each |
+| `AT place` | who holds it: `[number, value, title]` each, in order |
+| `PLACES [prefix]` | `[place, size, waiters, [[number, value, title], ...]]` each, by name |
+
+`OPEN`, `HOLD`, `MEET`, `WATCH` and `DROP` may be repeated: they take effect once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+
+import msgspec
+
+from comitia.kernel import DecodeError
+from comitia.machines.locks.state import Claim, Kind, Place, Refused, Session, State
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.snapshot_chunks import as_chunk
+from comitia.machines.state_machine import Command, OnReplies
+
+FORMAT = "comitia coordination 1"
+RESTORED = "comitia coordination 2"
+"""The format of a state that comes from a backup: older versions must not run it."""
+LARGEST = 1 << 53
+NOT_TIMED = Failure("ERR this cluster keeps no sessions, since nobody may end one")
+PIECE = 1000
+"""The number of sessions, places or counters in one chunk of a snapshot."""
+
+
+def _number(data: bytes, least: int = 0) -> int:
+    if data.isdigit() and len(data) <= 16 and least <= int(data) < LARGEST:
+        return int(data)
+    shown = data[:40].decode("utf-8", "backslashreplace")
+    raise Refused(f"ERR want a whole number from {least} on, got {shown!r}")
+
+
+def _open(state: State, name: bytes, ttl_ms: bytes, title: bytes) -> Reply:
+    return state.open(name, _number(ttl_ms, 1), title).renewal
+
+
+def _renew(state: State, name: bytes) -> Reply:
+    return state.renew(name)
+
+
+def _expire(state: State, name: bytes, renewal: bytes) -> Reply:
+    session = state.sessions.get(name)
+    last = session is not None and session.renewal == _number(renewal)
+    return int(last and state.close(name))
+
+
+def _close(state: State, name: bytes) -> Reply:
+    return int(state.close(name))
+
+
+def _hold(
+    state: State,
+    name: bytes,
+    request: bytes,
+    at: bytes,
+    size: bytes,
+    value: bytes,
+    now: bytes = b"",
+) -> Reply:
+    if now.upper() not in (b"", b"NOW"):
+        raise Refused("ERR want NOW or nothing behind the value")
+    claim = state.claim("HOLD", name, _number(request), at, _number(size), value, bool(now))
+    return None if claim is None else claim.number
+
+
+def _meet(state: State, name: bytes, request: bytes, at: bytes, size: bytes) -> Reply:
+    claim = state.claim("MEET", name, _number(request), at, _number(size, 1), b"", False)
+    return None if claim is None else claim.number
+
+
+def _watch(state: State, name: bytes, request: bytes, at: bytes) -> Reply:
+    claim = state.claim("WATCH", name, _number(request), at, 0, b"", False)
+    return None if claim is None else claim.number
+
+
+def _drop(state: State, name: bytes, request: bytes) -> Reply:
+    return int(state.drop(name, _number(request)))
+
+
+def _count(state: State, name: bytes, by: bytes) -> Reply:
+    if state.counted(name) + _number(by) >= LARGEST:
+        raise Refused("ERR the counter has come to its end")
+    return state.count(name, int(by))
+
+
+def _sessions(state: State) -> Reply:
+    return [[each.name, each.renewal, each.ttl_ms] for each in state.sessions.values()]
+
+
+def _claims(state: State, name: bytes) -> Reply:
+    claims = state.session(name).claims
+    return [[request, claims[request].number] for request in sorted(claims)]
+
+
+def _holders(place: Place | None) -> Reply:
+    held = place.holders if place is not None and place.kind == "HOLD" else {}
+    return [[claim.number, claim.value, claim.session.title] for claim in held]
+
+
+def _at(state: State, name: bytes) -> Reply:
+    return _holders(state.places.get(name))
+
+
+def _places(state: State, prefix: bytes = b"") -> Reply:
+    named = [state.places[name] for name in sorted(state.places) if name.startswith(prefix)]
+    return [[each.name, each.size, len(each.waiters), _holders(each)] for each in named]
+
+
+Rule = tuple[Callable[..., Reply], int, int]
+"""(function, least number of arguments, greatest number of arguments)."""
+
+READS: dict[bytes, Rule] = {
+    b"SESSIONS": (_sessions, 0, 0),
+    b"CLAIMS": (_claims, 1, 1),
+    b"AT": (_at, 1, 1),
+    b"PLACES": (_places, 0, 1),
+}
+WRITES: dict[bytes, Rule] = {
+    b"OPEN": (_open, 3, 3),
+    b"RENEW": (_renew, 1, 1),
+    b"EXPIRE": (_expire, 2, 2),
+    b"CLOSE": (_close, 1, 1),
+    b"HOLD": (_hold, 5, 6),
+    b"MEET": (_meet, 4, 4),
+    b"WATCH": (_watch, 3, 3),
+    b"DROP": (_drop, 2, 2),
+    b"COUNT": (_count, 2, 2),
+}
+_ALL = READS | WRITES
+
+
+class _Head(msgspec.Struct, array_like=True):
+    """The first chunk of a snapshot."""
+
+    format: str
+    time_ms: int
+    last: int
+    floor: int = 0
+    resuming: bool = False
+
+
+_ClaimRow = tuple[bytes, int, int, bytes]
+"""(session, request, number, value)."""
+
+
+class _Rows(msgspec.Struct, array_like=True):
+    """Each other chunk: some sessions, places and counters, by name."""
+
+    sessions: list[tuple[bytes, int, bytes, int, list[int]]] = []
+    places: list[tuple[bytes, Kind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]] = []
+    counters: list[tuple[bytes, int]] = []
+
+
+class Coordination:
+    """Sessions and their claims.  See `comitia.machines.state_machine.Machine` for each call."""
+
+    knows = level = 0
+    timed = True
+    """Does any observer send EXPIRE?  Without one, claims would be held for ever."""
+
+    def __init__(self) -> None:
+        self._state = State()
+        self._hear: Callable[[Sequence[bytes]], None] | None = None
+
+    @property
+    def time_ms(self) -> int:
+        """The latest time that a batch carried."""
+        return self._state.time_ms
+
+    @property
+    def counts(self) -> tuple[int, int]:
+        """The numbers of sessions and of places."""
+        return len(self._state.sessions), len(self._state.places)
+
+    @property
+    def used(self) -> bool:
+        """Does this machine differ from a new one?"""
+        return bool(self._state.last or self.facts())
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: int = 0,
+        origin: int = 0,
+        told: OnReplies | None = None,
+    ) -> list[Reply]:
+        """Execute `commands` in order."""
+        state = self._state
+        state.advance(time_ms)
+        replies = self._run(commands, _ALL)
+        if told is not None:
+            told(replies)
+        woken, state.woken = state.woken, {}
+        if woken and self._hear is not None:
+            self._hear(list(woken))
+        return replies
+
+    def read(
+        self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
+    ) -> list[Reply]:
+        """Execute `commands`, which only read."""
+        replies = self._run(commands, READS)
+        if told is not None:
+            told(replies)
+        return replies
+
+    def _run(self, commands: Sequence[Command], known: Mapping[bytes, Rule]) -> list[Reply]:
+        replies: list[Reply] = []
+        for word, *args in commands:
+            rule = known.get(word) or known.get(word.upper())
+            if rule is None or not rule[1] <= len(args) <= rule[2]:
+                shown = word[:40].decode("utf-8", "backslashreplace")
+                replies.append(Failure(f"ERR no {shown!r} with {len(args)} arguments here"))
+                continue
+            if rule[0] is _open and not self.timed:
+                replies.append(NOT_TIMED)
+                continue
+            try:
+                replies.append(rule[0](self._state, *args))
+            except Refused as refused:
+                replies.append(Failure(str(refused)))
+        return replies
+
+    def has_news(self, name: bytes, since: int) -> bool:
+        """Has the session ended, or does it have a claim with a number above `since`?"""
+        session = self._state.sessions.get(name)
+        return session is None or any(each.number > since for each in session.claims.values())
+
+    def due(self, now_ms: int) -> bool:
+        """Return False: time alone changes nothing, since an observer must send EXPIRE."""
+        return False
+
+    # -- see `Leasing` --
+
+    def renewed(self) -> list[tuple[bytes, int, int]]:
+        """Return each session that began or was renewed since the last call."""
+        state = self._state
+        names: Iterable[bytes] = state.sessions if state.renewed is None else state.renewed
+        found = [state.sessions[name] for name in names if name in state.sessions]
+        state.renewed = {}
+        return [(each.name, each.renewal, each.ttl_ms) for each in found]
+
+    def expire(self, name: bytes, renewal: int) -> Command | None:
+        """Return the command that ends a session which was not renewed again."""
+        session = self._state.sessions.get(name)
+        if session is None or session.renewal != renewal:
+            return None
+        return [b"EXPIRE", name, b"%d" % renewal]
+
+    def facts(self) -> Mapping[str, str]:
+        """Return the amount of stored data, if there is any."""
+        state = self._state
+        sizes = len(state.sessions), len(state.places), len(state.counters)
+        named = zip(("sessions", "places", "counters"), sizes, strict=True)
+        return {name: str(size) for name, size in named if size}
+
+    def listen(self, hear: Callable[[Sequence[bytes]], None] | None) -> None:
+        """Call `hear` after each batch with the sessions that have news."""
+        self._hear = hear
+
+    def forget(self, origin: int) -> None:
+        """Do nothing: sessions belong to programs, not to the member that serves them."""
+
+    # -- the whole --
+
+    def resume(self) -> None:
+        """Go on from a backup: see `Resuming`.  An unused machine leaves no trace in a state."""
+        if self.used:
+            self._state.resume()
+
+    def digest(self) -> bytes:
+        """Return 32 bytes that equal states share."""
+        digest = blake2b(digest_size=32)
+        for chunk in self.snapshot():
+            digest.update(chunk)
+        return digest.digest()
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the present state, in chunks."""
+        state = self._state
+        rows = [_Rows(sessions=_session_rows(state)), _Rows(places=_place_rows(state))]
+        rows.append(_Rows(counters=sorted(state.counters.items())))
+        head = _Head(RESTORED, state.time_ms, state.last, state.floor, state.resuming)
+        chunks = [as_chunk(head if state.floor else (FORMAT, state.time_ms, state.last))]
+        for each in rows:
+            count = max(len(each.sessions), len(each.places), len(each.counters))
+            for start in range(0, count, PIECE):
+                cut = slice(start, start + PIECE)
+                piece = _Rows(each.sessions[cut], each.places[cut], each.counters[cut])
+                chunks.append(as_chunk(piece))
+        return iter(chunks)
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state; raises DecodeError if `chunks` do not hold one."""
+        state, rest = State(), iter(chunks)
+        woken = dict.fromkeys(self._state.sessions)
+        try:
+            head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
+            if head.format not in (FORMAT, RESTORED):
+                raise DecodeError(f"a snapshot of {head.format!r}, want {FORMAT!r}")
+            state.time_ms, state.last = head.time_ms, head.last
+            state.floor, state.resuming = head.floor, head.resuming
+            for chunk in rest:
+                _restore(state, msgspec.msgpack.decode(chunk, type=_Rows))
+        except (msgspec.MsgspecError, LookupError, ValueError) as error:
+            raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
+        self._state = state
+        woken |= dict.fromkeys(state.sessions)
+        if woken and self._hear is not None:
+            self._hear(list(woken))
+
+
+def _session_rows(state: State) -> list[tuple[bytes, int, bytes, int, list[int]]]:
+    return [
+        (name, each.ttl_ms, each.title, each.renewal, list(each.dropped))
+        for name, each in state.sessions.items()
+    ]
+
+
+def _place_rows(
+    state: State,
+) -> list[tuple[bytes, Kind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]]:
+    def rows(claims: Iterable[Claim]) -> list[_ClaimRow]:
+        return [(each.session.name, each.request, each.number, each.value) for each in claims]
+
+    return [
+        (name, at.kind, at.size, rows(at.holders), rows(at.waiters), rows(at.watchers))
+        for name, at in sorted(state.places.items())
+    ]
+
+
+def _restore(state: State, rows: _Rows) -> None:
+    for name, ttl_ms, title, renewal, dropped in rows.sessions:
+        session = state.sessions[name] = Session(name, ttl_ms, title)
+        session.renewal, session.dropped = renewal, dict.fromkeys(dropped)
+    for name, kind, size, *groups in rows.places:
+        place = state.places[name] = Place(name)
+        place.kind, place.size = kind, size
+        for group, claims in zip(
+            (place.holders, place.waiters, place.watchers), groups, strict=True
+        ):
+            for owner, request, number, value in claims:
+                session = state.sessions[owner]
+                of = "WATCH" if group is place.watchers else kind
+                claim = session.claims[request] = Claim(of, session, request, place, value)
+                claim.number = number
+                group[claim] = None
+    state.counters.update(rows.counters)

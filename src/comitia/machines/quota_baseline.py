@@ -1,0 +1,87 @@
+"""How much each service held when its quota came into force: see `comitia.service.quota`.
+
+The only command is `HELD service bytes`.  The first one for a service counts, so that no restart,
+new member or backup makes a quota grow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
+from typing import Final
+
+import msgspec
+
+from comitia.kernel import DecodeError
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.machines.state_machine import Command, Millis, OnReplies
+
+NAME: Final = b"inherited"
+NEEDS: Final = 3
+"""The feature level that introduced this machine."""
+_MALFORMED: Final = Failure("ERR the machine knows no such command")
+
+
+class Inherited:
+    """See `comitia.machines.state_machine` for each call."""
+
+    knows = level = 0  # the first machine of the log keeps the level
+
+    def __init__(self) -> None:
+        self.held: dict[bytes, int] = {}
+        """The bytes, by the name of the service's machine."""
+
+    def apply(
+        self,
+        commands: Sequence[Command],
+        time_ms: Millis = 0,
+        origin: int = 0,
+        told: OnReplies | None = None,
+    ) -> list[Reply]:
+        """Execute `commands` in order."""
+        replies = [self._execute(command) for command in commands]
+        if told is not None:
+            told(replies)
+        return replies
+
+    def _execute(self, command: Command) -> Reply:
+        match command:
+            case [b"HELD", name, size] if size.isdigit() and len(size) < 19:
+                self.held.setdefault(name, int(size))
+                return OK
+        return _MALFORMED
+
+    def read(
+        self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
+    ) -> list[Reply]:
+        """Refuse `commands`: members read `held` directly."""
+        replies: list[Reply] = [_MALFORMED] * len(commands)
+        if told is not None:
+            told(replies)
+        return replies
+
+    def due(self, now_ms: Millis) -> bool:
+        """Return False: nothing expires."""
+        return False
+
+    def facts(self) -> Mapping[str, str]:
+        """Return nothing: these are no data of clients."""
+        return {}
+
+    def forget(self, origin: int) -> None:
+        """Do nothing: no state belongs to a connection."""
+
+    def digest(self) -> bytes:
+        """Return 32 bytes that equal states share."""
+        return blake2b(next(self.snapshot()), digest_size=32).digest()
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Return the present state, as one chunk."""
+        return iter([msgspec.msgpack.encode(self.held)])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state; raises DecodeError if `chunks` hold none."""
+        try:
+            self.held = msgspec.msgpack.decode(b"".join(chunks), type=dict[bytes, int])
+        except msgspec.MsgspecError as error:
+            raise DecodeError(f"no snapshot of inherited sizes: {error}") from error

@@ -1,0 +1,408 @@
+"""Users, and their rights to commands, keys and channels, as in the ACL of Redis.
+
+They are part of the replicated state, with hashes instead of passwords.  A rule for commands is a
+sign followed by a category, a command, or a subcommand; the last matching rule decides.  A user may
+also have selectors, further sets of rules: a command is allowed if any one set allows it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache, partial
+from hashlib import sha256
+from itertools import pairwise
+from operator import eq
+
+import msgspec
+
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.command_spec import Command, text_of
+from comitia.machines.redis.glob import matcher
+from comitia.machines.reply import Failure
+
+DEFAULT = b"default"
+"""The user of clients that do not authenticate."""
+_KEYS = re.compile(rb"(?:%(R|W|RW|WR))?~(.*)", re.S | re.I)
+_FIELDS = {b"R": "readable", b"W": "writable"}
+_HASH = re.compile(rb"[0-9a-f]{64}")
+_GROUPS = {
+    "string": "string", "generic": "keyspace", "connection": "connection",
+    "transactions": "transaction", "list": "list", "hash": "hash", "set": "set",
+    "sorted-set": "sortedset", "stream": "stream", "bitmap": "bitmap", "geo": "geo",
+    "hyperloglog": "hyperloglog", "scripting": "scripting", "pubsub": "pubsub",
+    "coordination": "coordination",
+}  # fmt: skip
+_FLAGS = {"readonly": "read", "write": "write", "blocking": "blocking"}
+CATEGORIES = (
+    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap",
+    "hyperloglog", "geo", "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous",
+    "connection", "transaction", "scripting", "coordination",
+)  # fmt: skip
+
+
+def categories_of(command: Command) -> list[str]:
+    """Return the categories of a command."""
+    names = [*command.categories]
+    if command.group != "scripting":
+        names += [name for flag, name in _FLAGS.items() if flag in command.flags]
+    if command.group in _GROUPS:
+        names.append(_GROUPS[command.group])
+    if "admin" in command.flags:
+        names += ["admin", "dangerous"]
+    names.append("fast" if "fast" in command.flags else "slow")
+    return list(dict.fromkeys(names))
+
+
+def hashed(password: bytes) -> bytes:
+    """Return the hash that is stored for a password."""
+    return sha256(password).hexdigest().encode()
+
+
+class User(msgspec.Struct, frozen=True, array_like=True):
+    """A user, as an immutable value."""
+
+    name: bytes
+    on: bool = False
+    """May clients log in as this user?"""
+    nopass: bool = False
+    """Is every password accepted?"""
+    passwords: tuple[bytes, ...] = ()
+    """The hashes of the passwords."""
+    commands: tuple[bytes, ...] = (b"-@all",)
+    keys: tuple[bytes, ...] = ()
+    """Patterns for keys, one of which must match."""
+    channels: tuple[bytes, ...] = ()
+    readable: tuple[bytes, ...] = ()
+    """Patterns of keys that may only be read."""
+    writable: tuple[bytes, ...] = ()
+    """Patterns of keys that may only be written, by commands that reveal nothing of
+    the old value.
+    """
+    selectors: tuple[User, ...] = ()
+    """Further sets of rules, each as a user without name and password."""
+    sasl: tuple[tuple[bytes, bytes], ...] = ()
+    """Hashes of passwords, each with a key for SASL.  Only members write the rule `$hash:key` that
+    adds one, from feature level 3 on.
+    """
+
+    def row(self) -> tuple[object, ...]:
+        """Return the fields for a snapshot; without keys, they are those of earlier versions."""
+        *fields, _, _ = msgspec.structs.astuple(self)
+        return *fields, [each.row() for each in self.selectors], *[self.sasl] * bool(self.sasl)
+
+    def uses(self, service: str) -> bool:
+        """Does a rule such as `+@zookeeper` name this service?  `+@all` means only commands."""
+        return any(b"+@" + service.encode() in rules.commands for rules in self.each)
+
+    @property
+    def each(self) -> tuple[User, ...]:
+        """The user's own rules and its selectors: permission by one of them suffices."""
+        return (self, *self.selectors)
+
+    @property
+    def everything(self) -> bool:
+        """Does the user have all rights?"""
+        everywhere = (b"*",)
+        return self.commands == (b"+@all",) and self.keys == self.channels == everywhere
+
+    def runs(self, command: Command) -> bool:
+        """May the user execute `command`, regardless of keys and channels?"""
+        return self.permits(command.name, tuple(categories_of(command)))
+
+    def permits(self, name: str, categories: tuple[str, ...]) -> bool:
+        """May the user execute a command with this name, in these categories?"""
+        return _runs(self.commands, name, categories)
+
+    def patterns(self) -> list[bytes]:
+        """Return the rules for keys."""
+        return [
+            *(b"~" + each for each in self.keys),
+            *(b"%R~" + each for each in self.readable),
+            *(b"%W~" + each for each in self.writable),
+        ]
+
+    def words(self) -> list[bytes]:
+        """Return the rules that define this user."""
+        return [
+            b"on" if self.on else b"off",
+            *([b"nopass"] if self.nopass else []),
+            *(b"#" + each for each in self.passwords),
+            *self._allowing(),
+            *(b"(" + b" ".join(each._allowing()) + b")" for each in self.selectors),
+        ]
+
+    def _allowing(self) -> list[bytes]:
+        return [
+            *self.patterns(),
+            *([] if self.channels == (b"*",) else [b"resetchannels"]),
+            *(b"&" + each for each in self.channels),
+            *self.commands,
+        ]
+
+
+@lru_cache(4096)
+def _runs(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> bool:
+    command = name.lower().encode()
+    fitting = {b"@all", command, command.partition(b"|")[0]}
+    fitting |= {b"@" + each.encode() for each in categories}
+    return next(rule for rule in reversed(rules) if rule[1:] in fitting)[:1] == b"+"
+
+
+_matcher = lru_cache(1024)(matcher)
+
+EVERYBODY = User(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
+"""The user `default`, until an operator changes it."""
+Users = Mapping[bytes, User]
+
+
+class Denied(msgspec.Struct, frozen=True):
+    """The reason why a user may not execute a command."""
+
+    reason: str
+    """The kind of object that is denied: command, key or channel."""
+    object: bytes
+    """The denied object."""
+    place: int = 0
+    """The object's position among those of the command."""
+
+    @property
+    def failure(self) -> Failure:
+        """Return the error for the client."""
+        if self.reason == "command":
+            text = (
+                f"NOPERM this user has no permissions to run the '{text_of(self.object)}' command"
+            )
+            return Failure(text)
+        return Failure(
+            f"NOPERM this user has no permissions to access one of the {self.reason}s used as "
+            "arguments"
+        )
+
+
+_REASONS = ("command", "key", "channel")
+
+
+def denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | None:
+    """Return why `user` may not execute `command` with these arguments; None if it may."""
+    if "no_auth" in command.flags:
+        return None
+    found = []
+    for rules in user.each:
+        if (why := _denied(rules, command, args)) is None:
+            return None
+        found.append(why)
+    # Of several reasons, return the one that came closest to permission.
+    return max(found, key=lambda why: (_REASONS.index(why.reason), why.place))
+
+
+def _denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | None:
+    """Return the reason why the rules of `user`, without its selectors, deny it."""
+    if not user.runs(command):
+        return Denied("command", command.name.lower().encode())
+    name = command.name
+    if command.group == "pubsub" and not name.startswith("PUBSUB"):
+        if name.endswith("UNSUBSCRIBE"):
+            return None
+        named = args[1:2] if name.endswith("PUBLISH") else args[1:]
+        # A pattern must be literally one of the allowed patterns.
+        literally = name == "PSUBSCRIBE"
+        return _outside("channel", user.channels, named, literally)
+    everywhere = b"*" in (*user.keys, *user.readable)
+    if command.name in ("SORT", "SORT_RO") and not everywhere:
+        # these options read keys that are not known in advance
+        for option, pattern in pairwise(args[2:]):
+            if option.upper() in (b"BY", b"GET") and b"*" in pattern:
+                return Denied("key", pattern)
+    allowed = {
+        READ: (*user.keys, *user.readable),
+        WRITE: (*user.keys, *user.writable),
+        BOTH: user.keys,
+    }
+    for position, key in enumerate(command.keys_of(args)):
+        if _outside("key", allowed[_does(command, args, position)], [key]):
+            return Denied("key", key, position)
+    return None
+
+
+READ, WRITE, BOTH = "reads", "writes", "both"
+_WRITING = frozenset((
+    "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "PERSIST", "GEOADD", "HSET", "HMSET",
+    "HSETNX", "HDEL", "PFADD", "DEL", "UNLINK", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LSET",
+    "LTRIM", "LINSERT", "LREM", "SADD", "SREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
+    "ZREMRANGEBYLEX", "ZADD", "ZREM", "XACK", "XCLAIM", "XAUTOCLAIM", "XADD", "XTRIM", "XDEL",
+    "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE",
+))  # fmt: skip
+"""Commands that write without revealing old values; all others that write do both."""
+_APART = {
+    **dict.fromkeys(
+        [
+            "BITOP",
+            "GEOSEARCHSTORE",
+            "SUNIONSTORE",
+            "SINTERSTORE",
+            "SDIFFSTORE",
+            "ZUNIONSTORE",
+            "ZINTERSTORE",
+            "ZDIFFSTORE",
+            "ZRANGESTORE",
+        ],
+        (WRITE, READ),
+    ),
+    **dict.fromkeys(
+        ["BLMOVE", "BRPOPLPUSH", "RENAME", "RENAMENX", "LMOVE", "RPOPLPUSH", "SMOVE"], (BOTH, WRITE)
+    ),
+    **dict.fromkeys(["COPY", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"], (READ, WRITE)),
+    "PFMERGE": (BOTH, READ),
+}
+"""The access of commands to their first key, and to the others."""
+
+
+def _does(command: Command, args: Sequence[bytes], position: int) -> str:
+    """Return the access of `command` to its key at `position` among the keys."""
+    if command.name in _APART:
+        return _APART[command.name][position > 0]
+    if command.name == "SET":
+        return BOTH if b"GET" in [arg.upper() for arg in args[3:]] else WRITE
+    if not command.writes or command.name == "XREADGROUP":
+        return READ
+    return WRITE if command.name in _WRITING else BOTH
+
+
+def hears(user: User, names: Iterable[bytes], literally: bool) -> bool:
+    """May `user` subscribe to all these channels, or to these patterns if taken `literally`?"""
+    channels = [channel for rules in user.each for channel in rules.channels]
+    return _outside("channel", channels, names, literally) is None
+
+
+def _outside(
+    reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
+) -> Denied | None:
+    """Return the first of `named` that matches none of the patterns in `allowed`."""
+    if b"*" in allowed:
+        return None
+    fits: list[Callable[[bytes], object]] = [
+        partial(eq, pattern) if literally else _matcher(pattern) for pattern in allowed
+    ]
+    return next(
+        (Denied(reason, n, at) for at, n in enumerate(named) if not any(fit(n) for fit in fits)),
+        None,
+    )
+
+
+def joined(rules: Iterable[bytes]) -> list[bytes]:
+    """Return `rules` with each selector in one piece, since clients may send it in several."""
+    found: list[bytes] = []
+    begun: list[bytes] = []
+    for rule in rules:
+        if begun or (rule[:1] == b"(" and rule[-1:] != b")"):
+            begun.append(rule)
+            if rule[-1:] != b")":
+                continue
+            rule, begun = b" ".join(begun), []
+        found.append(rule)
+    if begun:
+        text = f"ERR Unmatched parenthesis in acl selector starting at '{text_of(begun[0])}'."
+        raise Refusal(Failure(text))
+    return found
+
+
+def ruled(user: User, rules: Iterable[bytes]) -> User:
+    """Return `user` changed by `rules`, one after the other.  Refuse an invalid rule."""
+    for rule in rules:
+        try:
+            user = _ruled(user, rule)
+        except ValueError as error:
+            text = f"ERR Error in ACL SETUSER modifier '{text_of(rule)}': {error}"
+            raise Refusal(Failure(text)) from error
+    kept = tuple(each for each in dict.fromkeys(user.sasl) if each[0] in user.passwords)
+    return msgspec.structs.replace(user, sasl=kept)
+
+
+_WORDS: dict[bytes, dict[str, object]] = {
+    b"on": {"on": True},
+    b"off": {"on": False},
+    b"nopass": {"nopass": True, "passwords": ()},
+    b"resetpass": {"nopass": False, "passwords": ()},
+    b"allkeys": {"keys": (b"*",), "readable": (), "writable": ()},
+    b"resetkeys": {"keys": (), "readable": (), "writable": ()},
+    b"allchannels": {"channels": (b"*",)},
+    b"resetchannels": {"channels": ()},
+    b"allcommands": {"commands": (b"+@all",)},
+    b"nocommands": {"commands": (b"-@all",)},
+    b"sanitize-payload": {},
+    b"skip-sanitize-payload": {},
+    b"clearselectors": {"selectors": ()},
+}
+_ALONE = frozenset((
+    b"on", b"off", b"nopass", b"resetpass", b"reset", b"sanitize-payload",
+    b"skip-sanitize-payload", b"clearselectors",
+))  # fmt: skip
+"""Rules about a user that selectors cannot have."""
+
+
+def _ruled(user: User, rule: bytes) -> User:
+    sign, rest = rule[:1], rule[1:]
+    if sign == b"(" and rule[-1:] == b")":
+        selector = User(b"")
+        for each in rule[1:-1].split():
+            if each.lower() in _ALONE or each[:1] in (b"#", b"!", b"("):
+                raise ValueError("Syntax error")
+            selector = _ruled(selector, each)
+        return msgspec.structs.replace(user, selectors=(*user.selectors, selector))
+    if rule.lower() == b"reset":
+        return User(user.name)
+    if (changed := _WORDS.get(rule.lower())) is not None:
+        return msgspec.structs.replace(user, **changed)
+    if sign in (b"#", b"!"):
+        if not _HASH.fullmatch(rest):
+            raise ValueError(
+                "The password hash must be exactly 64 characters and contain only lowercase "
+                "hexadecimal characters"
+            )
+        others = tuple(each for each in user.passwords if each != rest)
+        if sign == b"#":
+            return msgspec.structs.replace(user, nopass=False, passwords=(*others, rest))
+        if others == user.passwords:
+            raise ValueError("The password you are trying to remove from the user does not exist")
+        return msgspec.structs.replace(user, passwords=others)
+    if sign == b"$":
+        password, _, key = rest.partition(b":")
+        return msgspec.structs.replace(user, sasl=(*user.sasl, (password, key)))
+    if (pattern := _KEYS.fullmatch(rule)) is not None:
+        field = _FIELDS.get((pattern[1] or b"RW").upper(), "keys")
+        if b"*" in user.keys and pattern[2] != b"*":
+            _added(user.keys, pattern[2], "keys")  # this explains the refusal
+        if field == "keys" and pattern[2] == b"*":
+            return _ruled(user, b"allkeys")
+        return msgspec.structs.replace(
+            user, **{field: tuple(dict.fromkeys((*getattr(user, field), pattern[2])))}
+        )
+    if sign == b"&":
+        return msgspec.structs.replace(user, channels=_added(user.channels, rest, "channels"))
+    if sign in (b"+", b"-") and rest:
+        rule = rule.lower()
+        if rule[1:] == b"@all":
+            return msgspec.structs.replace(user, commands=(rule,))
+        # A rule for a whole command replaces those for its subcommands.
+        same = (rule[1:], rule[1:] + b"|")
+        others = tuple(
+            each
+            for each in user.commands
+            if each[1:] != same[0] and not each[1:].startswith(same[1])
+        )
+        if all(each[:1] == sign for each in others):  # the rule adds nothing
+            return msgspec.structs.replace(user, commands=others[:1])
+        return msgspec.structs.replace(user, commands=(*others, rule))
+    raise ValueError("Syntax error")
+
+
+def _added(patterns: tuple[bytes, ...], pattern: bytes, what: str) -> tuple[bytes, ...]:
+    if pattern == b"*":
+        return (b"*",)
+    if b"*" in patterns:
+        raise ValueError(
+            f"Adding a pattern after the * pattern (or the 'all{what}' flag) is not valid and does "
+            f"not have any effect. Try 'reset{what}' to start with an empty list of patterns"
+        )
+    return tuple(dict.fromkeys((*patterns, pattern)))

@@ -1,0 +1,287 @@
+"""Commands as declarations: the answers to questions about a command come from the declaration
+that also runs it.
+
+    @commands.command("SETNX", 3, "write denyoom fast", keys=(1, 1, 1), since="1.0.0",
+                      group="string", summary="Set a key that does not exist yet")
+    def setnx(db, args): ...
+
+Arity errors, COMMAND and its subcommands, the choice between log and read path, the treatment in
+transactions and the page of documentation all come from this one place.
+
+**Levels.**  During an upgrade members of two versions share a log, and a command that only one of
+them knows would make their states differ.  So each command has the `level` of the version that
+added it or changed its effect.  Members execute it only after `LEVEL n` is in the log, and a member
+proposes that only once every member has reported that it knows level n.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeVar
+
+from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.blocking import Waits
+from comitia.machines.reply import Failure, Reply
+
+Function = Callable[[Any, Sequence[bytes]], Any]
+"""Takes the target of the command, its name and its arguments; returns a reply.
+
+A machine's commands work on its state; those of a front door work on a connection and may return
+other things than replies.
+"""
+
+F = TypeVar("F", bound=Function)
+
+FindKeys = Callable[[Sequence[bytes]], Sequence[bytes]]
+"""Takes a command's name and arguments; returns the keys among them."""
+
+
+def counted(position: int) -> FindKeys:
+    """Find the keys that follow the argument at `position`, which holds their number."""
+
+    def find(args: Sequence[bytes]) -> Sequence[bytes]:
+        try:
+            return args[position + 1 : position + 1 + max(integer(args[position]), 0)]
+        except Refusal:
+            return ()
+
+    return find
+
+
+LEVEL = 3
+"""The level of this version.
+
+It grows with the first new command, or new effect of an old one, after a release; the first release
+has 0.  Declarations name their level by number, which never changes, because members of other
+versions rely on it.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """One command, or one subcommand when `name` has a bar, as in `OBJECT|ENCODING`."""
+
+    name: str
+    arity: int
+    """The number of arguments, with the name; if negative, the least number."""
+    flags: tuple[str, ...]
+    keys: tuple[int, int, int]
+    """The first and last position of a key, negative from the end, and the step; or zeros."""
+    function: Function
+    since: str
+    group: str
+    summary: str
+    categories: tuple[str, ...] = ()
+    """ACL categories that follow neither from the flags nor from the group."""
+    level: int = 0
+    """The first level that has the command: see the module's text."""
+    logged: bool = False
+    """May it change the state although Redis does not flag it as a write, such as EVAL?"""
+    local: bool = False
+    """Does the member that receives it answer by itself, without the replicated state?"""
+    free: bool = False
+    """Is a local command independent of the answers to other commands?
+
+    All other local commands wait until the commands before them are answered.
+    """
+    at_once: bool = False
+    """Is it executed on arrival, even between MULTI and EXEC?"""
+    find: FindKeys | None = None
+    """Finds the keys if `keys` cannot describe them: such a command is flagged `movablekeys`."""
+    waits: Waits | None = None
+    """The waiting behaviour of a command that can wait."""
+    subcommands: dict[bytes, Command] = field(default_factory=dict)
+
+    @property
+    def writes(self) -> bool:
+        """May it change the state?"""
+        return "write" in self.flags or self.logged
+
+    def fits(self, count: int) -> bool:
+        """Is `count` a legal number of arguments, the name included?"""
+        return count == self.arity if self.arity >= 0 else count >= -self.arity
+
+    def keys_of(self, args: Sequence[bytes]) -> list[bytes]:
+        """Return the keys among `args`."""
+        if self.find is not None:
+            return list(self.find(args))
+        first, last, step = self.keys
+        if not first:
+            return []
+        end = last if last >= 0 else len(args) + last
+        return [args[position] for position in range(first, end + 1, step) if position < len(args)]
+
+
+class CommandTable:
+    """Commands by name, in lower and in upper case; other spellings are converted by upper()."""
+
+    def __init__(self, *tables: CommandTable, local: bool = False) -> None:
+        """Join `tables`; commands declared in a `local` table are answered without the state.
+
+        The subcommands of one command may come from several tables.
+        """
+        self._local = local
+        self._commands: dict[bytes, Command] = {}
+        for table in tables:
+            twice = self._commands.keys() & table._commands.keys()
+            self._commands |= table._commands | {name: self._commands[name] for name in twice}
+            for name in filter(bytes.isupper, twice):
+                self._join(name, table._commands[name])
+
+    def _join(self, name: bytes, other: Command) -> None:
+        """Add the subcommands of `other` to those of the command `name`, and to its HELP."""
+        first = self._commands[name]
+        twice = first.subcommands.keys() & other.subcommands.keys() - {b"HELP"}
+        assert first.subcommands and other.subcommands and not twice, f"declared twice: {name!r}"
+        joined = replace(first, subcommands=first.subcommands | other.subcommands)
+        self._commands[name] = self._commands[name.lower()] = joined
+        self.help(first.name, since=first.subcommands[b"HELP"].since)
+
+    def command(
+        self,
+        name: str,
+        arity: int,
+        flags: str = "",
+        *,
+        since: str,
+        group: str,
+        summary: str,
+        keys: tuple[int, int, int] = (0, 0, 0),
+        categories: str = "",
+        level: int = 0,
+        logged: bool = False,
+        local: bool | None = None,
+        free: bool = False,
+        at_once: bool = False,
+        find: FindKeys | None = None,
+        waits: Waits | None = None,
+    ) -> Callable[[F], F]:
+        """Declare the decorated function as command `name`; see the module's text."""
+
+        def declare(function: F) -> F:
+            command = Command(
+                name, arity, tuple(flags.split()), keys, function, since, group, summary,
+                tuple(categories.split()), level, logged, self._local if local is None else local,
+                free, at_once, find, waits,
+            )  # fmt: skip
+            container, _, sub = name.encode().partition(b"|")
+            if sub:
+                self._commands[container].subcommands[sub] = command
+            else:
+                assert container not in self._commands, f"declared twice: {name}"
+                self._commands[container] = self._commands[container.lower()] = command
+            return function
+
+        return declare
+
+    def container(self, name: str, *, since: str, group: str, summary: str) -> None:
+        """Declare a command that has only subcommands, which are declared after it."""
+
+        def function(subject: Any, args: Sequence[bytes]) -> Reply:
+            command = self.find(args)
+            if isinstance(command, Failure):
+                return command
+            reply: Reply = command.function(subject, args)
+            return reply
+
+        self.command(name, -2, since=since, group=group, summary=summary)(function)
+
+    def wrap(self, wrapper: Callable[[Command], Function]) -> None:
+        """Replace the function of each command without subcommands by the result of `wrapper`."""
+        for command in [each for each in self if not each.subcommands]:
+            name = command.name.encode()
+            wrapped = replace(command, function=wrapper(command))
+            self._commands[name] = self._commands[name.lower()] = wrapped
+
+    def help(self, name: str, *, since: str) -> None:
+        """Declare the subcommand HELP of `name`, which shows the usage lines of its functions."""
+        container = self._commands[name.encode()]
+
+        def function(subject: Any, args: Sequence[bytes]) -> Reply:
+            lines = [f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
+            others = [sub for sub in container.subcommands.values() if sub.function != function]
+            for sub in (*others, container.subcommands[b"HELP"]):
+                usage = (sub.function.__doc__ or sub.name.replace("|", " ")).partition("\n")[0]
+                lines += [usage.removeprefix(f"{name} "), f"    {sub.summary}."]
+            return lines
+
+        self.command(
+            f"{name}|HELP", 2, "loading stale", since=since, group=container.group,
+            summary="Prints this help", local=True,
+        )(function)  # fmt: skip
+
+    def __iter__(self) -> Iterator[Command]:
+        """Yield every command once, without subcommands, in the order of declaration."""
+        return (command for name, command in self._commands.items() if name.isupper())
+
+    def everything(self) -> Iterator[Command]:
+        """Yield every command, each followed by its subcommands."""
+        for command in self:
+            yield command
+            yield from command.subcommands.values()
+
+    def get(self, name: bytes) -> Command | None:
+        """Return the command or subcommand (`object|encoding`) of this name, in any case."""
+        container, _, sub = name.upper().partition(b"|")
+        command = self._commands.get(container)
+        return command.subcommands.get(sub) if command is not None and sub else command
+
+    def quick(self) -> dict[bytes, Command]:
+        """Return the commands without subcommands by name, for quick lookups that may fail."""
+        return {name: c for name, c in self._commands.items() if not c.subcommands}
+
+    def find(self, args: Sequence[bytes]) -> Command | Failure:
+        """Return the command that `args` call, or the error to answer, in the words of Redis."""
+        command = self._commands.get(args[0]) or self._commands.get(args[0].upper())
+        if command is None:
+            return unknown_command(args)
+        if command.subcommands and len(args) > 1:
+            sub = command.subcommands.get(args[1].upper())
+            if sub is None:
+                return unknown_subcommand(args)
+            command = sub
+        return command if command.fits(len(args)) else wrong_arity(command.name)
+
+
+def text_of(data: bytes) -> str:
+    """Return bytes of a client as part of an error's text: like Redis, up to a zero byte."""
+    return data.partition(b"\0")[0].decode("utf-8", "surrogateescape")
+
+
+def wrong_arity(name: str) -> Failure:
+    """Return the error for too many or too few arguments."""
+    return Failure(f"ERR wrong number of arguments for '{name.lower()}' command")
+
+
+def unknown_command(args: Sequence[bytes]) -> Failure:
+    """Return the error for an unknown command; it quotes at most 128 bytes of the arguments."""
+    quoted = b""
+    for arg in args[1:]:
+        if len(quoted) >= 128:
+            break
+        quoted += b"'" + arg[: 128 - len(quoted)].partition(b"\0")[0] + b"' "
+    name, rest = text_of(args[0][:128]), text_of(quoted)
+    text = f"ERR unknown command '{name}', with args beginning with: {rest}"
+    return Failure(text.replace("\r", " ").replace("\n", " "))
+
+
+TOO_NEW = Failure(
+    "ERR not executed: some member runs an older version that does not know this yet; "
+    "`comitia status` tells which: upgrade it"
+)
+TOO_MUCH = Failure("OOM command not allowed when used memory > 'maxmemory'.")
+
+
+def unknown_subcommand(args: Sequence[bytes]) -> Failure:
+    """Return the error for an unknown subcommand."""
+    container, sub = text_of(args[0].upper()), text_of(args[1][:128])
+    text = f"ERR unknown subcommand '{sub}'. Try {container} HELP."
+    return Failure(text.replace("\r", " ").replace("\n", " "))
+
+
+def misused(args: Sequence[bytes]) -> Failure:
+    """Return the error for a subcommand with invalid arguments."""
+    container, sub = text_of(args[0].upper()), text_of(args[1][:128])
+    usage = f"unknown subcommand or wrong number of arguments for '{sub}'. Try {container} HELP."
+    return Failure(f"ERR {usage}")

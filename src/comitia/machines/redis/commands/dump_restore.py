@@ -1,0 +1,112 @@
+"""DUMP and RESTORE: values as bytes, between this cluster and any Redis."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.machines.redis.arguments import (
+    MAX_STRING,
+    SYNTAX_ERROR,
+    TOO_LONG,
+    Refusal,
+    integer,
+)
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.commands.keys import place
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.rdb.encoding import VERSION, Swollen, opened, sealed
+from comitia.machines.redis.rdb.values import Foreign, dumped, restored, version_of
+from comitia.machines.redis.types.container import Value
+from comitia.machines.reply import OK, Failure, Reply
+
+commands = CommandTable()
+Args = Sequence[bytes]
+
+UNPACKED = 16 * MAX_STRING
+"""The limit in bytes to which a payload may unpack."""
+BUSY = Failure("BUSYKEY Target key name already exists.")
+_BAD = Failure("ERR Bad data format")
+_BAD_TTL = Failure("ERR Invalid TTL value, must be >= 0")
+_BAD_IDLETIME = Failure("ERR Invalid IDLETIME value, must be >= 0")
+_BAD_FREQ = Failure("ERR Invalid FREQ value, must be >= 0 and <= 255")
+
+
+def options_of(args: Args) -> tuple[bool, bool]:
+    """Return whether RESTORE may replace a key, and whether its time to live is a date."""
+    replace = absolute = idle = frequent = False
+    options = [*args[4:]]
+    while options:
+        match options.pop(0).upper():
+            case b"REPLACE":
+                replace = True
+            case b"ABSTTL":
+                absolute = True
+            case b"IDLETIME" if options and not frequent:
+                idle = True
+                if integer(options.pop(0)) < 0:
+                    raise Refusal(_BAD_IDLETIME)
+            case b"FREQ" if options and not idle:
+                frequent = True
+                if not 0 <= integer(options.pop(0)) <= 255:
+                    raise Refusal(_BAD_FREQ)
+            case _:
+                raise Refusal(SYNTAX_ERROR)
+    return replace, absolute
+
+
+def ttl_of(args: Args) -> int:
+    """Return the time to live in the arguments of RESTORE, in ms."""
+    if (ttl_ms := integer(args[2])) < 0:
+        raise Refusal(_BAD_TTL)
+    return ttl_ms
+
+
+def value_in(content: bytes, level: int, most: int) -> Value:
+    """Return the value that a payload holds; unpack at most `most` bytes of it."""
+    try:
+        return restored(content, level, MAX_STRING if level < 2 else most)
+    except Foreign as foreign:
+        why = f"ERR not executed: {foreign}: there is nothing like it here"
+        raise Refusal(Failure(why)) from foreign
+    except Swollen as swollen:
+        raise Refusal(_BAD if level < 2 else TOO_LONG) from swollen
+    except (ValueError, LookupError, OverflowError) as error:
+        raise Refusal(_BAD) from error
+
+
+@commands.command(
+    "DUMP", 2, "readonly", keys=(1, 1, 1), since="2.6.0", group="generic", level=1,
+    summary="Returns a value as bytes, for RESTORE here or at any Redis",
+)  # fmt: skip
+def dump(db: Keyspace, args: Args) -> Reply:
+    """DUMP key"""
+    value = db.value(args[1])
+    if value is None:
+        return None
+    content = dumped(value)
+    return sealed(content, VERSION if db.databases.level < 2 else version_of(content))
+
+
+@commands.command(
+    "RESTORE", -4, "write denyoom", keys=(1, 1, 1), since="2.6.0", group="generic", level=1,
+    summary="Gives a key the value that DUMP returned, here or at any Redis",
+    categories="dangerous",
+)  # fmt: skip
+def restore(db: Keyspace, args: Args) -> Reply:
+    """RESTORE key ttl value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]"""
+    replace, absolute = options_of(args)
+    key = args[1]
+    if not replace and db.value(key) is not None:
+        return BUSY
+    ttl_ms = ttl_of(args)
+    level = db.databases.level
+    content = opened(args[3], VERSION if level < 2 else None)
+    if ttl_ms >= 1 << 62:  # in Redis the key would disappear at once
+        return _BAD_TTL
+    value = value_in(content, level, UNPACKED)
+    deadline_ms = ttl_ms + (0 if absolute else db.now_ms) if ttl_ms else None
+    if deadline_ms is not None and db.passed(deadline_ms):
+        db.remove(key)
+    else:
+        place(db, key, value, deadline_ms)
+    return OK

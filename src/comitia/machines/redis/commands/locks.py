@@ -1,0 +1,59 @@
+"""Locks and related commands for clients of `comitia.coordination`: see
+`comitia.machines.locks`.
+
+They are separate from the databases: FLUSHALL frees no lock and withdraws no fencing token.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.machines.redis.arguments import positive
+from comitia.machines.redis.blocking import Waits, patience
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.key_listeners import session_key
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.reply import NULL_ARRAY, Reply
+
+commands = CommandTable()
+Args = Sequence[bytes]
+
+
+@commands.command(
+    "COORDINATION.DO", -2, "write noscript", since="7.0.0", group="coordination", level=1,
+    summary="Opens, renews and ends sessions, and what they hold, for `comitia.connect`",
+)  # fmt: skip
+def do(db: Keyspace, args: Args) -> Reply:
+    """COORDINATION.DO word [argument ...]"""
+    return db.databases.coordination.apply([args[1:]], db.databases.time_ms)[0]
+
+
+@commands.command(
+    "COORDINATION.ASK", -2, "readonly noscript", since="7.0.0", group="coordination", level=1,
+    summary="Tells who holds what, and who waits",
+)  # fmt: skip
+def ask(db: Keyspace, args: Args) -> Reply:
+    """COORDINATION.ASK word [argument ...]"""
+    return db.databases.coordination.read([args[1:]])[0]
+
+
+def _served(db: Keyspace, args: Args) -> int:
+    return int(db.databases.coordination.has_news(args[1], positive(args[2])))
+
+
+@commands.command(
+    "COORDINATION.AWAIT", 4, "readonly noscript blocking", since="7.0.0", group="coordination",
+    level=1, summary="Waits until a session has a claim with a higher number than the given one",
+    waits=Waits(
+        ms=lambda args: patience(args[3]),
+        keys=lambda args: [session_key(args[1])],
+        served=_served,
+        rivals=lambda args: args[1],
+    ),
+)  # fmt: skip
+def await_(db: Keyspace, args: Args) -> Reply:
+    """COORDINATION.AWAIT session number timeout"""
+    patience(args[3])
+    if not _served(db, args):
+        return NULL_ARRAY
+    return db.databases.coordination.read([[b"CLAIMS", args[1]]])[0]

@@ -1,0 +1,37 @@
+"""PUBLISH: a message has a place among the commands, and every member sends it to
+its subscribers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.reply import Reply
+
+commands = CommandTable()
+Args = Sequence[bytes]
+
+
+@commands.command(
+    "PUBLISH", 3, "pubsub loading stale fast", since="2.0.0", group="pubsub",
+    summary="Sends a message to all who subscribe to a channel, at any member", level=1,
+    logged=True,
+)  # fmt: skip
+def publish(db: Keyspace, args: Args) -> Reply:
+    """PUBLISH channel message"""
+    db.databases.publish(args[1], args[2])
+    # members have different subscribers: the member that received the command counts its own
+    return 0
+
+
+@commands.command(
+    "SPUBLISH", 3, "pubsub loading stale fast", keys=(1, 1, 1), since="7.0.0", group="pubsub",
+    summary="Sends a message to all who subscribe to a channel by SSUBSCRIBE", level=1,
+    logged=True,
+)  # fmt: skip
+def spublish(db: Keyspace, args: Args) -> Reply:
+    """SPUBLISH shardchannel message"""
+    db.databases.publish(args[1], args[2], sharded=True)
+    return 0

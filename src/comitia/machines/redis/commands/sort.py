@@ -1,0 +1,152 @@
+"""SORT: the elements of a list, a set or a sorted set, in order of their own or of other keys."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from math import isnan
+
+from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, Refusal, integer
+from comitia.machines.redis.command_spec import CommandTable
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.doubles import loose
+from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.types.sets import Set
+from comitia.machines.redis.types.sorted_sets import SortedSet
+from comitia.machines.reply import Failure, Reply
+from comitia.machines.sliced_work import sorted_in_runs
+
+commands = CommandTable()
+Args = Sequence[bytes]
+
+_NO_NUMBERS = Failure("ERR One or more scores can't be converted into double")
+
+
+def _fetched(db: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
+    """Return the value that `pattern` names with `element` in place of its star: a key,
+    or `key->field`.
+    """
+    if pattern == b"#":
+        return element
+    before, star, after = pattern.partition(b"*")
+    if not star:
+        return None
+    key, arrow, field = after.partition(b"->")
+    if not field:
+        key, arrow = after, b""
+    value = db.value(before + element + key)
+    if arrow:
+        return value.get(field) if isinstance(value, Hash) else None
+    return value if isinstance(value, bytes) else None
+
+
+class Request:
+    """The options of SORT."""
+
+    def __init__(self, args: Args, *, stores: bool) -> None:
+        self._descending = self._by_text = False
+        self._first, self._count = 0, -1
+        self._by: bytes | None = None
+        self._get: list[bytes] = []
+        self.target: bytes | None = None
+        rest = args
+        while rest:
+            used = 1
+            match rest[0].upper():
+                case b"ASC":
+                    self._descending = False
+                case b"DESC":
+                    self._descending = True
+                case b"ALPHA":
+                    self._by_text = True
+                case b"LIMIT" if len(rest) > 2:
+                    self._first, self._count, used = integer(rest[1]), integer(rest[2]), 3
+                case b"STORE" if len(rest) > 1 and stores:
+                    self.target, used = rest[1], 2
+                case b"BY" if len(rest) > 1:
+                    self._by, used = rest[1], 2
+                case b"GET" if len(rest) > 1:
+                    self._get.append(rest[1])
+                    used = 2
+                case _:
+                    raise Refusal(SYNTAX_ERROR)
+            rest = rest[used:]
+
+    def found(self, db: Keyspace, key: bytes) -> list[bytes | None]:
+        """Return the elements at `key`, or the values that GET requests for each."""
+        value = db.value(key)
+        if isinstance(value, SortedSet):
+            elements = [member for _, member in value.order.part(0, len(value))]
+        elif isinstance(value, Set):
+            elements = [*value.names()]
+        elif isinstance(value, List):
+            elements = [*value]
+        elif value is None:
+            elements = []
+        else:
+            raise Refusal(WRONG_TYPE)
+        if self._by is None or b"*" in self._by:
+            elements = self._sorted(db, elements)
+        elif isinstance(value, Set) and self.target is not None:
+            elements = sorted_in_runs(elements)  # so that the stored list has a defined order
+        elif self._descending and not isinstance(value, Set):
+            elements.reverse()
+        first = max(self._first, 0)
+        chosen = elements[first : None if self._count < 0 else first + self._count]
+        if not self._get:
+            return [*chosen]
+        return [_fetched(db, pattern, element) for element in chosen for pattern in self._get]
+
+    def _sorted(self, db: Keyspace, elements: list[bytes]) -> list[bytes]:
+        if self._by is None and self._by_text:
+            return sorted_in_runs(elements, reverse=self._descending)
+        weights = (
+            elements if self._by is None else [_fetched(db, self._by, each) for each in elements]
+        )
+        keyed: list[tuple[object, bytes]]
+        if self._by_text:
+            keyed = [(weight is not None, weight or b"") for weight in weights]
+        else:
+            numbers = [0.0 if weight is None else loose(weight) for weight in weights]
+            if any(map(isnan, numbers)):
+                raise Refusal(_NO_NUMBERS)
+            keyed = [*zip(numbers, elements, strict=True)]
+        order = sorted_in_runs(range(len(elements)), keyed.__getitem__, self._descending)
+        return [elements[index] for index in order]
+
+
+def _with_target(args: Args) -> Args:
+    """Return the keys of SORT, whose options may name another one."""
+    targets = [key for option, key in itertools.pairwise(args) if option.upper() == b"STORE"]
+    return [args[1], *targets[-1:]]
+
+
+@commands.command(
+    "SORT", -2, "write denyoom movablekeys", keys=(1, 1, 1), since="1.0.0", group="generic",
+    categories="set sortedset list dangerous", level=1, find=_with_target,
+    summary="Returns or stores the elements of a list, a set or a sorted set in order",
+)  # fmt: skip
+def sort(db: Keyspace, args: Args) -> Reply:
+    """SORT key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA] [STORE key]"""
+    request = Request(args[2:], stores=True)
+    found = request.found(db, args[1])
+    if request.target is None:
+        return found
+    if found:
+        stored = List()
+        stored.append([element or b"" for element in found])
+        db.put(request.target, stored)
+    else:
+        db.remove(request.target)
+    return len(found)
+
+
+@commands.command(
+    "SORT_RO", -2, "readonly movablekeys", keys=(1, 1, 1), since="7.0.0", group="generic",
+    categories="set sortedset list dangerous", level=1, find=lambda args: args[1:2],
+    summary="Returns the elements of a list, a set or a sorted set in order",
+)  # fmt: skip
+def sort_ro(db: Keyspace, args: Args) -> Reply:
+    """SORT_RO key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA]"""
+    return Request(args[2:], stores=False).found(db, args[1])

@@ -1,0 +1,78 @@
+"""value-max-elements: limits the number of elements in a value.
+
+A client that requests all elements of a large value makes all others wait, so operators can limit
+the size.  The limit is part of the state.  The machine itself refuses commands that might add to a
+value at the limit, equally on all members, also in scripts and transactions.  A single command may
+exceed the limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import wraps
+from typing import Final
+
+from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.command_spec import Command, Function, text_of
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.types.container import Container
+from comitia.machines.reply import OK, Failure, Reply
+
+Args = Sequence[bytes]
+
+
+def _first(keys: Args) -> Args:
+    return keys[:1]
+
+
+def _second(keys: Args) -> Args:
+    return keys[1:2]
+
+
+def _sources(keys: Args) -> Args:
+    return keys[1:]
+
+
+_GROWING: Final[dict[str, Callable[[Args], Args]]] = {
+    **dict.fromkeys(
+        (
+            "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LINSERT", "HSET", "HMSET", "HSETNX", "HINCRBY",
+            "HINCRBYFLOAT", "SADD", "ZADD", "ZINCRBY", "GEOADD", "XADD",
+        ),
+        _first,
+    ),
+    **dict.fromkeys(("LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "SMOVE"), _second),
+    **dict.fromkeys(("SUNIONSTORE", "ZUNIONSTORE"), _sources),
+}  # fmt: skip
+"""Commands that may add elements, each with the keys whose elements count."""
+
+
+def bounded(command: Command) -> Function:
+    """Return a function that executes `command`, but refuses it for a value at the limit."""
+    function, growing = command.function, _GROWING.get(command.name)
+    if growing is None:
+        return function
+
+    @wraps(function)
+    def within(db: Keyspace, args: Args) -> Reply:
+        if most := db.databases.most_elements:
+            keys = growing(command.keys_of(args))
+            values = [db.value(key) for key in keys]
+            count = sum([len(each) for each in values if isinstance(each, Container)])
+            if count >= most:
+                raise Refusal(
+                    Failure(
+                        f"ERR not executed: '{text_of(keys[0])}' would have more than {most} "
+                        "elements (value-max-elements)"
+                    )
+                )
+        reply: Reply = function(db, args)
+        return reply
+
+    return within
+
+
+def quota(db: Keyspace, args: Args) -> Reply:
+    """QUOTA elements: limit the elements of each value from now on; 0 means no limit."""
+    db.databases.most_elements = integer(args[1])
+    return OK

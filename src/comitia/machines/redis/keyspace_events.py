@@ -1,0 +1,165 @@
+"""Keyspace notifications: the effects of commands on keys, as messages for subscribers.
+
+The selection of events is part of the state, so every member publishes the same ones.  Only members
+with subscribers create the messages, from the name of a command and the keys that it has touched,
+in order.  The log contains none of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.key_listeners import Place
+from comitia.machines.reply import Failure
+
+if TYPE_CHECKING:
+    from comitia.machines.redis.databases import Databases
+
+Event = tuple[str, str, Place]
+"""(the letter of the event's class, its name, the key)."""
+
+ALL = "g$lshzxetd"
+_SHOWN = f"{ALL}KE"
+_UNKNOWN = Failure(
+    "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
+    "Invalid event class character. Use 'Ag$lshzxetdKE'."
+)
+
+_NAMES = """
+    $ set SET SETNX SETEX PSETEX GETSET MSET MSETNX BITOP | $ setrange SETRANGE | $ append APPEND
+    $ incrby INCR DECR INCRBY DECRBY | $ incrbyfloat INCRBYFLOAT | $ setbit SETBIT BITFIELD
+    $ pfadd PFADD PFMERGE | g del DEL UNLINK GETDEL | g expire EXPIRE PEXPIRE EXPIREAT PEXPIREAT
+    g persist PERSIST GETEX | g copy_to COPY | g restore RESTORE | l sortstore SORT
+    l lpush LPUSH LPUSHX | l rpush RPUSH RPUSHX | l lpop LPOP BLPOP | l rpop RPOP BRPOP
+    l lset LSET | l ltrim LTRIM | l lrem LREM | l linsert LINSERT
+    h hset HSET HMSET HSETNX | h hdel HDEL | h hincrby HINCRBY | h hincrbyfloat HINCRBYFLOAT
+    s sadd SADD | s srem SREM | s spop SPOP | s sinterstore SINTERSTORE
+    s sunionstore SUNIONSTORE | s sdiffstore SDIFFSTORE
+    z zadd ZADD GEOADD | z zincr ZINCRBY | z zrem ZREM | z zpopmin ZPOPMIN BZPOPMIN
+    z zpopmax ZPOPMAX BZPOPMAX | z zremrangebyrank ZREMRANGEBYRANK
+    z zremrangebyscore ZREMRANGEBYSCORE | z zremrangebylex ZREMRANGEBYLEX
+    z zunionstore ZUNIONSTORE | z zinterstore ZINTERSTORE | z zdiffstore ZDIFFSTORE
+    z zrangestore ZRANGESTORE | z geosearchstore GEOSEARCHSTORE
+    z georadiusstore GEORADIUS GEORADIUSBYMEMBER
+    t xadd XADD | t xdel XDEL | t xtrim XTRIM | t xsetid XSETID
+"""
+
+
+def _table() -> dict[bytes, tuple[str, str]]:
+    """Return the class and name of the event that each command causes."""
+    table: dict[bytes, tuple[str, str]] = {}
+    for line in filter(str.strip, _NAMES.replace("\n", "|").split("|")):
+        kind, event, *commands = line.split()
+        table |= {command.encode(): (kind, event) for command in commands}
+    return table
+
+
+_EVENTS = _table()
+_EXPIRES = frozenset({b"SET", b"SETEX", b"PSETEX"})
+"""Commands that give a key a value, and then a deadline."""
+
+
+def flags_of(text: bytes) -> str:
+    """Return the classes in `text` in the order of Redis; refuse unknown ones."""
+    wanted = set(text.decode("latin1").replace("A", ALL))
+    if not wanted <= set(_SHOWN):
+        raise Refusal(_UNKNOWN)
+    return "".join(flag for flag in _SHOWN if flag in wanted).replace(ALL, "A")
+
+
+class Notices:
+    """Collects the touched keys, and publishes the events once a command is done."""
+
+    def __init__(self, databases: Databases, flags: str) -> None:
+        self._databases = databases
+        self._wanted = flags.replace("A", ALL)
+        self._touched: list[Place] = []
+        self._noted: list[Event] = []
+
+    def on_touch(self, place: Place) -> None:
+        """Note a change at `place`."""
+        self._touched.append(place)
+
+    def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
+        """Do nothing: an emptied or swapped database causes no event."""
+
+    def note(self, event: str, place: Place) -> None:
+        """Note an event of a stream beside the command's own change."""
+        self._noted.append(("t", event, place))
+
+    def expired(self) -> None:
+        """The keys touched so far have expired."""
+        touched, self._touched = self._touched, []
+        for place in touched:
+            self._publish("x", "expired", place)
+
+    def done(self, args: Sequence[bytes]) -> None:
+        """The command `args` was executed."""
+        if self._touched:
+            touched, self._touched = self._touched, []
+            for kind, event, place in self._events(args, touched):
+                self._publish(kind, event, place)
+        if self._noted:
+            noted, self._noted = self._noted, []
+            for kind, event, place in noted:
+                self._publish(kind, event, place)
+
+    def _publish(self, kind: str, event: str, place: Place) -> None:
+        if kind not in self._wanted:
+            return
+        number, key = place
+        if "K" in self._wanted:
+            self._databases.publish(b"__keyspace@%d__:%b" % (number, key), event.encode())
+        if "E" in self._wanted:
+            self._databases.publish(b"__keyevent@%d__:%b" % (number, event.encode()), key)
+
+    def _there(self, place: Place) -> bool:
+        return self._databases[place[0]].value(place[1]) is not None
+
+    def _events(self, args: Sequence[bytes], touched: list[Place]) -> Iterator[Event]:
+        """Return the events that Redis reports for a command, in its order."""
+        name = args[0].upper()
+        first, last = touched[0], touched[-1]
+        match name:
+            case b"RENAME" | b"RENAMENX":
+                yield "g", "rename_from", (first[0], args[1])
+                yield "g", "rename_to", (first[0], args[2])
+            case b"MOVE":
+                yield "g", "move_from", first
+                yield "g", "move_to", last
+            case b"SMOVE":
+                yield from self._with_end("s", "srem", (first[0], args[1]))
+                if last[1] != args[1]:
+                    yield "s", "sadd", last
+            case b"LMOVE" | b"BLMOVE" | b"RPOPLPUSH" | b"BRPOPLPUSH":
+                ends = [b"RIGHT", b"LEFT"] if b"POP" in name else [args[3].upper(), args[4].upper()]
+                taken, added = ("l" if end == b"LEFT" else "r" for end in ends)
+                yield "l", f"{added}push", (first[0], args[2])
+                yield from self._with_end("l", f"{taken}pop", (first[0], args[1]))
+            case b"LMPOP" | b"BLMPOP" | b"ZMPOP" | b"BZMPOP":
+                count = 2 if name.startswith(b"B") else 1
+                end = args[count + 1 + int(args[count])].decode().lower()
+                kind, event = ("l", f"{end[0]}pop") if b"L" in name[:2] else ("z", f"zpop{end}")
+                yield from self._with_end(kind, event, first)
+            case _ if name in _EVENTS:
+                kind, event = _EVENTS[name]
+                if name == b"ZADD" and b"INCR" in map(bytes.upper, args[2:-2]):
+                    event = "zincr"
+                for at, place in enumerate(touched):
+                    if (name in _EXPIRES and at) or (name == b"GETEX" and self._dies(place)):
+                        yield "g", "expire", place
+                    elif at == 0 or name.startswith(b"M") or place not in touched[:at]:
+                        yield from self._with_end(kind, event, place)
+
+    def _dies(self, place: Place) -> bool:
+        return self._databases[place[0]].deadline(place[1]) is not None
+
+    def _with_end(self, kind: str, event: str, place: Place) -> Iterator[Event]:
+        """Return the event of a key, and another one if the key is now removed."""
+        there = self._there(place)
+        if there or not (event.endswith("store") or kind in "$g"):
+            yield kind, event, place
+        if not there:
+            yield "g", "del", place

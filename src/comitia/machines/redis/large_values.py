@@ -1,0 +1,133 @@
+"""Builds a large value step by step, with commands that are each short enough for the log.
+
+The value grows under a temporary name, which expires if no more steps follow, and gets its own name
+when it is complete.  So no client sees a part of it.  A client that does not know whether a step
+was executed begins again under a new name, and so adds no element twice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from typing import Final
+
+from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.types.sets import Set
+from comitia.machines.redis.types.sorted_sets import SortedSet
+from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
+
+STEP: Final = 256 << 10
+"""The approximate limit of a step in bytes, unless a single element is longer."""
+ABANDONED_MS: Final = 10 * 60_000
+"""After this time without another step the unfinished value expires."""
+
+Command = Sequence[bytes]
+
+
+def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
+    """Yield the steps that build `value` under `name`, each to be executed as a transaction."""
+    for commands in _portions(_commands(name, value)):
+        yield [*commands, [b"PEXPIRE", name, b"%d" % ABANDONED_MS]]
+
+
+def counting(name: bytes, value: Container) -> Command:
+    """Return the command that counts the elements built under `name`.
+
+    Send it before the last step: with `maxmemory`, this key may have been removed.
+    """
+    return [_COUNTS[value.kind], name]
+
+
+_COUNTS = {"list": b"LLEN", "set": b"SCARD", "hash": b"HLEN", "zset": b"ZCARD", "stream": b"XLEN"}
+
+
+def last_step(
+    name: bytes, key: bytes, ends_ms: int | None, replace: bool, after: bool = False
+) -> list[Command]:
+    """Return the step that gives the value built under `name` to `key`.
+
+    It expires at `ends_ms`, or that many ms from now if `after`.  Unless it may `replace` an
+    existing key, the second reply is 0 if there is one.
+    """
+    lives = [b"PERSIST", name]
+    if ends_ms is not None:
+        lives = [b"PEXPIRE" if after else b"PEXPIREAT", name, b"%d" % ends_ms]
+    return [lives, [b"RENAME" if replace else b"RENAMENX", name, key], [b"UNLINK", name]]
+
+
+def _portions(commands: Iterable[Command]) -> Iterator[list[Command]]:
+    portion: list[Command] = []
+    size = 0
+    for command in commands:
+        length = sum(map(len, command)) + 5 * len(command)
+        if portion and size + length > STEP:
+            yield portion
+            portion, size = [], 0
+        portion.append(command)
+        size += length
+    yield portion
+
+
+def _commands(name: bytes, value: Container) -> Iterator[Command]:
+    match value:
+        case List():
+            return _added([b"RPUSH", name], ((element,) for element in value))
+        case Set():
+            return _added([b"SADD", name], ((member,) for member in value.names()))
+        case Hash():
+            return _added([b"HSET", name], value.items())
+        case SortedSet():
+            scored = ((b"%.17g" % score, member) for member, score in value.items())
+            return _added([b"ZADD", name], scored)
+        case Stream():
+            return _stream(name, value)
+        case _:
+            raise AssertionError(f"no commands build a {value.kind}")
+
+
+def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
+    """Yield commands that add `elements`, each with as many as a step may have."""
+    command, size = [*head], 0
+    for element in elements:
+        length = sum(map(len, element)) + 5 * len(element)
+        if size and size + length > STEP // 2:
+            yield command
+            command, size = [*head], 0
+        command += element
+        size += length
+    yield command
+
+
+def _stream(name: bytes, value: Stream) -> Iterator[Command]:
+    # XCLAIM needs an entry, so those that are pending but deleted exist until they are claimed.
+    pending = (id for each in value.groups.values() for id, _ in each.pending.between(0))
+    gone = sorted({id for id in pending if id not in value})
+    for id, fields in merge(value.between(0), ((id, (b"", b"")) for id in gone)):
+        yield [b"XADD", name, _id(id), *fields]
+    if not len(value):  # an ID that comes before all others creates the stream
+        yield [b"XGROUP", b"CREATE", name, b"0", b"0", b"MKSTREAM"]
+        yield [b"XGROUP", b"DESTROY", name, b"0"]
+    for group, each in value.groups.items():
+        yield from _group(name, group, each)
+    for id in gone:
+        yield [b"XDEL", name, _id(id)]
+    added, deleted = b"%d" % value.added, _id(value.deleted)
+    yield [b"XSETID", name, _id(value.last), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]
+
+
+def _group(name: bytes, title: bytes, group: Group) -> Iterator[Command]:
+    read = b"%d" % (-1 if group.read == UNKNOWN else group.read)
+    yield [b"XGROUP", b"CREATE", name, title, _id(group.last), b"ENTRIESREAD", read]
+    for consumer, _ in group.consumers():
+        yield [b"XGROUP", b"CREATECONSUMER", name, title, consumer]
+    for id, (consumer, delivered_ms, times) in group.pending.between(0):
+        yield [
+            b"XCLAIM", name, title, consumer, b"0", _id(id), b"TIME", b"%d" % delivered_ms,
+            b"RETRYCOUNT", b"%d" % times, b"FORCE", b"JUSTID", b"LASTID", _id(group.last),
+        ]  # fmt: skip
+
+
+def _id(id: int) -> bytes:
+    return b"%d-%d" % (id >> 64, id & (1 << 64) - 1)

@@ -1,0 +1,72 @@
+"""Records recently used keys, for the maxmemory policies that depend on them.
+
+All members learn of writes from the log.  Only the member that serves a read knows of it, so it
+names the keys in the log as well, each from time to time.  So the leader can find the keys that
+clients no longer use.  Their removal is in the log, so these records need not be equal on all
+members, nor be part of snapshots.
+
+Two sets of fingerprints suffice, a younger and an older one; once the younger is full, it
+replaces the older.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Final
+
+from comitia.machines.redis.key_listeners import Place
+
+LEAST: Final = 1000
+"""At least this many keys always count as recently used."""
+TELL: Final = 2000
+"""The most keys that a member names at a time."""
+TELL_BYTES: Final = 64 << 10
+"""The most bytes of their names, since longer ones are not worth it."""
+
+
+class Uses:
+    """The recently used keys of all databases."""
+
+    def __init__(self) -> None:
+        self._young: set[int] = set()
+        self._old: set[int] = set()
+        # read by clients of this member, and not yet named in the log
+        self._read: dict[Place, None] = {}
+        self.most = LEAST
+        """The size at which the younger set replaces the older."""
+
+    def on_touch(self, place: Place) -> None:
+        """Note a write at `place`."""
+        self._young.add(hash(place))
+        if len(self._young) > self.most:
+            self._old, self._young = self._young, set()
+
+    def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
+        """Do nothing: the keys of the new database will soon be known."""
+
+    def read(self, places: Iterable[Place]) -> None:
+        """Note that a client of this member has read these keys."""
+        if len(self._read) < TELL:
+            self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
+
+    def untold(self) -> list[Place]:
+        """Return the keys that were read and must be named in the log, and forget them.
+
+        They count here at once, because keys to remove may be picked before the log names these.
+        """
+        found, size = [], 0
+        for place in islice(self._read, TELL):
+            size += len(place[1])
+            if size > TELL_BYTES:
+                break
+            found.append(place)
+        self._read = {}
+        for place in found:
+            self.on_touch(place)
+        return found
+
+    def age(self, place: Place) -> int:
+        """Return 0 for a recently used key, 1 for one used before that, otherwise 2."""
+        fingerprint = hash(place)
+        return 0 if fingerprint in self._young else 1 if fingerprint in self._old else 2

@@ -1,0 +1,1 @@
+"""RDB, the format of Redis' saved files and of DUMP and RESTORE."""

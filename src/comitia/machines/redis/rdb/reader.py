@@ -1,0 +1,200 @@
+"""Reads the files that a Redis or Valkey server saves (RDB), entry by entry.
+
+After the head come entries and marks.  Marks give the database of the next keys, the deadline of
+the next one, and data that only the writing server needs.  A checksum ends the file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.rdb.encoding import Content, Reader, checksum
+from comitia.machines.redis.rdb.values import Foreign, is_readable, longest, pass_module, value_of
+from comitia.machines.redis.types.container import Value
+
+HEAD: Final = 9
+"""The length of the head in bytes: the file type and the version of the format."""
+MOST: Final = 1 << 40
+"""The limit in bytes to which packed strings may unpack, since the writing server had
+room for them.
+"""
+ARRAY: Final = 28
+"""The type of the arrays of Redis 8.8."""
+_SLICE: Final = 1 << 20
+
+_is_head = re.compile(rb"REDIS\d{4}|VALKEY\d{3}").fullmatch
+
+
+class Mark(IntEnum):
+    """The type numbers that are not types of values."""
+
+    OF_KEY = 243
+    SLOT = 244
+    FUNCTIONS = 245
+    OF_MODULE = 247
+    IDLE = 248
+    FREQUENCY = 249
+    FACT = 250
+    SIZES = 251
+    ENDS_MS = 252
+    ENDS_S = 253
+    DATABASE = 254
+    END = 255
+
+
+_NUMBERS = {Mark.SLOT: 3, Mark.IDLE: 1, Mark.SIZES: 2}
+"""The count of numbers after each mark that has no meaning here."""
+
+
+class Entry(NamedTuple):
+    """A key with its value."""
+
+    database: int
+    key: bytes
+    value: Value | Foreign
+    """The value, or the reason why it cannot be imported."""
+    deadline_ms: int | None
+
+
+class Library(NamedTuple):
+    """The text of a library of functions."""
+
+    text: bytes
+
+
+class Script(NamedTuple):
+    """The text of a script that clients may call by its hash."""
+
+    text: bytes
+
+
+class Damaged(Exception):
+    """The file is unreadable from byte `at` on."""
+
+    def __init__(self, at: int, why: str) -> None:
+        super().__init__(why)
+        self.at = at
+
+
+class Newer(Damaged):
+    """The file is intact, but from byte `at` on it uses a format that this version lacks."""
+
+
+class Saved:
+    """The contents of one file."""
+
+    def __init__(self, content: Content) -> None:
+        """Raises Damaged if `content` is no such file."""
+        if not is_saved(content):
+            raise Damaged(0, "it does not begin as a file of Redis or Valkey does")
+        self._content = content
+        self._reader = Reader(content, HEAD, MOST)
+        self._writer = f"format {content[:HEAD].decode()}"
+        self.at = HEAD
+        """The position read so far: at the end, other data may follow."""
+
+    def __iter__(self) -> Iterator[Entry | Library | Script]:
+        """Yield all entries, once.  Raises Damaged."""
+        reader, checked = self._reader, bytes(8)
+        begin = 0
+        try:
+            for entry in self._entries():
+                checked = checksum(self._content[begin : reader.at], checked)
+                begin = self.at = reader.at
+                yield entry
+            checked = checksum(self._content[begin : reader.at], checked)
+            self.at = reader.at
+            written = reader.take(8)
+        except (ValueError, LookupError, OverflowError) as error:
+            raise Damaged(self.at, str(error) or "no value is written so") from error
+        if any(written) and written != checked:
+            raise Damaged(self.at, "by its checksum, some value is not what was saved")
+        self.at = reader.at
+
+    def _entries(self) -> Iterator[Entry | Library | Script]:
+        reader, database, deadline_ms = self._reader, 0, None
+        while (mark := reader.take(1)[0]) != Mark.END:
+            match mark:
+                case Mark.DATABASE:
+                    database = reader.length()
+                case Mark.ENDS_MS:
+                    deadline_ms = int.from_bytes(reader.take(8), "little", signed=True)
+                case Mark.ENDS_S:
+                    deadline_ms = 1000 * int.from_bytes(reader.take(4), "little", signed=True)
+                case Mark.FREQUENCY:
+                    reader.take(1)
+                case Mark.SLOT | Mark.IDLE | Mark.SIZES:
+                    for _ in range(_NUMBERS[Mark(mark)]):
+                        reader.length()
+                case Mark.FACT:
+                    name, fact = reader.string(), reader.string()
+                    if name == b"lua":
+                        yield Script(fact)
+                    elif name in (b"redis-ver", b"valkey-ver"):
+                        self._writer = f"{name[:-4].title().decode()} {fact[:20].decode('latin-1')}"
+                case Mark.FUNCTIONS:
+                    yield Library(reader.string())
+                case Mark.OF_MODULE:
+                    reader.length()
+                    pass_module(reader)
+                case Mark.OF_KEY:
+                    for _ in range(reader.length()):
+                        reader.take(4)
+                        pass_module(reader)
+                case _ if mark != ARRAY and not is_readable(mark):
+                    raise self._unknown(mark)
+                case _:
+                    key = reader.string()
+                    yield Entry(database, key, self._value(mark), deadline_ms)
+                    deadline_ms = None
+
+    def _unknown(self, kind: int) -> Damaged:
+        """Return the error for a type of value or a mark whose length is not known."""
+        content, checked = self._content, bytes(8)
+        end = len(content) - 8
+        for begin in range(0, end, _SLICE):
+            checked = checksum(content[begin : min(begin + _SLICE, end)], checked)
+        if content[end - 1 :] not in (b"\xff" + checked, b"\xff" + bytes(8)):
+            return Damaged(self.at, f"no value has type {kind}")
+        if kind > 127:  # marks are numbered from 255 down
+            return Newer(self.at, f"{self._writer} has written the unknown mark {kind}")
+        key = repr(self._reader.string()[:100])[1:]
+        return Newer(self.at, f"{self._writer} has given the key {key} the unknown type {kind}")
+
+    def _value(self, kind: int) -> Value | Foreign:
+        reader = self._reader
+        if kind == ARRAY:
+            _pass_array(reader)
+            return Foreign("an array")
+        begin, unpacked = reader.at, reader.unpacked
+        try:
+            value = value_of(reader, kind)
+        except Foreign as foreign:
+            return foreign
+        if reader.at - begin + reader.unpacked - unpacked > MAX_STRING:
+            size = longest(value)
+            if size > MAX_STRING:
+                return Foreign(f"a string of {size:,} bytes, and {MAX_STRING:,} are the most")
+        return value
+
+
+def _pass_array(reader: Reader) -> None:
+    """Skip an array: its position for insertions, and each index with a tag and an element."""
+    count = reader.length()
+    if reader.length():
+        reader.length()
+    for _ in range(count):
+        reader.length()
+        if reader.length() in (1, 2):  # an integer or a double
+            reader.take(8)
+        else:
+            reader.string()
+
+
+def is_saved(content: Content) -> bool:
+    """Does `content` begin like such a file?"""
+    return _is_head(content[:HEAD]) is not None

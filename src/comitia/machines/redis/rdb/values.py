@@ -1,0 +1,414 @@
+"""Values of every type in the format of DUMP, which is that of Redis' own files (RDB).
+
+Containers are written in their plain forms, which every Redis reads, and streams in the form of
+Redis 7.  Everything that Redis 5 to 8 and Valkey write can be read, except for values without a
+counterpart here: those of modules, and hashes whose fields expire individually.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from math import isnan
+
+from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.rdb.encoding import VERSION, Reader, Swollen, length, string
+from comitia.machines.redis.rdb.listpacks import integers, listpack, unpacked, unzipped
+from comitia.machines.redis.types.container import Value
+from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.types.sets import Set
+from comitia.machines.redis.types.sorted_sets import SortedSet
+from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
+from comitia.machines.sliced_work import sorted_in_runs
+
+_DOUBLE = struct.Struct("<d")
+_SEQUENCE = (1 << 64) - 1
+_TOGETHER = 100
+"""The number of a stream's entries that share one listpack."""
+_DELETED, _ALIKE = 1, 2
+"""Flags of an entry: it is deleted; its field names are those of the first entry."""
+NOBODY = b"(nobody)"
+"""The consumer that receives entries which XNACK of Redis 8.8 took from others, until
+they are claimed.
+"""
+_KNOWN_FIRST = 19
+"""The last type that members of level 1 know."""
+EXPIRING_FIELDS = "a hash whose fields expire one by one"
+
+
+class Foreign(ValueError):
+    """A valid value that has no counterpart here; the text describes it."""
+
+
+def version_of(content: bytes) -> int:
+    """Return the first version of the format that supports the output of `dumped`."""
+    return {5: 8, 19: VERSION}.get(content[0], 6)
+
+
+def dumped(value: Value) -> bytes:
+    """Return the bytes that represent `value`, without version and checksum."""
+    match value:
+        case bytes():
+            return b"\x00" + string(value)
+        case List():
+            return b"\x01" + _strings(len(value), value)
+        case Set():
+            return b"\x02" + _strings(len(value), value.names())
+        case Hash():
+            return b"\x04" + _strings(len(value), (each for pair in value.items() for each in pair))
+        case SortedSet():
+            ranked = sorted_in_runs((score, name) for name, score in value.items())
+            members = (string(name) + _DOUBLE.pack(score) for score, name in reversed(ranked))
+            return b"\x05" + length(len(value)) + b"".join(members)
+        case Stream():
+            return b"\x13" + b"".join(_stream(value))
+        case _:
+            raise AssertionError(f"no form for a {value.kind}")
+
+
+def _strings(count: int, strings: Iterable[bytes]) -> bytes:
+    return length(count) + b"".join(map(string, strings))
+
+
+def restored(content: bytes, level: int, most: int) -> Value:
+    """Return the value that `content` represents; unpack at most `most` bytes of it.
+
+    Raises ValueError, LookupError or OverflowError for a damaged value, Foreign for one without a
+    counterpart here, Swollen for one that is too long.
+    """
+    reader = Reader(content, most=most)
+    kind = reader.take(1)[0]
+    if level < 2 and kind > _KNOWN_FIRST:
+        raise ValueError(f"no value has type {kind}")
+    value = value_of(reader, kind)
+    if reader or not (value or isinstance(value, bytes | Stream)):
+        raise ValueError("something is left over, or nothing there")
+    if level > 1 and reader.unpacked + len(content) > MAX_STRING and longest(value) > MAX_STRING:
+        raise Swollen(f"an element has more than {MAX_STRING} bytes")
+    return value
+
+
+def is_readable(kind: int) -> bool:
+    """Return whether `value_of` knows this type."""
+    return kind in _READERS
+
+
+def value_of(reader: Reader, kind: int) -> Value:
+    """Return the next value of `reader`, of this type; raises the errors of `restored`."""
+    read = _READERS.get(kind)
+    if read is None:
+        raise ValueError(f"no value has type {kind}")
+    return read(reader)
+
+
+def longest(value: Value) -> int:
+    """Return the length of the longest element of `value`, in bytes."""
+    match value:
+        case bytes():
+            return len(value)
+        case Hash():
+            return max(max(len(name), len(each)) for name, each in value.items())
+        case Stream():
+            return max((sum(map(len, fields)) for _, fields in value.between(0)), default=0)
+        case SortedSet() | Set():
+            return max(map(len, value.names()))
+        case _:
+            assert isinstance(value, List)
+            return max(map(len, value))
+
+
+# -- containers --
+
+
+def _counted(reader: Reader, each: int = 1) -> Iterator[bytes]:
+    return (reader.string() for _ in range(each * reader.length()))
+
+
+def _list(elements: Iterable[bytes]) -> List:
+    made = List()
+    made.append([*elements])
+    return made
+
+
+def _quicklist(reader: Reader) -> List:
+    elements: list[bytes] = []
+    for _ in range(reader.length()):
+        packed = reader.length() == 2
+        node = reader.string()
+        elements += unpacked(node) if packed else [node]
+    return _list(elements)
+
+
+def _hash(words: Iterator[bytes]) -> Hash:
+    made = Hash()
+    for name, value in zip(words, words, strict=True):
+        if not made.put(name, value):
+            raise ValueError("a field is there twice")
+    return made
+
+
+def _sorted(words: Iterator[bytes]) -> SortedSet:
+    return _sorted_set([(name, float(score)) for name, score in zip(words, words, strict=True)])
+
+
+def _sorted_set(members: list[tuple[bytes, float]]) -> SortedSet:
+    if any(isnan(score) for _, score in members) or len(dict(members)) < len(members):
+        raise ValueError("a score is no number, or a member is there twice")
+    return SortedSet.of(sorted_in_runs((score, name) for name, score in members))
+
+
+def _scored(reader: Reader) -> SortedSet:
+    def score() -> float:
+        value: float = _DOUBLE.unpack(reader.take(8))[0]
+        return value
+
+    return _sorted_set([(reader.string(), score()) for _ in range(reader.length())])
+
+
+def _mortal(reader: Reader) -> Hash:
+    """Return a hash with expiring fields, if none of its fields has a deadline."""
+    reader.take(8)  # the first deadline
+    made = Hash()
+    expiring = False
+    for _ in range(reader.length()):
+        expiring |= reader.length() > 0
+        made.put(reader.string(), reader.string())
+    return _lasting(made, expiring)
+
+
+def _mortal_listpack(reader: Reader) -> Hash:
+    reader.take(8)
+    words = unpacked(reader.string())
+    made = Hash()
+    expiring = False
+    for name, value, moment in zip(words, words, words, strict=True):
+        expiring |= moment != b"0"
+        made.put(name, value)
+    return _lasting(made, expiring)
+
+
+def _mortal_by_field(reader: Reader) -> Hash:
+    """Do the same for the format of Valkey."""
+    made = Hash()
+    expiring = False
+    for _ in range(reader.length()):
+        made.put(reader.string(), reader.string())
+        expiring |= reader.take(8) != b"\xff" * 8
+    return _lasting(made, expiring)
+
+
+def _lasting(made: Hash, expiring: bool) -> Hash:
+    if expiring:
+        raise Foreign(EXPIRING_FIELDS)
+    return made
+
+
+_MODULE_STRING, _MODULE_SIZES = 5, {3: 4, 4: 8}
+
+
+def pass_module(reader: Reader) -> None:
+    """Skip the data that a module has written."""
+    while part := reader.length():
+        if part in _MODULE_SIZES:
+            reader.take(_MODULE_SIZES[part])
+        elif part == _MODULE_STRING:
+            reader.string()
+        else:
+            reader.length()
+
+
+_LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+
+
+def _module(reader: Reader) -> Value:
+    id = reader.length() >> 10  # the module's version follows its name
+    name = "".join(_LETTERS[id >> shift & 63] for shift in range(48, -1, -6))
+    pass_module(reader)
+    raise Foreign(f"a value of the module type {name}")
+
+
+# -- streams --
+
+
+def _id(id: int) -> bytes:
+    return length(id >> 64) + length(id & _SEQUENCE)
+
+
+def _stream(stream: Stream) -> Iterator[bytes]:
+    entries = stream.between(0)
+    nodes = []
+    while some := [*islice(entries, _TOGETHER)]:
+        nodes.append(string(some[0][0].to_bytes(16, "big")) + string(listpack(_node(some))))
+    yield length(len(nodes))
+    yield from nodes
+    yield length(len(stream))
+    yield _id(stream.last)
+    yield _id(stream.lowest if len(stream) else 0)
+    yield _id(stream.deleted)
+    yield length(stream.added)
+    yield length(len(stream.groups))
+    for name, group in stream.groups.items():
+        yield string(name) + _id(group.last) + length(group.read & _SEQUENCE)
+        yield length(len(group.pending))
+        for id, (_, delivered_ms, times) in group.pending.between(0):
+            yield id.to_bytes(16, "big") + delivered_ms.to_bytes(8, "little") + length(times)
+        yield length(len(group.consumers()))
+        for each, consumer in group.consumers():
+            yield string(each) + consumer.seen_ms.to_bytes(8, "little")
+            yield length(len(consumer.pending))
+            yield from (id.to_bytes(16, "big") for id, _ in consumer.pending.between(0))
+
+
+def _node(entries: list[tuple[int, tuple[bytes, ...]]]) -> Iterator[bytes | int]:
+    """Return the elements of a listpack with these entries."""
+    first, fields = entries[0]
+    names = fields[::2]
+    yield from (len(entries), 0, len(names))
+    yield from names
+    yield 0
+    for id, each in entries:
+        alike = each[::2] == names
+        yield _ALIKE if alike else 0
+        yield _signed((id >> 64) - (first >> 64))
+        yield _signed((id & _SEQUENCE) - (first & _SEQUENCE))
+        if alike:
+            yield from each[1::2]
+            yield len(names) + 3
+        else:
+            yield len(each) // 2
+            yield from each
+            yield len(each) + 4
+
+
+def _signed(number: int) -> int:
+    """Return `number` as a signed 64-bit integer."""
+    return ((number + (1 << 63)) & _SEQUENCE) - (1 << 63)
+
+
+def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
+    """Return the entries of a listpack, each as an ID with names and values."""
+    words = unpacked(node)
+
+    def number() -> int:
+        return int(next(words, b""))
+
+    count = number() + number()
+    names = [*islice(words, number())]
+    number()
+    for _ in range(count):
+        flags = number()
+        ms, sequence = ((first >> 64) + number()) & _SEQUENCE, (first + number()) & _SEQUENCE
+        if flags & _ALIKE:
+            fields = [each for name in names for each in (name, next(words, b""))]
+        else:
+            fields = [*islice(words, 2 * number())]
+        number()
+        if not flags & _DELETED:
+            yield ms << 64 | sequence, fields
+
+
+def _grown(number: int) -> int:
+    """Return a count or time that can still grow; raises ValueError if it is too large."""
+    if number >= 1 << 62:
+        raise ValueError(f"{number} is no count and no time")
+    return number
+
+
+def _read_id(reader: Reader) -> int:
+    return reader.length() << 64 | reader.length()
+
+
+_STREAMS = {15: 1, 19: 2, 21: 3, 26: 4, 27: 5}
+"""The versions of the stream format, by type."""
+
+
+def _streamed(version: int) -> Callable[[Reader], Stream]:
+    return lambda reader: _read_stream(reader, version)
+
+
+def _read_stream(reader: Reader, version: int) -> Stream:
+    made = Stream()
+    for _ in range(reader.length()):
+        first = int.from_bytes(reader.string(), "big")
+        for id, fields in _entries(first, reader.string()):
+            if not made.last < id < 1 << 128 or not fields:
+                raise ValueError("an entry without fields, or out of order")
+            made.append(id, fields)
+    count, last = reader.length(), _read_id(reader)
+    if count != len(made) or last < made.last:
+        raise ValueError("entries are missing")
+    made.last, made.added = last, count
+    if version > 1:
+        _read_id(reader)
+        made.deleted, made.added = _read_id(reader), _grown(reader.length())
+    for _ in range(reader.length()):
+        name, last = reader.string(), _read_id(reader)
+        read = reader.length() if version > 1 else _SEQUENCE
+        if name in made.groups:
+            raise ValueError("a group is there twice")
+        made.groups[name] = Group(last, UNKNOWN if read == _SEQUENCE else _grown(read))
+        _read_pending(reader, made.groups[name], version)
+    if version > 3:
+        _pass_producers(reader)
+    return made
+
+
+def _read_pending(reader: Reader, group: Group, version: int) -> None:
+    """Read consumers and their unacknowledged entries."""
+
+    def id() -> int:
+        return int.from_bytes(reader.take(16), "big")
+
+    def ms() -> int:
+        return _grown(int.from_bytes(reader.take(8), "little"))
+
+    delivered = {id(): (ms(), _grown(reader.length())) for _ in range(reader.length())}
+    for _ in range(reader.length()):
+        name = reader.string()
+        group.see(name, ms())
+        if version > 2:
+            reader.take(8)  # the time of its last delivery
+        for _ in range(reader.length()):
+            group.assign(each := id(), (name, *delivered.pop(each)))
+    for _ in range(reader.length() if version > 4 else 0):
+        group.see(NOBODY, 0)
+        group.assign(each := id(), (NOBODY, *delivered.pop(each)))
+    if delivered:
+        raise ValueError("nobody has an entry that was delivered")
+
+
+def _pass_producers(reader: Reader) -> None:
+    """Skip the names by which Redis 8.6 detects repeated entries."""
+    reader.length(), reader.length()
+    for _ in range(reader.length()):
+        reader.string()
+        for _ in range(reader.length()):
+            reader.string()
+            _read_id(reader)
+    reader.length(), reader.length()
+
+
+_READERS: dict[int, Callable[[Reader], Value]] = {
+    0: Reader.string,
+    1: lambda reader: _list(_counted(reader)),
+    2: lambda reader: Set.of(_counted(reader)),
+    4: lambda reader: _hash(_counted(reader, 2)),
+    5: _scored,
+    10: lambda reader: _list(unzipped(reader.string())),
+    11: lambda reader: Set.of(integers(reader.string())),
+    12: lambda reader: _sorted(unzipped(reader.string())),
+    13: lambda reader: _hash(unzipped(reader.string())),
+    14: lambda reader: _list([each for node in _counted(reader) for each in unzipped(node)]),
+    16: lambda reader: _hash(unpacked(reader.string())),
+    17: lambda reader: _sorted(unpacked(reader.string())),
+    18: _quicklist,
+    7: _module,
+    22: _mortal_by_field,
+    20: lambda reader: Set.of(unpacked(reader.string())),
+    24: _mortal,
+    25: _mortal_listpack,
+    **{kind: _streamed(version) for kind, version in _STREAMS.items()},
+}
+"""The readers, by number of the type."""

@@ -1,0 +1,82 @@
+"""The texts of scripts: part of the replicated state, so that every member knows the same ones.
+
+Texts from SCRIPT LOAD stay until SCRIPT FLUSH.  Of those from EVAL only the last used ones are
+kept: a client that calls another one by its hash gets NOSCRIPT, and sends the text again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from hashlib import sha1
+from typing import Any
+
+from comitia.machines.redis import snapshot_chunks
+from comitia.machines.redis.scripts.libraries import Libraries
+
+EVALUATED = 500
+"""The number of texts from EVAL that are kept."""
+
+
+class Texts:
+    """Texts by their SHA-1, in lower case."""
+
+    def __init__(self) -> None:
+        self._loaded: dict[bytes, bytes] = {}
+        self._evaluated: dict[bytes, bytes] = {}  # the last used one comes last
+        self.libraries = Libraries()
+
+    def __len__(self) -> int:
+        return len(self._loaded) + len(self._evaluated)
+
+    def find(self, name: bytes) -> bytes | None:
+        """Return the text of this SHA-1, if it is known."""
+        text = self._loaded.get(name)
+        return self._evaluated.get(name) if text is None else text
+
+    def load(self, name: bytes, text: bytes) -> None:
+        """Keep `text` until all are removed."""
+        self._evaluated.pop(name, None)
+        self._loaded[name] = text
+
+    def add(self, name: bytes, text: bytes) -> None:
+        """Keep `text`, which was executed, for some time."""
+        if self.use(name) is None:
+            if len(self._evaluated) >= EVALUATED:
+                del self._evaluated[next(iter(self._evaluated))]
+            self._evaluated[name] = text
+
+    def use(self, name: bytes) -> bytes | None:
+        """Return the text of this SHA-1, if it is known, and mark it as just used."""
+        text = self._evaluated.pop(name, None)
+        if text is None:
+            return self._loaded.get(name)
+        self._evaluated[name] = text
+        return text
+
+    def clear(self) -> None:
+        """Forget all."""
+        self._loaded.clear()
+        self._evaluated.clear()
+
+    # -- the whole: texts are stored in chunks as strings of further databases --
+
+    def snapshot(self, number: int) -> Iterator[bytes]:
+        """Return chunks of the present texts, numbered from `number`."""
+        shelves = [self._loaded.copy(), self._evaluated.copy(), self.libraries.texts.copy()]
+        return (
+            chunk
+            for place, shelf in enumerate(shelves, number)
+            for chunk in snapshot_chunks.cut(shelf, {}, place)  # type: ignore[arg-type]
+        )
+
+    def restore(self, place: int, values: Mapping[bytes, Any]) -> None:
+        """Add the contents of one chunk; `place` counts from 0."""
+        if place < 2:
+            (self._loaded, self._evaluated)[place].update(values)
+        else:
+            self.libraries.restore(values)
+
+
+def name_of(text: bytes) -> bytes:
+    """Return the name of a script for clients: its SHA-1."""
+    return sha1(text, usedforsecurity=False).hexdigest().encode()

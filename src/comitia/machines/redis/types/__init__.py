@@ -1,0 +1,1 @@
+"""The data structures behind Redis' value types."""

@@ -1,0 +1,202 @@
+"""Elements by name, in rows: the basis of hashes, sets and sorted sets.
+
+A row is a dictionary of at most `ROW` elements, whose names have their CRC-32 in one range; a row
+that grows beyond that is split.  So operations on a whole container, however large, work row by
+row.  A copy shares each row until one of the two changes it.  A snapshot has one piece per row.  A
+scan continues at the beginning of the next range, which stays valid even if rows are split
+meanwhile.  And a random pick looks into one row.
+
+While there is only one row, elements have the order in which they were added, as in Redis.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, chain, islice
+from typing import Any, Generic, Self, TypeVar
+from zlib import crc32
+
+from comitia.machines.redis.lazy_free import Parted
+from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.types.container import PIECE, Container
+
+ROW = 512
+TRIES = 20
+"""The number of direct attempts to pick an element before all rows are counted."""
+_END = 1 << 32
+
+V = TypeVar("V")
+
+
+class Rows(Parted, Container, Generic[V]):
+    """Values by name."""
+
+    __slots__ = ("_count", "_rows", "_shared", "_starts", "small")
+
+    def __init__(self) -> None:
+        self.small = True
+        """Would Redis still use its encoding for small values?
+
+        Once a value has outgrown it, it never returns to it.  Clients notice the difference by
+        OBJECT ENCODING, and by the order of elements.
+        """
+        self._count = 0
+        self._rows: list[dict[bytes, V]] = [{}]
+        self._starts: tuple[int, ...] = (0,)
+        self._shared: bytearray | None = None  # marks the rows that a copy may share
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._row(name)  # type: ignore[arg-type]
+
+    def get(self, name: bytes) -> V | None:
+        """Return the value of an element, or None."""
+        return self._row(name).get(name)
+
+    def names(self) -> Iterator[bytes]:
+        """Yield all names, in order."""
+        return chain.from_iterable(self._each_row())
+
+    def values(self) -> Iterator[V]:
+        """Yield all values, in the order of their names."""
+        return chain.from_iterable(map(dict.values, self._each_row()))
+
+    def items(self) -> Iterator[tuple[bytes, V]]:
+        """Yield all names and values, in order."""
+        return chain.from_iterable(map(dict.items, self._each_row()))
+
+    def _each_row(self) -> Iterable[dict[bytes, V]]:
+        """Return the rows; Python code runs between them, which a signal handler can interrupt."""
+        return self._rows if len(self._rows) == 1 else (row for row in self._rows)
+
+    def pick(self, dice: Dice) -> tuple[bytes, V]:
+        """Return a random element, each with the same probability."""
+        rows = self._rows
+        for _ in range(TRIES if len(rows) > 1 else 0):
+            row = rows[dice.below(len(rows))]
+            # treats all rows as full, or elements of short rows would be more likely
+            position = dice.below(ROW)
+            if position < len(row):
+                return next(islice(row.items(), position, None))
+        return self.at([dice.below(self._count)])[0]
+
+    def at(self, positions: Sequence[int]) -> list[tuple[bytes, V]]:
+        """Return the elements at these positions of the order."""
+        ends = [*accumulate(map(len, self._rows))]
+        places = [(bisect_right(ends, position), position) for position in positions]
+        if len(positions) > 8 * len(ends):  # then reading whole rows is faster
+            rows = [[*row.items()] for row in self._rows]
+            return [rows[index][position - ends[index]] for index, position in places]
+        return [
+            next(islice(row.items(), position - ends[index] + len(row), None))
+            for index, position in places
+            if (row := self._rows[index])
+        ]
+
+    def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, V]]]:
+        """Return the next cursor, 0 at the end, and about `count` elements, in whole rows."""
+        index = bisect_right(self._starts, cursor) - 1
+        found: list[tuple[bytes, V]] = []
+        while index < len(self._rows) and len(found) < count:
+            found += self._rows[index].items()
+            index += 1
+        return self._starts[index] if index < len(self._rows) else 0, found
+
+    def _row(self, name: bytes) -> dict[bytes, V]:
+        rows = self._rows
+        return rows[0] if len(rows) == 1 else rows[bisect_right(self._starts, crc32(name)) - 1]
+
+    # -- changing --
+
+    def put(self, name: bytes, value: V) -> bool:
+        """Give an element this value; return whether the element is new."""
+        index, row = self._own(name)
+        before = len(row)
+        row[name] = value
+        if len(row) == before:
+            return False
+        self._count += 1
+        if before >= ROW:
+            self._cut(index)
+        return True
+
+    def discard(self, name: bytes) -> bool:
+        """Remove an element; return whether it was there."""
+        if name not in self._row(name):
+            return False
+        del self._own(name)[1][name]
+        self._count -= 1
+        return True
+
+    def _own(self, name: bytes) -> tuple[int, dict[bytes, V]]:
+        """Return the row of `name` for changes, and its index."""
+        index = bisect_right(self._starts, crc32(name)) - 1 if len(self._rows) > 1 else 0
+        if self._shared is not None and self._shared[index]:
+            self._shared[index] = False
+            self._rows[index] = self._rows[index].copy()
+        return index, self._rows[index]
+
+    def _cut(self, index: int) -> None:
+        starts = self._starts
+        start, end = (*starts[index : index + 2], _END)[:2]
+        if end - start < 2:
+            return  # all names have the same CRC-32
+        middle = (start + end) // 2
+        low: dict[bytes, V] = {}
+        high: dict[bytes, V] = {}
+        for name, value in self._rows[index].items():
+            (low if crc32(name) < middle else high)[name] = value
+        self._rows[index : index + 1] = low, high
+        self._starts = (*starts[: index + 1], middle, *starts[index + 1 :])
+        if self._shared is not None:
+            self._shared.insert(index + 1, False)
+
+    # -- the whole --
+
+    def copy(self) -> Self:
+        """Return an equal copy, which shares the rows until one of the two changes them."""
+        made = type(self)()
+        made.small, made._count = self.small, self._count
+        made._rows, made._starts = self._rows.copy(), self._starts
+        made._shared = bytearray(b"\1") * len(self._rows)
+        self._shared = made._shared.copy()
+        return made
+
+    def pieces(self) -> Iterator[Any]:
+        """Return the rows, in parts if they are large, each as (`small`, start, elements)."""
+        for start, row in zip(self._starts, self._rows, strict=True):
+            parts = -(-self._bytes(row) // PIECE)
+            if parts < 2:
+                yield self.small, start, row
+                continue
+            part: dict[bytes, V] = {}
+            size = 0
+            for name, value in row.items():
+                part[name] = value
+                size += self._bytes({name: value})
+                if size >= PIECE:
+                    yield self.small, start, part
+                    part, size = {}, 0
+            if part:
+                yield self.small, start, part
+
+    def add(self, piece: Sequence[Any]) -> None:
+        """Add the elements of a piece."""
+        self.small, start, elements = piece
+        if start != self._starts[-1]:
+            self._starts = (*self._starts, start)
+            self._rows.append({})
+        self._rows[-1].update(elements)
+        self._count += len(elements)
+
+    def _bytes(self, row: dict[bytes, V]) -> int:
+        """Return the approximate size of these elements in a snapshot, in bytes."""
+        return sum(map(len, row)) + 10 * len(row)
+
+    def size(self) -> int:
+        """Return the approximate memory it takes, in bytes, estimated from its first elements."""
+        first = dict(islice(self.items(), 5))
+        return 300 + (100 + self._bytes(first) // max(len(first), 1)) * self._count

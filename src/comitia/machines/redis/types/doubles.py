@@ -1,0 +1,45 @@
+"""64-bit floating-point numbers, parsed from strings as Redis does: scores and coordinates."""
+
+from __future__ import annotations
+
+import re
+from math import isinf, isnan
+
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.types.decimals import NOT_A_FLOAT
+from comitia.machines.reply import Failure
+
+_DECIMAL = re.compile(rb"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
+_INFINITE = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
+_HEXADECIMAL = re.compile(rb"[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?", re.IGNORECASE)
+_SPACES = b" \t\n\v\f\r"
+
+
+def _number(data: bytes) -> float:
+    """Return the number as the C library parses it; NaN if it is invalid."""
+    if _DECIMAL.fullmatch(data) or _INFINITE.fullmatch(data):
+        return float(data)
+    if _HEXADECIMAL.fullmatch(data):
+        try:
+            return float.fromhex(data.decode())
+        except OverflowError:
+            return float("-inf" if data[:1] == b"-" else "inf")
+    return float("nan")
+
+
+def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
+    """Return the number in an argument; refuse invalid, too large and too small ones."""
+    number = _number(data)
+    if isnan(number) or (isinf(number) and not _INFINITE.fullmatch(data)):
+        raise Refusal(failure)
+    if number == 0 and re.split(b"[ep]", data.lower())[0].strip(b"+-0x."):
+        raise Refusal(failure)  # not zero, but too close to it for any floating-point number
+    return number
+
+
+def loose(data: bytes) -> float:
+    """Return the number in one end of a range, where Redis is more tolerant; NaN if
+    it is invalid.
+    """
+    text = data.partition(b"\0")[0]
+    return _number(text.lstrip(_SPACES)) if text else 0.0

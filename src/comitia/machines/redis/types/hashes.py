@@ -1,0 +1,30 @@
+"""Hashes: values by field."""
+
+from __future__ import annotations
+
+from comitia.machines.redis.types.chunked_dict import Rows
+
+SMALL = 512
+SHORT = 64
+
+
+class Hash(Rows[bytes]):
+    """Values by field, in the order the fields were added, at least while it is small."""
+
+    __slots__ = ()
+
+    kind = "hash"
+
+    def put(self, name: bytes, value: bytes) -> bool:
+        """Give a field this value; return whether the field is new."""
+        new = super().put(name, value)
+        if self.small and (len(name) > SHORT or len(value) > SHORT or self._count > SMALL):
+            self.small = False
+        return new
+
+    def encoding(self) -> bytes:
+        """Return the encoding that Redis would report."""
+        return b"listpack" if self.small else b"hashtable"
+
+    def _bytes(self, row: dict[bytes, bytes]) -> int:
+        return super()._bytes(row) + sum(map(len, row.values()))

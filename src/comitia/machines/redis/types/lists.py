@@ -1,0 +1,83 @@
+"""Lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+from comitia.machines.redis.types.chunked_list import Series
+from comitia.machines.redis.types.container import PIECE, Container
+
+
+class List(Series[bytes], Container):
+    """Elements in order."""
+
+    __slots__ = ()
+
+    kind = "list"
+
+    def push(self, elements: Sequence[bytes], left: bool) -> None:
+        """Add `elements` at one end, one by one."""
+        if left:
+            self.prepend(elements[::-1])
+        else:
+            self.append(elements)
+
+    def pop(self, count: int, left: bool) -> list[bytes]:
+        """Remove at most `count` elements from one end and return them, outermost first."""
+        size = len(self)
+        start, stop = (0, min(count, size)) if left else (max(size - count, 0), size)
+        taken = self.part(start, stop)
+        self.remove(start, stop)
+        return taken if left else taken[::-1]
+
+    def discard(self, element: bytes, most: int, backwards: bool) -> None:
+        """Remove at most `most` elements equal to `element`, the first or the last ones."""
+        rows = range(len(self._rows))
+        for position in reversed(rows) if backwards else rows:
+            found = self._rows[position].count(element)
+            if not found:
+                continue
+            row = self._writable(position)
+            if found <= most:
+                row[:] = [each for each in row if each != element]
+            else:
+                if backwards:
+                    row.reverse()
+                for _ in range(most):
+                    row.remove(element)
+                if backwards:
+                    row.reverse()
+                found = most
+            self._count -= found
+            most -= found
+            if not most:
+                break
+        self._rows = [row for row in self._rows if row]
+
+    def pieces(self) -> Iterator[Any]:
+        """Return the elements, some thousands at a time."""
+        piece: list[bytes] = []
+        size = 0
+        for element in self:
+            piece.append(element)
+            size += len(element) + 8
+            if size > PIECE:
+                yield piece
+                piece, size = [], 0
+        if piece:
+            yield piece
+
+    def add(self, piece: Any) -> None:
+        """Add the elements of `piece` at the end."""
+        self.append(piece)
+
+    def encoding(self) -> bytes:
+        """Return the encoding that Redis reports for lists."""
+        return b"quicklist"
+
+    def size(self) -> int:
+        """Return an estimate from the first elements."""
+        some = list(islice(self, 8))
+        return len(self) * (sum(map(len, some)) // len(some) + 41) + 200

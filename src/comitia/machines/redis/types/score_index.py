@@ -1,0 +1,160 @@
+"""Scores and names in order: the other half of a sorted set.
+
+Entries are stored in rows of at most `ROW`, which copies share until one of them changes a row.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections.abc import Iterable
+from operator import itemgetter
+
+from comitia.machines.redis.lazy_free import Parted
+from comitia.machines.sliced_work import sorted_in_runs
+
+ROW = 512
+
+Entry = tuple[float, bytes]
+_name = itemgetter(1)
+
+
+class Order(Parted):
+    """Entries, each once, from the lowest to the highest; by name where scores are equal."""
+
+    __slots__ = ("_lasts", "_rows", "_shared", "count")
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._rows: list[list[Entry]] = []  # none is empty
+        self._lasts: list[Entry] = []  # of each row
+        self._shared: bytearray | None = None  # marks the rows that a copy may share
+
+    @classmethod
+    def of(cls, entries: Iterable[Entry]) -> Order:
+        """Return an `Order` of these entries."""
+        made, every = cls(), sorted_in_runs(entries)
+        made.count = len(every)
+        made._rows = [every[start : start + ROW] for start in range(0, len(every), ROW)]
+        made._lasts = [row[-1] for row in made._rows]
+        return made
+
+    def copy(self) -> Order:
+        """Return an equal copy, which shares the rows until one of the two changes them."""
+        made = Order()
+        made.count = self.count
+        made._rows, made._lasts = self._rows.copy(), self._lasts.copy()
+        made._shared = bytearray(b"\1") * len(self._rows)
+        self._shared = made._shared.copy()
+        return made
+
+    def below(self, entry: Entry | tuple[float]) -> int:
+        """Return how many entries are lower than `entry`, which may be a score alone."""
+        index = bisect_left(self._lasts, entry)
+        if index == len(self._rows):
+            return self.count
+        return self._before(index, bisect_left(self._rows[index], entry))
+
+    def before(self, name: bytes) -> int:
+        """Return how many entries have a lower name, if names are in order as well."""
+        index = bisect_left(self._lasts, name, key=_name)
+        if index == len(self._rows):
+            return self.count
+        return self._before(index, bisect_left(self._rows[index], name, key=_name))
+
+    def _before(self, index: int, here: int) -> int:
+        """Return the number of entries before the one at place `here` of a row."""
+        rows = self._rows
+        if 2 * index < len(rows):
+            return sum(map(len, rows[:index])) + here
+        return self.count - sum(map(len, rows[index:])) + here
+
+    def part(self, start: int, stop: int) -> list[Entry]:
+        """Return the entries from position `start`, counted from 0, to just before `stop`."""
+        left = min(stop, self.count) - start
+        if left <= 0:
+            return []
+        index, start = self._find(start)
+        found = self._rows[index][start : start + left]
+        while len(found) < left:
+            index += 1
+            found += self._rows[index][: left - len(found)]
+        return found
+
+    def _find(self, position: int) -> tuple[int, int]:
+        """Return the row of an entry, and its place there."""
+        rows = self._rows
+        if 2 * position < self.count:
+            index = 0
+            while position >= len(rows[index]):
+                position, index = position - len(rows[index]), index + 1
+            return index, position
+        index, before = len(rows), self.count
+        while before > position:
+            index -= 1
+            before -= len(rows[index])
+        return index, position - before
+
+    def add(self, entry: Entry) -> None:
+        """Add a new entry."""
+        self.count += 1
+        if not self._rows:
+            self._insert(0, [entry])
+            return
+        index = min(bisect_left(self._lasts, entry), len(self._rows) - 1)
+        row = self._own(index)
+        insort(row, entry)
+        self._lasts[index] = row[-1]
+        if len(row) > ROW:
+            # If scores only grow, the last row is left full, not half empty.
+            middle = ROW if index == len(self._rows) - 1 and row[-1] is entry else ROW // 2
+            self._insert(index + 1, row[middle:])
+            del row[middle:]
+            self._lasts[index] = row[-1]
+
+    def remove(self, entry: Entry) -> bytes:
+        """Remove an existing entry; return its name, the very object."""
+        self.count -= 1
+        index = bisect_left(self._lasts, entry)
+        row = self._own(index)
+        _, name = row.pop(bisect_left(row, entry))
+        if row:
+            self._lasts[index] = row[-1]
+        else:
+            self._remove(index)
+        return name
+
+    def cut(self, start: int, stop: int) -> list[Entry]:
+        """Remove the entries that `part` returns; return them."""
+        found = self.part(start, stop)
+        left = len(found)
+        index, start = self._find(start) if left else (0, 0)
+        self.count -= left
+        while left:
+            row = self._own(index)
+            here = row[start : start + left]
+            left -= len(here)
+            del row[start : start + len(here)]
+            if row:
+                self._lasts[index] = row[-1]
+                index, start = index + 1, 0
+            else:
+                self._remove(index)
+        return found
+
+    def _remove(self, index: int) -> None:
+        del self._rows[index], self._lasts[index]
+        if self._shared is not None:
+            del self._shared[index]
+
+    def _own(self, index: int) -> list[Entry]:
+        """Return a row for changes."""
+        if self._shared is not None and self._shared[index]:
+            self._shared[index] = False
+            self._rows[index] = self._rows[index].copy()
+        return self._rows[index]
+
+    def _insert(self, index: int, row: list[Entry]) -> None:
+        self._rows.insert(index, row)
+        self._lasts.insert(index, row[-1])
+        if self._shared is not None:
+            self._shared.insert(index, False)

@@ -1,0 +1,42 @@
+"""Sets of strings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Self
+
+from comitia.machines.redis.arguments import is_integer
+from comitia.machines.redis.types.chunked_dict import Rows
+
+SMALL = 512
+
+
+class Set(Rows[None]):
+    """Members of a set; a small set of integers is in numeric order."""
+
+    __slots__ = ()
+
+    kind = "set"
+
+    @classmethod
+    def of(cls, members: Iterable[bytes]) -> Self:
+        """Return a set of these members."""
+        made = cls()
+        for member in members:
+            made.put(member)
+        return made
+
+    def put(self, name: bytes, value: None = None) -> bool:
+        """Add a member; return whether it is new."""
+        new = super().put(name, value)
+        if new and self.small and (self._count > SMALL or not is_integer(name)):
+            self.small = False
+        return new
+
+    def names(self) -> Iterator[bytes]:
+        """Yield all members, in order."""
+        return iter(sorted(super().names(), key=int)) if self.small else super().names()
+
+    def encoding(self) -> bytes:
+        """Return the encoding that Redis would report."""
+        return b"intset" if self.small else b"hashtable"

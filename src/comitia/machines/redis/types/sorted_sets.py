@@ -1,0 +1,84 @@
+"""Sorted sets: members with scores, which can be searched by either."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Self
+
+from comitia.machines.redis.types.chunked_dict import Rows
+from comitia.machines.redis.types.score_index import Entry, Order
+
+SMALL = 128
+SHORT = 64
+
+
+class SortedSet(Rows[float]):
+    """Scores by member, and both in order."""
+
+    __slots__ = ("order",)
+
+    kind = "zset"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.order = Order()
+        """For reading only."""
+
+    @classmethod
+    def of(cls, entries: Sequence[Entry], grown: bool = False) -> Self:
+        """Return the set that Redis builds from a result, at once or `grown` one by one."""
+        made = cls()
+        if not grown:
+            fits = all(len(member) <= SHORT for _, member in entries)
+            made.small = len(entries) <= SMALL and fits
+        for score, member in entries:
+            made.put(member, score)
+        return made
+
+    def put(self, name: bytes, value: float) -> bool:
+        """Give a member this score; return whether the member is new."""
+        old = self.get(name)
+        if old is None:
+            if self.small and (len(name) > SHORT or self._count >= SMALL):
+                self.small = False
+        elif old == value:
+            return False
+        else:
+            name = self.order.remove((old, name))
+        if self.small:
+            value += 0.0  # like Redis, it drops the sign of zero
+        self.order.add((value, name))
+        return super().put(name, value)
+
+    def discard(self, name: bytes) -> bool:
+        """Remove a member; return whether it was there."""
+        score = self.get(name)
+        if score is None:
+            return False
+        self.order.remove((score, name))
+        return super().discard(name)
+
+    def cut(self, start: int, stop: int) -> list[Entry]:
+        """Remove the members from rank `start` to just before `stop`, and return them."""
+        found = self.order.cut(start, stop)
+        for _, member in found:
+            super().discard(member)
+        return found
+
+    def copy(self) -> Self:
+        """Return an equal copy, which shares the rows until one of the two changes them."""
+        made = super().copy()
+        made.order = self.order.copy()
+        return made
+
+    def settle(self) -> None:
+        """All pieces are loaded: put the members in order."""
+        self.order = Order.of((score, member) for member, score in self.items())
+
+    def encoding(self) -> bytes:
+        """Return the encoding that Redis would report."""
+        return b"listpack" if self.small else b"skiplist"
+
+    def size(self) -> int:
+        """Return the approximate memory it takes, in bytes, estimated from its first members."""
+        return super().size() + 100 * self._count

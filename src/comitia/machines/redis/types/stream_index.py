@@ -1,0 +1,192 @@
+"""Values by ID, in order: the entries of a stream, and its consumers' unacknowledged entries.
+
+An ID is one number, milliseconds << 64 | sequence.  Values are stored in rows, so operations
+on a whole timeline, however long, work row by row: a copy shares each row until one of the
+two changes it.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Generic, Self, TypeVar
+
+from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.lazy_free import Parted, bury
+from comitia.machines.reply import Failure
+
+ROW = 512
+HIGHEST = (1 << 128) - 1
+"""The highest possible ID."""
+_LOW = (1 << 64) - 1
+
+INVALID = Failure("ERR Invalid stream ID specified as stream command argument")
+_ID = re.compile(rb"[\t-\r ]*\+?(\d+)(?:-[\t-\r ]*\+?(\d+))?")
+
+V = TypeVar("V")
+
+
+def written(id: int) -> bytes:
+    """Return an ID in the form for clients."""
+    return b"%d-%d" % (id >> 64, id & _LOW)
+
+
+def id_of(data: bytes, sequence: int = 0) -> int:
+    """Return the ID in `data`, with this `sequence` if it has none."""
+    match = _ID.fullmatch(data.partition(b"\0")[0]) if len(data) < 128 else None
+    if match is not None:
+        ms = int(match[1])
+        sequence = sequence if match[2] is None else int(match[2])
+        if ms <= _LOW and sequence <= _LOW:
+            return ms << 64 | sequence
+    raise Refusal(INVALID)
+
+
+def lower_end(data: bytes) -> int:
+    """Return the first ID of a range: from `-`, `+`, an ID, or `(` and an ID that is excluded."""
+    if len(data) < 2 or data[:1] != b"(":
+        return bound(data, 0)
+    id = id_of(data[1:])
+    if id == HIGHEST:
+        raise Refusal(Failure("ERR invalid start ID for the interval"))
+    return id + 1
+
+
+def upper_end(data: bytes) -> int:
+    """Return the last ID of a range."""
+    if len(data) < 2 or data[:1] != b"(":
+        return bound(data, _LOW)
+    id = id_of(data[1:], _LOW)
+    if not id:
+        raise Refusal(Failure("ERR invalid end ID for the interval"))
+    return id - 1
+
+
+def bound(data: bytes, sequence: int = 0) -> int:
+    """Return the ID in `data`, which may also be `-` or `+`, the lowest and the highest."""
+    if data in (b"-", b"+"):
+        return 0 if data == b"-" else HIGHEST
+    return id_of(data, sequence)
+
+
+class Timeline(Parted, Generic[V]):
+    """Values by ID, from the lowest to the highest."""
+
+    __slots__ = ("_count", "_rows", "_shared", "_starts")
+
+    def __init__(self) -> None:
+        self._count = 0
+        self._rows: list[dict[int, V]] = []  # none is empty
+        self._starts: list[int] = []  # of each row: it has no lower ID
+        self._shared: bytearray | None = None  # marks the rows that a copy may share
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __contains__(self, id: int) -> bool:
+        index = bisect_right(self._starts, id) - 1
+        return index >= 0 and id in self._rows[index]
+
+    def get(self, id: int) -> V | None:
+        """Return the value of an ID, or None."""
+        index = bisect_right(self._starts, id) - 1
+        return self._rows[index].get(id) if index >= 0 else None
+
+    @property
+    def lowest(self) -> int:
+        """The first ID; 0 if there is none."""
+        return next(iter(self._rows[0])) if self._rows else 0
+
+    @property
+    def highest(self) -> int:
+        """The last ID; 0 if there is none."""
+        return next(reversed(self._rows[-1])) if self._rows else 0
+
+    def between(self, low: int, high: int = HIGHEST) -> Iterator[tuple[int, V]]:
+        """Yield the IDs from `low` to `high`, both included, with their values."""
+        for index in range(max(bisect_right(self._starts, low) - 1, 0), len(self._rows)):
+            for item in self._rows[index].items():
+                if item[0] > high:
+                    return
+                if item[0] >= low:
+                    yield item
+
+    def backwards(self, low: int, high: int) -> Iterator[tuple[int, V]]:
+        """Yield the same items, the highest first."""
+        for index in range(bisect_right(self._starts, high) - 1, -1, -1):
+            for item in reversed(self._rows[index].items()):
+                if item[0] < low:
+                    return
+                if item[0] <= high:
+                    yield item
+
+    # -- changing --
+
+    def put(self, id: int, value: V) -> None:
+        """Give an ID this value."""
+        index = bisect_right(self._starts, id) - 1
+        if index < 0 and self._rows:
+            index, self._starts[0] = 0, id
+        row = self._own(index) if self._rows else {}
+        if id in row:
+            row[id] = value
+            return
+        self._count += 1
+        if not row or (len(row) >= ROW and id > next(reversed(row))):
+            self._insert(index + 1, id, {id: value})
+            return
+        in_order = id > next(reversed(row))
+        row[id] = value
+        if not in_order:
+            items = sorted(row.items())
+            middle = ROW // 2 if len(items) > ROW else len(items)
+            self._rows[index] = dict(items[:middle])
+            if middle < len(items):
+                self._insert(index + 1, items[middle][0], dict(items[middle:]))
+
+    def discard(self, id: int) -> bool:
+        """Remove an ID; return whether it was there."""
+        index = bisect_right(self._starts, id) - 1
+        if index < 0 or id not in self._rows[index]:
+            return False
+        row = self._own(index)
+        del row[id]
+        self._count -= 1
+        if not row:
+            self._remove(index)
+        return True
+
+    def copy(self) -> Self:
+        """Return an equal copy, which shares the rows until one of the two changes them."""
+        made = type(self)()
+        made._count = self._count
+        made._rows, made._starts = self._rows.copy(), self._starts.copy()
+        made._shared = bytearray(b"\1") * len(self._rows)
+        self._shared = made._shared.copy()
+        return made
+
+    # -- rows --
+
+    def _own(self, index: int) -> dict[int, V]:
+        """Return a row for changes."""
+        if self._shared is not None and self._shared[index]:
+            self._shared[index] = False
+            self._rows[index] = self._rows[index].copy()
+        return self._rows[index]
+
+    def _insert(self, index: int, start: int, row: dict[int, V]) -> None:
+        self._rows.insert(index, row)
+        self._starts.insert(index, start)
+        if self._shared is not None:
+            self._shared.insert(index, False)
+
+    def _remove(self, start: int, stop: int | None = None) -> None:
+        """Remove one row, or the rows to just before `stop`."""
+        part = slice(start, start + 1 if stop is None else stop)
+        gone = self._rows[part]
+        self._count -= sum(map(len, gone))
+        del self._rows[part], self._starts[part]
+        if self._shared is not None:
+            del self._shared[part]
+        bury(gone)

@@ -1,0 +1,330 @@
+"""Streams: entries by ID, and groups of consumers that share the work of reading them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import count, islice
+from typing import Any, Self
+
+from comitia.machines.redis.types.container import PIECE, Container
+from comitia.machines.redis.types.stream_index import Timeline
+
+Fields = tuple[bytes, ...]
+"""Alternating names and values."""
+Pending = tuple[bytes, int, int]
+"""(the consumer that has an entry, the time of its last delivery in ms, how often it
+was delivered).
+"""
+
+ROOM, LEAST = 4100, 41
+"""The approximate size of a row in bytes, and the least size that an entry counts with, so that a
+row has at most 100 entries.  As in Redis, `MAXLEN ~` removes whole rows.
+"""
+
+UNKNOWN = -1
+"""Replaces the number of entries that a group has read, if that is unknown."""
+
+_owners = count()
+
+
+class Consumer:
+    """One consumer; only the group with the number `owner` may change it."""
+
+    __slots__ = ("owner", "pending", "seen_ms")
+
+    def __init__(self, owner: int, seen_ms: int) -> None:
+        self.owner, self.seen_ms = owner, seen_ms
+        self.pending: Timeline[None] = Timeline()
+
+
+class Delivered(Timeline[Pending]):
+    """The delivered entries that are not acknowledged."""
+
+    __slots__ = ()
+
+    def take_from(self, consumer: bytes) -> None:
+        """Remove all entries of one consumer, row by row."""
+        for index in reversed(range(len(self._rows))):
+            row = self._rows[index]
+            left = {id: pending for id, pending in row.items() if pending[0] != consumer}
+            if not left:
+                self._remove(index)
+            elif len(left) < len(row):
+                self._count -= len(row) - len(left)
+                self._rows[index] = left
+                if self._shared is not None:
+                    self._shared[index] = False
+
+
+class Group:
+    """Consumers that receive each entry once, and their unacknowledged entries."""
+
+    __slots__ = ("_consumers", "_owner", "last", "pending", "read")
+
+    def __init__(self, last: int, read: int) -> None:
+        self.last = last
+        """The last entry that was delivered."""
+        self.read = read
+        """The number of entries ever added up to that one, or `UNKNOWN`."""
+        self.pending = Delivered()
+        self._consumers: dict[bytes, Consumer] = {}
+        self._owner = next(_owners)
+
+    def copy(self) -> Group:
+        """Return an equal copy, which shares consumers until one of the two changes them."""
+        made = Group(self.last, self.read)
+        made.pending, made._consumers = self.pending.copy(), self._consumers.copy()
+        self._owner = next(_owners)
+        return made
+
+    def consumers(self) -> list[tuple[bytes, Consumer]]:
+        """Return all consumers by name, for reading only."""
+        return sorted(self._consumers.items(), key=lambda item: item[0])
+
+    def consumer(self, name: bytes) -> Consumer | None:
+        """Return one consumer, for reading only."""
+        return self._consumers.get(name)
+
+    def having(self, id: int) -> Pending:
+        """Return the delivery of an entry that some consumer has."""
+        pending = self.pending.get(id)
+        assert pending is not None
+        return pending
+
+    def see(self, name: bytes, now_ms: int) -> None:
+        """Note the activity of a consumer, which may be new."""
+        if name in self._consumers:
+            self._own(name).seen_ms = now_ms
+        else:
+            self._consumers[name] = Consumer(self._owner, now_ms)
+
+    def _own(self, name: bytes) -> Consumer:
+        consumer = self._consumers[name]
+        if consumer.owner != self._owner:
+            shared, consumer = consumer, Consumer(self._owner, consumer.seen_ms)
+            consumer.pending = shared.pending.copy()
+            self._consumers[name] = consumer
+        return consumer
+
+    def assign(self, id: int, pending: Pending) -> None:
+        """Assign a delivered entry to an existing consumer, and to no other."""
+        before = self.pending.get(id)
+        self.pending.put(id, pending)
+        if before is None or before[0] != pending[0]:
+            if before is not None:
+                self._own(before[0]).pending.discard(id)
+            self._own(pending[0]).pending.put(id, None)
+
+    def release(self, id: int) -> bool:
+        """Release an entry from its consumer; return whether it had one."""
+        pending = self.pending.get(id)
+        if pending is None:
+            return False
+        self.pending.discard(id)
+        self._own(pending[0]).pending.discard(id)
+        return True
+
+    def dismiss(self, name: bytes) -> int:
+        """Remove a consumer; return how many entries it had."""
+        consumer = self._consumers.pop(name, None)
+        if consumer is None:
+            return 0
+        count = len(consumer.pending)
+        if count == len(self.pending):
+            self.pending = Delivered()
+        elif 8 * count > len(self.pending):
+            self.pending.take_from(name)
+        else:
+            for id, _ in consumer.pending.between(0):
+                self.pending.discard(id)
+        return count
+
+
+class Stream(Timeline[Fields], Container):
+    """Entries in the order they were added.
+
+    An empty stream is kept, so that no ID is used twice.
+    """
+
+    __slots__ = ("_room", "added", "deleted", "groups", "last")
+
+    kind = "stream"
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.last = 0
+        """The highest ID that an entry ever had."""
+        self.added = 0
+        """The number of entries ever added."""
+        self.deleted = 0
+        """The highest ID that was deleted, not counting trimmed entries."""
+        self.groups: dict[bytes, Group] = {}
+        self._room = 0  # the size of the last row
+
+    def __bool__(self) -> bool:
+        return True
+
+    @property
+    def rows(self) -> int:
+        """The number of rows."""
+        return len(self._rows)
+
+    def append(self, id: int, fields: Sequence[bytes]) -> None:
+        """Add an entry after all others."""
+        last = next(reversed(self._rows[-1].values())) if self._rows else ()
+        entry, stored = _sharing(tuple(fields), last)
+        size = max(sum(map(len, stored)) + 2 * len(stored) + 6, LEAST)
+        if self._rows and size <= self._room:
+            self._own(len(self._rows) - 1)[id] = entry
+        else:
+            self._insert(len(self._rows), id, {id: entry})
+            self._room = ROOM
+        self._room -= size
+        self._count += 1
+        self.last = id
+        self.added += 1
+
+    def delete(self, id: int) -> bool:
+        """Remove an entry; return whether it was there."""
+        if not self.discard(id):
+            return False
+        self.deleted = max(self.deleted, id)
+        return True
+
+    def trim(self, most: int | None, lowest: int, exact: bool, limit: int) -> int:
+        """Remove the first entries, until `most` are left, or until the first ID is
+        `lowest` or later.
+
+        If this need not be `exact`, only whole rows are removed, and at most `limit` entries,
+        unless that is 0.  Returns the number of removed entries.
+        """
+        before = left = len(self)
+        rows = 0
+        for row in self._rows:
+            whole = next(reversed(row)) < lowest if most is None else left - len(row) >= most
+            if not whole or (limit and before - left + len(row) > limit):
+                break
+            left -= len(row)
+            rows += 1
+        if rows:
+            self._remove(0, rows)
+        if exact and self._rows:
+            row = self._rows[0]
+            if most is None:
+                surplus = [id for id in row if id < lowest]
+            else:
+                surplus = [*islice(row, max(left - most, 0))]
+            for id in surplus:
+                self.discard(id)
+        return before - len(self)
+
+    def _remove(self, start: int, stop: int | None = None) -> None:
+        super()._remove(start, stop)
+        if start == len(self._rows):
+            self._room = 0
+
+    # -- groups --
+
+    def has_gap(self, after: int) -> bool:
+        """May an entry at or after `after` have been deleted?"""
+        return len(self) > 0 and self.lowest <= self.deleted and after <= self.deleted
+
+    def position(self, id: int) -> int:
+        """Return how many entries were ever added up to this ID, or `UNKNOWN`."""
+        if not self.added or (not len(self) and id <= self.last) or id == self.last:
+            return self.added
+        if id < self.last and self.deleted < self.lowest and id <= self.lowest:
+            return self.added - len(self) + (id == self.lowest)
+        return UNKNOWN
+
+    # -- the whole --
+
+    def copy(self) -> Self:
+        """Return an equal copy, which shares the rows until one of the two changes them."""
+        made = super().copy()
+        made.last, made.added, made.deleted = self.last, self.added, self.deleted
+        made.groups = {name: group.copy() for name, group in self.groups.items()}
+        made._room = self._room
+        return made
+
+    def pieces(self) -> Iterator[Any]:
+        """Return lists of records: see `_records`."""
+        piece: list[Any] = []
+        size = 0
+        for weight, record in self._records():
+            piece.append(record)
+            size += weight
+            if size > PIECE:
+                yield piece
+                piece, size = [], 0
+        if piece:
+            yield piece
+
+    def _records(self) -> Iterator[tuple[int, Any]]:
+        """Yield all records, each with its approximate size in bytes."""
+        yield 50, ("stream", _packed(self.last), self.added, _packed(self.deleted), self._room)
+        for start, row in zip(self._starts, self._rows, strict=True):
+            entries = [(_packed(id), fields) for id, fields in row.items()]
+            size = sum([20 + sum(map(len, fields)) for _, fields in entries])
+            yield size, ("row", _packed(start), entries)
+        for name, group in sorted(self.groups.items(), key=lambda item: item[0]):
+            yield 50, ("group", name, _packed(group.last), group.read)
+            for each, consumer in group.consumers():
+                yield 20 + len(each), ("consumer", each, consumer.seen_ms)
+            for id, pending in group.pending.between(0):
+                yield 40, ("pending", _packed(id), pending)
+
+    def add(self, piece: Any) -> None:
+        """Add the contents of a list of records."""
+        for kind, *record in piece:
+            match kind, record:
+                case "stream", [last, added, deleted, room]:
+                    self.last, self.deleted = _unpacked(last), _unpacked(deleted)
+                    self.added, self._room = added, room
+                case "row", [start, entries]:
+                    fields: Fields = ()
+                    row = {}
+                    for id, each in entries:
+                        row[_unpacked(id)] = fields = _sharing(tuple(each), fields)[0]
+                    self._insert(len(self._rows), _unpacked(start), row)
+                    self._count += len(row)
+                case "group", [name, last, read]:
+                    self.groups[name] = Group(_unpacked(last), read)
+                case "consumer", [name, seen_ms]:
+                    self._newest().see(name, seen_ms)
+                case "pending", [id, [name, delivered_ms, times]]:
+                    self._newest().assign(_unpacked(id), (name, delivered_ms, times))
+                case _:
+                    raise ValueError(f"no stream has a {kind!r}")
+
+    def _newest(self) -> Group:
+        return next(reversed(self.groups.values()))
+
+    def encoding(self) -> bytes:
+        """Return the encoding that Redis reports for streams."""
+        return b"stream"
+
+    def size(self) -> int:
+        """Return the approximate memory it takes, in bytes, estimated from its first entries."""
+        some = [fields for _, fields in islice(self.between(0), 5)]
+        each = sum([150 + sum(map(len, fields)) + 41 * len(fields) for fields in some])
+        waiting = sum([len(group.pending) for group in self.groups.values()])
+        return 500 + each * len(self) // max(len(some), 1) + 300 * waiting
+
+
+def _sharing(fields: Fields, like: Fields) -> tuple[Fields, Fields]:
+    """Return `fields`, with the name objects of `like` if they are equal, and the unshared part."""
+    names = like[::2]
+    if fields[::2] != names:
+        return fields, fields
+    shared = [*fields]
+    shared[::2] = names
+    return tuple(shared), fields[1::2]
+
+
+def _packed(id: int) -> bytes:
+    return id.to_bytes(16, "big")
+
+
+def _unpacked(id: bytes) -> int:
+    return int.from_bytes(id, "big")

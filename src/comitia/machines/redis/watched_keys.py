@@ -1,0 +1,86 @@
+"""The keys that clients watch for a transaction, and the clients whose keys have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from comitia.machines.redis.key_listeners import Ears, Place
+
+Watcher = tuple[int, bytes]
+"""(member, number of a client there)."""
+Row = tuple[int, bytes, bool, list[bytes | Place]]
+"""A row of a snapshot: the watcher, whether its keys changed, and the keys; those of database 0
+have no number, so that members that know only this one can read the row.
+"""
+
+
+class Watches:
+    """Part of the replicated state, so that replicas agree on which transactions fail."""
+
+    def __init__(self, ears: Ears) -> None:
+        self._ears = ears
+        self._watchers: dict[Place, list[Watcher]] = {}
+        self._places: dict[Watcher, list[Place]] = {}
+        self._touched: set[Watcher] = set()
+
+    def watch(self, watcher: Watcher, places: Iterable[Place]) -> None:
+        """Add `places` to the keys that `watcher` watches."""
+        mine = self._places.setdefault(watcher, [])
+        for place in places:
+            if place not in mine:
+                mine.append(place)
+                self._watchers.setdefault(place, []).append(watcher)
+        if self._watchers and self not in self._ears:
+            self._ears.append(self)
+
+    def on_touch(self, place: Place) -> None:
+        """Note a change at `place`."""
+        self._touched.update(self._watchers.get(place, ()))
+
+    def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
+        """Database `number` was replaced; `there` tests whether a key existed before
+        or exists now.
+        """
+        for place in self._watchers:
+            if place[0] == number and there(place[1]):
+                self.on_touch(place)
+
+    def places_of(self, watcher: Watcher) -> list[Place]:
+        """Return the keys that `watcher` watches."""
+        return self._places.get(watcher, [])
+
+    def unwatch(self, watcher: Watcher) -> bool:
+        """Drop all watches of `watcher`; return whether none of its keys has changed."""
+        clean = watcher not in self._touched
+        self._touched.discard(watcher)
+        for place in self._places.pop(watcher, []):
+            self._watchers[place].remove(watcher)
+            if not self._watchers[place]:
+                del self._watchers[place]
+        if not self._watchers and self in self._ears:
+            self._ears.remove(self)
+        return clean
+
+    def forget(self, origin: int) -> None:
+        """Drop the watches of all clients of `origin`, whose process has ended."""
+        for watcher in [watcher for watcher in self._places if watcher[0] == origin]:
+            self.unwatch(watcher)
+
+    def rows(self) -> list[Row]:
+        """Return all watches; equal replicas return equal rows."""
+        return [
+            (
+                *watcher,
+                watcher in self._touched,
+                [place if place[0] else place[1] for place in sorted(places)],
+            )
+            for watcher, places in sorted(self._places.items())
+        ]
+
+    def restore(self, rows: Iterable[Row]) -> None:
+        """Add the watches that `rows` returned."""
+        for origin, client, touched, keys in rows:
+            places = [(0, key) if isinstance(key, bytes) else key for key in keys]
+            self.watch((origin, client), places)
+            if touched:
+                self._touched.add((origin, client))

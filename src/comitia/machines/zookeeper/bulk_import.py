@@ -1,0 +1,192 @@
+"""An import: requests that ZooKeeper lacks, to store and to check many nodes with their Stat.
+
+Both requests are a MessagePack list of at most `MOST` of `Znode`, as one buffer, and both may be
+repeated.  They need feature level 3, and the front end takes them only from operators.  They obey
+ACLs all the same: on a cluster without a password everybody is an operator.
+
+| operation | effect | reply for each node |
+|---|---|---|
+| `LOAD` | creates the node, or overwrites it | an int: 0, or the error of this node |
+| `VERIFY` | none | a `VERDICT` |
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Annotated, Any, Final
+
+import msgspec
+
+from comitia.machines.zookeeper import acl as access
+from comitia.machines.zookeeper.acl import permissions
+from comitia.machines.zookeeper.records import (
+    BAD_ARGUMENTS,
+    CHILDREN,
+    CTIME,
+    CVERSION,
+    CZXID,
+    EPHEMERAL_PARENT,
+    INT,
+    MALFORMED,
+    NO_AUTH,
+    OWNER,
+    STAT,
+    VERSION,
+    Refused,
+    read_string,
+    string,
+    wrapped,
+)
+from comitia.machines.zookeeper.tree import (
+    ACL_CHANGED,
+    CHILDREN_CHANGED,
+    CONTAINER,
+    CREATED,
+    DATA_CHANGED,
+    MAX_TTL_MS,
+    Tree,
+    is_name,
+    node_of,
+    parent_of,
+    parts_of,
+)
+
+LOAD, VERIFY, LIMIT = 1001, 1002, 1003
+"""The operations.  The front end answers `LIMIT` with its largest request, as an int."""
+MOST: Final = 1000
+RESERVED: Final = b"/zookeeper"
+"""The subtree in which each service describes itself."""
+
+VERDICT: Final = struct.Struct(">Biii")
+"""The flags below, and the node's version, sequence counter and number of children."""
+MISSING, OTHER_DATA, OTHER_ACL, OTHER_KIND, CLOSED = 1, 2, 4, 8, 16
+"""`CLOSED` stands for other data or another ACL, if the client may not read the node."""
+
+_NO_DATA: Final = INT.pack(-1)
+_Int = Annotated[int, msgspec.Meta(ge=-(1 << 31), le=(1 << 31) - 1)]
+_Long = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
+
+
+class Znode(msgspec.Struct, array_like=True, gc=False):
+    """A node that is not ephemeral, with all that a migration keeps."""
+
+    path: bytes
+    data: bytes | None = b""
+    acl: bytes = access.OPEN
+    life: Annotated[int, msgspec.Meta(ge=CONTAINER, le=MAX_TTL_MS)] = 0
+    """As in `tree.Special`."""
+    czxid: _Long = 0
+    mzxid: _Long = 0
+    ctime: _Long = 0
+    mtime: _Long = 0
+    version: _Int = 0
+    counter: _Int = 0
+    """The number of its next sequential child."""
+    aversion: _Int = 0
+    pzxid: _Long = 0
+
+
+_decode: Final = msgspec.msgpack.Decoder(Annotated[list[Znode], msgspec.Meta(max_length=MOST)])
+
+
+def counter_of(cversion: int, children: int) -> int:
+    """Return the sequence counter, without its sign: cversion counts creations and deletions."""
+    return (cversion + children & 0xFFFF_FFFF) >> 1
+
+
+def read_nodes(request: bytes, at: int) -> tuple[list[Znode], int]:
+    """Read the nodes of a request."""
+    packed, at = read_string(request, at)
+    try:
+        return _decode.decode(packed), at
+    except (msgspec.MsgspecError, RecursionError):
+        raise Refused(MALFORMED) from None
+
+
+def load(tree: Tree, session: bytes, fields: tuple[Any, ...]) -> bytes:
+    """Store each node, or refuse it alone."""
+    results = []
+    for node in fields[0]:
+        try:
+            _store(tree, node)
+            results.append(0)
+        except Refused as refused:
+            results.append(refused.code)
+    return struct.pack(f">{len(results)}i", *results)
+
+
+def _store(tree: Tree, node: Znode) -> None:
+    """No zxid of the node gets ahead of the tree's, and no sequence counter goes back."""
+    path, now = node.path, tree.zxid
+    if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
+        raise Refused(BAD_ARGUMENTS)
+    acl = access.stored(node.acl, tree.client, tree.upgraded)
+    data = _NO_DATA if node.data is None else string(node.data)
+    czxid, mzxid, pzxid = min(node.czxid, now), min(node.mzxid, now), min(node.pzxid, now)
+    ctime, counter, children = node.ctime, node.counter, 0
+    if (there := tree.get(path)) is None:
+        _adopt(tree, path)
+        tree.changes.append((now, CREATED, path, acl))
+    else:
+        old = parts_of(there)
+        stat = STAT.unpack(old.stat)
+        if not permissions(old.acl, tree.client) & access.ADMIN:
+            if (old.data, old.acl, old.life, stat[VERSION]) == (data, acl, node.life, node.version):
+                return  # the client repeats a request that has closed the node to it
+            raise Refused(NO_AUTH)
+        if stat[OWNER]:
+            raise Refused(BAD_ARGUMENTS)
+        if node.life and node.life != old.life:  # the node would end by itself
+            tree.find(parent_of(path), tree.client, access.DELETE)
+        children = stat[CHILDREN]
+        reached = counter_of(stat[CVERSION], children) - 0x8000_0000 * old.negative
+        counter = max(counter, reached, key=lambda number: number & 0xFFFF_FFFF)
+        if path == b"/":
+            czxid, ctime = stat[CZXID], stat[CTIME]
+        if old.data != data:
+            tree.changes.append((now, DATA_CHANGED, path, old.acl))
+        if old.acl != acl:
+            tree.changes.append((now, ACL_CHANGED, path, acl))
+    made = STAT.pack(
+        czxid, mzxid, ctime, node.mtime, node.version, wrapped(2 * counter - children),
+        node.aversion, 0, len(data) - 4, children, pzxid,
+    )  # fmt: skip
+    tree.put(path, node_of(data, made, acl, node.life, counter < 0))
+
+
+def _adopt(tree: Tree, path: bytes) -> None:
+    """Count a new child in its parent.  The parent's counter and pzxid include it already."""
+    above, slash, name = path.rpartition(b"/")
+    if not slash or above == b"/" or not is_name(name):
+        raise Refused(BAD_ARGUMENTS)
+    parent = parts_of(tree.find(above := above or b"/", tree.client, access.CREATE))
+    stat = [*STAT.unpack(parent.stat)]
+    if stat[OWNER]:
+        raise Refused(EPHEMERAL_PARENT)
+    # cversion must not fall below the number of children: each of them was created once.
+    counted = parent.negative or counter_of(stat[CVERSION], stat[CHILDREN]) > stat[CHILDREN]
+    stat[CVERSION] = wrapped(stat[CVERSION] + (-1 if counted else 1))
+    stat[CHILDREN] += 1
+    tree.put(
+        above, node_of(parent.data, STAT.pack(*stat), parent.acl, parent.life, parent.negative)
+    )
+    tree.changes.append((tree.zxid, CHILDREN_CHANGED, above, parent.acl))
+
+
+def verify(tree: Tree, request: bytes, client: bytes) -> bytes:
+    """Return how the tree differs from each node of `request`."""
+    return b"".join([_verdict(tree, node, client) for node in read_nodes(request, 0)[0]])
+
+
+def _verdict(tree: Tree, node: Znode, client: bytes) -> bytes:
+    if (there := tree.get(node.path)) is None:
+        return VERDICT.pack(MISSING, 0, 0, 0)
+    own = parts_of(there)
+    stat = STAT.unpack(own.stat)
+    flags = OTHER_DATA * (own.data[4:] != (node.data or b"")) | OTHER_ACL * (own.acl != node.acl)
+    if flags and not permissions(own.acl, client) & access.READ:
+        flags = CLOSED
+    if stat[OWNER] or own.life != node.life:
+        flags |= OTHER_KIND
+    counter = counter_of(stat[CVERSION], stat[CHILDREN]) - 0x8000_0000 * own.negative
+    return VERDICT.pack(flags, stat[VERSION], counter, stat[CHILDREN])

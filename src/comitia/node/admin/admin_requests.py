@@ -1,0 +1,195 @@
+"""Operators' requests to a node, and the callers that wait for the answers."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import Callable, Collection, Mapping
+from typing import TYPE_CHECKING, Any
+
+from comitia.kernel import NodeId, Read, Reconfigure, Request, Slot, Transfer, replace
+from comitia.node.clocks import wall_ms
+from comitia.node.transport.address_book import Address, Place
+from comitia.quorums.byzantine import quorum_size
+from comitia.system.logging import Journal
+
+if TYPE_CHECKING:
+    from comitia.node.node_state import Condition
+
+LOOK_S = 0.005
+"""How often a node that catches up checks its progress."""
+
+log = Journal("comitia.host")
+
+
+REACH_S = 5.0
+"""How long other nodes may take to reach a new or remaining member."""
+
+
+class Refused(Exception):
+    """An operator's request had no effect; the text gives the reason."""
+
+
+class Operations:
+    """The requests of a host that do not come from its application: their tokens are negative."""
+
+    def __init__(self, host: Condition) -> None:
+        self._host = host
+        self._tokens = itertools.count(-1, -1)
+        self._waiting: dict[int, asyncio.Future[Any]] = {}
+        self._over = False
+
+    async def reconfigure(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> None:
+        """Change the members.  Raises Refused; if cancelled, the outcome is unknown."""
+        ring = self._host.links.keyring
+        keys = () if ring is None else ring.keys_of(voters)
+        await self._ask(lambda token: Reconfigure(token, voters, learners, keys))
+
+    async def reconfigure_with(
+        self,
+        voters: frozenset[NodeId],
+        learners: frozenset[NodeId],
+        newcomers: Mapping[NodeId, Address | None],
+    ) -> None:
+        """Change the members, once all `newcomers` were reached.
+
+        Raises Refused, in which case nothing was changed.  If cancelled, the outcome is unknown.
+        """
+        book = self._host.links.book
+        if self._host.links.keyring is not None:
+            self._host.links.keyring.renew()  # a new member's may have just arrived
+        before = {place.id: place for place in book.places}
+        self._check_addresses(newcomers)
+        try:
+            await self._reach(newcomers, before)
+            await self._check_quorum(voters)
+            await self.reconfigure(voters, learners)
+        except Refused:
+            # Their new addresses may be wrong: restore the earlier ones.
+            said = {place.id: place for place in book.places if place.id in newcomers}
+            old = {id: before.get(id, replace(place, gone=True)) for id, place in said.items()}
+            book.note([old[id] for id in said if old[id] != said[id]], wall_ms())
+            raise
+
+    def _check_addresses(self, newcomers: Mapping[NodeId, Address | None]) -> None:
+        """Check that no new member has the address of another node.  Raises Refused.
+
+        The address of a member that does not answer any more may belong to its successor.
+        """
+        host = self._host
+        up = {host.id, *host.links.connected}
+        taken = {
+            place.peer.numeric: place.id
+            for place in host.links.book.places
+            if place.id in up and not place.gone
+        }
+        for id, address in newcomers.items():
+            if address is not None and (other := taken.setdefault(address.numeric, id)) != id:
+                raise Refused(
+                    f"n{other} is at {address}: name the address where the peers of n{id} reach "
+                    "it; nothing was changed"
+                )
+
+    async def _reach(
+        self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, Place]
+    ) -> None:
+        """Connect to future members, at their new addresses if these are given.
+
+        A member that nobody reaches would count as failed.  Raises Refused.
+        """
+        links, book = self._host.links, self._host.links.book
+        for id, address in newcomers.items():
+            known = before.get(id)
+            if id in links.connected and known is not None and not known.gone:
+                continue
+            if address is None:
+                if known is None:
+                    raise Refused(f"where n{id} is, is not known: name its address")
+                address = known.peer
+            links.refusals.pop(id, None)
+            if known is None or known.gone or known.peer != address:
+                book.note([Place(id, address)], wall_ms())
+        deadline_s = time.monotonic() + REACH_S
+        while missing := [id for id in newcomers if id not in links.connected]:
+            refused = [links.refusals[id] for id in missing if id in links.refusals]
+            if refused or time.monotonic() > deadline_s:
+                tried = ", ".join(
+                    f"n{id} at {place.peer}" for id in missing if (place := book.place(id))
+                )
+                raise Refused(
+                    refused[0]
+                    if refused
+                    else f"n{self._host.id} does not reach {tried}: start it first, and name the "
+                    "address where its peers reach it; nothing was changed"
+                )
+            await asyncio.sleep(LOOK_S)
+
+    async def _check_quorum(self, voters: Collection[NodeId]) -> None:
+        """Check that the running nodes among `voters` can decide without the others.
+
+        Otherwise the cluster would stop with this change, and could not undo it.  Raises Refused.
+        """
+        links, lies = self._host.links, self._host.protocol.lies
+        needed = len(voters) // 2 + 1
+        if lies is not None:
+            needed = quorum_size(len(voters), lies.borne(len(voters)))
+        deadline_s = time.monotonic() + REACH_S
+        while True:
+            up = {self._host.id, *links.connected}.difference(links.refusals)
+            if len(up.intersection(voters)) >= needed:
+                return
+            if time.monotonic() > deadline_s:  # a newly started member is reached within this time
+                break
+            await asyncio.sleep(LOOK_S)
+        down = sorted(set(voters) - up)
+        reasons = "; ".join(links.refusals.get(id, f"n{id} does not answer") for id in down)
+        raise Refused(
+            f"the cluster would stop: of the {len(voters)} voters that it would have, {len(down)} "
+            f"would not vote: {reasons}; replace or remove them first; nothing was changed"
+        )
+
+    async def transfer(self, to: NodeId) -> None:
+        """Hand leadership to `to`.  Raises Refused; if cancelled, the outcome is unknown."""
+        await self._ask(lambda token: Transfer(token, to))
+
+    async def catch_up(self) -> None:
+        """Apply everything that any member acknowledged before; wait for a quorum for it."""
+        slot: Slot | None = None
+        while slot is None or self._host.applied < slot:
+            try:
+                if slot is None:
+                    slot = await self._ask(Read)
+            except Refused as error:  # for instance between two leaders
+                log.debug("not caught up", reason=str(error))
+            await asyncio.sleep(LOOK_S)
+
+    def give_up(self) -> None:
+        """The node stops: all present and future callers learn that the outcome is unknown."""
+        self._over = True
+        for done in self._waiting.values():
+            if not done.done():
+                done.set_exception(TimeoutError())
+
+    async def _ask(self, make: Callable[[int], Request]) -> Any:
+        if self._over:
+            raise TimeoutError
+        token = next(self._tokens)
+        done = self._waiting[token] = asyncio.get_running_loop().create_future()
+        try:
+            self._host.request(make(token))
+            return await done
+        finally:
+            del self._waiting[token]
+
+    def answered(self, token: int, result: object) -> None:
+        """The request with this token is done."""
+        done = self._waiting.get(token)
+        if done is not None and not done.done():
+            done.set_result(result)
+
+    def refused(self, token: int, reason: str) -> None:
+        """The request with this token had no effect."""
+        done = self._waiting.get(token)
+        if done is not None and not done.done():
+            done.set_exception(Refused(reason))

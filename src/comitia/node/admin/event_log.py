@@ -1,0 +1,156 @@
+"""A record of a node's events: leaders, members, disks, clocks, starts and ends.
+
+`comitia events` shows them afterwards, even those before a restart.  A thread writes the file,
+because a disk may hang; events that it cannot write are only missing there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread
+from typing import Final
+
+import msgspec
+
+from comitia import __version__
+from comitia.kernel.cluster_time import AGREE_MS
+from comitia.node.admin.fault_tolerance import troubles_of
+from comitia.node.host import Host
+from comitia.system.periodic import Regularly
+
+LOOK_S: Final = 0.5
+LEAVING_S: Final = 0.2
+"""How long a stopping node waits for its last events to be written."""
+PATIENCE: Final = 2
+"""A member is reported as unreachable after this many checks: links break for a moment."""
+KEPT: Final = 2000
+"""The number of events that are kept; the file has at most twice as many."""
+
+
+class Happening(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A change since the moment before."""
+
+    at_ms: int
+    """In cluster time, which members share; in the machine's while cluster time is unknown."""
+    node: int
+    """The reporting node."""
+    kind: str
+    """start, stop, leader, members, peer, disk, clock, alarm or state."""
+    text: str
+
+
+_encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder(Happening).decode
+
+
+class Events:
+    """Watches a host, and writes its changes to a file."""
+
+    def __init__(self, host: Host, path: Path) -> None:
+        self._host, self._path = host, path
+        self.kept: deque[Happening] = deque(read(path), maxlen=KEPT)
+        """The newest last."""
+        self._lines = len(self.kept)
+        self._known: dict[str, str] = {}
+        self._missed: dict[int, int] = {}  # how often in a row a member was not reached
+        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._writes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._writer = Thread(target=self._write, name="events", daemon=True)
+
+    def start(self) -> None:
+        """The host runs: begin to watch."""
+        self._writer.start()
+        self._note("start", f"started, version {__version__}")
+        self._looking.start()
+        self._look()
+
+    def close(self) -> None:
+        """The node is about to stop."""
+        if self._looking.stop():
+            self._note("stop", "stopped")
+            self._writes.put(None)
+            self._writer.join(LEAVING_S)
+
+    def _write(self) -> None:
+        while (write := self._writes.get()) is not None:
+            with contextlib.suppress(OSError):  # a full disk, for instance: others report it
+                write()
+
+    def _look(self) -> None:
+        self.compare(dict(self._facts()))
+
+    def compare(self, facts: dict[str, str]) -> None:
+        """Note which `facts` are new; an empty one is normal."""
+        for about, text in facts.items():
+            before = self._known.get(about, "")
+            if text != before:
+                self._note(about.partition(" ")[0], text or f"no more: {before}")
+        self._known = facts
+
+    def _facts(self) -> Iterator[tuple[str, str]]:
+        host = self._host
+        view = host.view
+        if view.leader is not None:
+            yield "leader", f"n{view.leader} leads, term {view.epoch}"
+        else:  # at the start this is no news, and some protocols have no leader
+            yield "leader", self._known.get("leader", "") and "nobody leads"
+        learners = f"; learners {_names(view.learners)}" if view.learners else ""
+        yield "members", f"voters {_names(view.voters)}{learners}"
+        others = {*view.voters, *view.learners} - {host.id}
+        connected = host.links.connected
+        for id in sorted(others):
+            self._missed[id] = 0 if id in connected else self._missed.get(id, 0) + 1
+            yield f"peer n{id}", f"n{id} is not reached" if self._missed[id] > PATIENCE else ""
+        disk = host.storage.stuck or host.storage.low
+        yield "disk", f"the disk takes no writes: {disk}" if disk else ""
+        error_ms = host.clocks.error_ms
+        ahead = "ahead" if error_ms > 0 else "behind"
+        yield "clock", f"the clock is {ahead} of the others'" if abs(error_ms) > AGREE_MS else ""
+        for name, reporter in host.application.reporters.items():
+            alarms = ", ".join(reporter.summary().alarms)
+            yield f"alarm {name}", alarms and f"{name} has the alarm {alarms}"
+        troubles = [each for each in troubles_of(host) if not each.startswith("the disk")]
+        yield "state", troubles[0] if troubles else ""
+
+    def _note(self, kind: str, text: str) -> None:
+        event = Happening(self._host.now_ms(), self._host.id, kind, text)
+        self.kept.append(event)
+        self._lines += 1
+        if self._lines > 2 * KEPT:
+            self._lines = len(self.kept)
+            self._writes.put(partial(_rewrite, self._path, [*self.kept]))
+        else:
+            self._writes.put(partial(_append, self._path, event))
+
+
+def read(path: Path) -> list[Happening]:
+    """Return the events in the file at `path`, without damaged lines."""
+    found = []
+    try:
+        lines = path.read_bytes().splitlines()
+    except OSError:
+        return []
+    for line in lines:
+        with contextlib.suppress(msgspec.MsgspecError):
+            found.append(_decode(line))
+    return found
+
+
+def _append(path: Path, event: Happening) -> None:
+    with path.open("ab") as file:
+        file.write(_encode(event) + b"\n")
+
+
+def _rewrite(path: Path, events: list[Happening]) -> None:
+    new = path.with_suffix(".new")
+    new.write_bytes(b"".join(_encode(event) + b"\n" for event in events))
+    new.replace(path)
+
+
+def _names(ids: Iterable[int]) -> str:
+    return ", ".join(f"n{id}" for id in sorted(ids))

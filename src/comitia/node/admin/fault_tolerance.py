@@ -1,0 +1,132 @@
+"""Finds out how many more members may fail, which members could not replace another, and why.
+
+Every member judges by itself, from its links and from the others' reports once a second; status,
+readiness, metrics and `comitia doctor` all use the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+from comitia.kernel import NodeId
+from comitia.kernel.message import Record
+from comitia.node.tls.certificates import ending, over
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+SILENT_S: Final = 2.5
+"""A member that answered no ping for this long cannot replace another, but stays connected."""
+
+
+class Health(Record):
+    """The condition of the members as one of them sees it."""
+
+    troubles: tuple[tuple[NodeId, str], ...]
+    """Members that could not replace another one that fails, with the reason, in order."""
+    tolerates: int
+    """How many more voters may fail; negative if a majority is already in trouble."""
+
+
+def health(host: Host) -> Health:
+    """Return the condition of the members, as far as `host` knows."""
+    voters, learners = host.view.voters, host.view.learners
+    found = {id: trouble(host, id) for id in sorted({*voters, *learners})}
+    troubles = {id: reason for id, reason in found.items() if reason is not None}
+    apart = [
+        pair for pair in combinations(sorted(set(voters) - set(troubles)), 2) if cut(host, *pair)
+    ]
+    while apart:  # until all the remaining ones reach each other: any majority of them can go on
+        one = max((id for pair in apart for id in pair), key=lambda id: sum(id in p for p in apart))
+        others = ", ".join(f"n{id}" for pair in apart if one in pair for id in pair if id != one)
+        troubles[one] = f"n{one} and {others} do not reach each other"
+        apart = [pair for pair in apart if one not in pair]
+    return Health(tuple(sorted(troubles.items())), spare(voters, troubles, host.view.quorum))
+
+
+def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0) -> int:
+    """Return how many more of `voters` may fail before the rest is no quorum, or majority."""
+    return len(set(voters).difference(failed)) - (quorum or len(voters) // 2 + 1)
+
+
+def silent(id: NodeId) -> str:
+    """Return the description of a member that is not reached."""
+    return f"n{id} does not answer"
+
+
+def trouble(host: Host, id: NodeId) -> str | None:
+    """Return why member `id` could not replace another one that fails."""
+    return next(troubles_of(host) if id == host.id else _troubles_of_peer(host, id), None)
+
+
+def troubles_of(host: Host) -> Iterator[str]:
+    """Yield the reasons why the node of `host` cannot do its part."""
+    if host.failure.done():
+        yield "the node has stopped"
+    if (reason := outside(host)) is not None:
+        yield reason
+    if host.certificates is not None and (reason := host.certificates.trouble) is not None:
+        yield reason
+    if (reason := host.storage.stuck or host.storage.low) is not None:
+        yield f"the disk takes no writes: {reason}"
+
+
+def full_disk(host: Host) -> NodeId | None:
+    """Return the member whose full disk stops writes through this one: itself, or its leader."""
+    if host.no_writes is not None:
+        return host.id
+    leader = host.view.leader
+    report = host.links.reports.get(leader) if leader in host.links.connected else None
+    return None if report is None or report.disk is None else leader
+
+
+def outside(host: Host) -> str | None:
+    """Return why the node takes no part in its cluster, or not yet; None if it does."""
+    links = host.links
+    if any(place.id == host.id and place.gone for place in links.book.places):
+        return (
+            f"n{host.id} was removed from the cluster: stop it; "
+            f"to take it in again: comitia members add n{host.id}"
+        )
+    stranger = links.gate is not None and not links.gate.admission.papers.cluster
+    if stranger or not links.connected:  # otherwise it takes part, even if others are refused
+        for reason in links.refusals.values():
+            if reason.startswith(f"n{host.id} "):  # it begins with the node concerned
+                return reason
+    return host.waiting
+
+
+def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
+    links = host.links
+    for suspect, lie in host.view.suspects:
+        if suspect == id:
+            yield f"n{id} lies: it {lie}"
+    if id in links.refusals:
+        yield links.refusals[id]
+    if id not in links.connected or links.silence_s(id) > SILENT_S:
+        yield silent(id)
+    if (report := links.reports.get(id)) is None:
+        return  # its version does not report it
+    if report.introduction is not None and report.introduction.founding:
+        yield f"n{id} waits for its cluster to be founded"
+    if report.certified_s and over(report.certified_s) and (reason := ending(report.certified_s)):
+        yield reason
+    if report.disk is not None:
+        yield f"the disk takes no writes: {report.disk}"
+    if not host.handover.kept_up(report):
+        yield f"n{id} is catching up"
+
+
+def cut(host: Host, one: NodeId, other: NodeId) -> bool:
+    """Return whether one of the two does not reach the other, as far as it is known."""
+    for id, peer in ((one, other), (other, one)):
+        if id == host.id:
+            linked: Collection[NodeId] | None = host.links.connected
+        else:
+            report = host.links.reports.get(id)
+            linked = None if report is None else report.linked
+        if linked is not None and peer not in linked:
+            return True
+    return False

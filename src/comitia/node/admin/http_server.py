@@ -1,0 +1,442 @@
+"""The HTTP server of a node, in its own loop: health, metrics, status, operators' requests."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import resource
+import socket
+import ssl
+from base64 import b64decode
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from email.utils import formatdate
+from typing import Annotated, Literal, cast
+
+import anyio
+import msgspec
+import uvicorn
+from starlette.applications import Starlette
+from starlette.middleware import Middleware
+from starlette.middleware.trustedhost import TrustedHostMiddleware
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response, StreamingResponse
+from starlette.routing import Route
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from comitia.kernel import Replica, replace
+from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.event_log import Events
+from comitia.node.admin.fault_tolerance import health
+from comitia.node.admin.json_http import answer, deny, foreign, sent
+from comitia.node.admin.login_throttle import Guessing
+from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
+from comitia.node.admin.profiling import profiled, say
+from comitia.node.admin.status import status, unready
+from comitia.node.clocks import wall_ms
+from comitia.node.host import Host
+from comitia.node.storage import backup_file
+from comitia.node.storage.compaction import Busy
+from comitia.node.storage.node_id_change import give
+from comitia.node.tls.listener import Entrance
+from comitia.node.transport.address_book import Address
+from comitia.system.fork import computed
+
+OPERATION_S = 15.0
+"""How long an operator waits before the outcome counts as unknown."""
+CLOSING_S = 1.0
+"""How long requests may continue when the node stops, and then how long their answers."""
+BODY_BYTES = 1 << 16
+CONNECTIONS = 128
+"""The most connections, and fewer if the process may open few files."""
+AT_ONCE = 32
+"""How many connections may wait, and are accepted in one turn."""
+"""With more connections than this, idle ones are closed."""
+
+
+class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /members`: the wanted members, and new addresses."""
+
+    voters: frozenset[int]
+    learners: frozenset[int] = frozenset()
+    places: dict[int, str] = {}
+    """Peer addresses of members that are new."""
+
+
+class LeaderChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /leader`."""
+
+    to: int
+
+
+class NumberChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /number`: the new number of a node whose disk was lost."""
+
+    number: int
+
+
+class LogChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /log`."""
+
+    level: Literal["debug", "info", "warning", "error"]
+
+
+class Profiling(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /profile`."""
+
+    seconds: Annotated[float, msgspec.Meta(gt=0, le=60)] = 5
+
+
+class Search(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The body of `POST /excerpts`."""
+
+    prefix: str = ""
+
+
+class Api:
+    """The routes of one node."""
+
+    def __init__(
+        self,
+        host: Host,
+        doors: dict[str, str],
+        admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
+    ) -> None:
+        """Only users that it `admits`, by name, password and address, may make changes or copy all
+        data.
+        """
+        self._admits = admits
+        self._host, self._doors = host, doors
+        self._metrics = Metrics(host)
+        self._digesting: asyncio.Task[dict[str, object]] | None = None
+        self._profiling = False
+        self.events: Events | None = None
+        """The recorded events of the node, if there are any."""
+
+    def app(self, trusted: list[str]) -> Starlette:
+        """Return the application; it only answers requests to the host names in `trusted`."""
+        return Starlette(
+            routes=[
+                Route("/livez", self.livez),
+                Route("/readyz", self.readyz),
+                Route("/metrics", self.metrics),
+                Route("/status", self.status),
+                Route("/events", self.happened),
+                Route("/digest", self.digest),
+                Route("/excerpts", self.excerpts, methods=["POST"]),
+                Route("/log", self.log, methods=["POST"]),
+                Route("/profile", self.profile, methods=["POST"]),
+                Route("/members", self.members, methods=["POST"]),
+                Route("/leader", self.leader, methods=["POST"]),
+                Route("/number", self.number, methods=["POST"]),
+                Route("/backup", self.backup, methods=["POST"]),
+            ],
+            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=trusted)],
+        )
+
+    def give_up(self) -> None:
+        """End all waiting requests of operators."""
+        self._host.operations.give_up()
+
+    async def livez(self, request: Request) -> Response:
+        """Answer whether the process is alive; if not, it should be restarted."""
+        alive = not self._host.failure.done()
+        return PlainTextResponse("ok\n" if alive else "stopped\n", 200 if alive else 503)
+
+    async def readyz(self, request: Request) -> Response:
+        """Answer whether clients may be sent here.  `?verbose` adds the reasons or troubles."""
+        reasons = unready(self._host)
+        text = "ok\n" if not reasons else "not ready\n"
+        if "verbose" in request.query_params:
+            members = [] if reasons else health(self._host).troubles
+            notes = reasons or [f"n{id} is in trouble: {reason}" for id, reason in members]
+            text += "".join(f"- {note}\n" for note in notes)
+        return PlainTextResponse(text, 503 if reasons else 200)
+
+    async def metrics(self, request: Request) -> Response:
+        """Return the metrics for Prometheus."""
+        return Response(self._metrics.text(), media_type=CONTENT_TYPE)
+
+    async def status(self, request: Request) -> Response:
+        """Return the data for `comitia status`."""
+        return answer(status(self._host, self._doors))
+
+    async def happened(self, request: Request) -> Response:
+        """Return elections, members, disks and clocks, the newest event last."""
+        return answer([] if self.events is None else list(self.events.kept))
+
+    async def log(self, request: Request) -> Response:
+        """Set the log level."""
+
+        async def act(body: bytes) -> None:
+            say(msgspec.json.decode(body, type=LogChange).level)
+
+        return await self._operation(request, act)
+
+    async def profile(self, request: Request) -> Response:
+        """Return how the node spends its time, while it serves."""
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        if self._profiling:
+            return deny(409, "somebody else profiles this node now")
+        body = await sent(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        try:
+            asked = msgspec.json.decode(body, type=Profiling)
+        except msgspec.MsgspecError as error:
+            return deny(400, str(error))
+        self._profiling = True
+        try:
+            return answer({"stacks": await asyncio.to_thread(profiled, asked.seconds)})
+        finally:
+            self._profiling = False
+
+    async def excerpts(self, request: Request) -> Response:
+        """Return some keys and locks of each service, from this member's copy."""
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        body = await sent(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        try:
+            prefix = msgspec.json.decode(body, type=Search).prefix.encode()
+        except msgspec.MsgspecError as error:
+            return deny(400, str(error))
+        reporters = self._host.application.reporters
+        found = {name: reporter.excerpt(prefix) for name, reporter in reporters.items()}
+        return answer({name: excerpt for name, excerpt in found.items() if excerpt is not None})
+
+    async def digest(self, request: Request) -> Response:
+        """Return a digest that replicas share when they have applied up to the same slot.
+
+        A request during a computation gets its result: it needs a processor, and memory.
+        """
+        if (refusal := self._stranger(request)) is not None:
+            return refusal
+        if self._digesting is None or self._digesting.done():
+            self._digesting = asyncio.create_task(self._digest())
+        try:
+            return answer(await asyncio.shield(self._digesting))
+        except TimeoutError as error:
+            return deny(504, str(error))
+
+    async def _digest(self) -> dict[str, object]:
+        await self._host.settled()
+        applied = self._host.applied
+        digest = await computed(self._host.application.digest)
+        return {"applied": applied, "digest": digest.hex()}
+
+    async def members(self, request: Request) -> Response:
+        """Change the membership, on the leader."""
+
+        async def act(body: bytes) -> None:
+            change = msgspec.json.decode(body, type=MembersChange)
+            places = {id: Address.parse(at) for id, at in change.places.items()}
+            book, view = self._host.links.book, self._host.view
+            newcomers = (change.voters | change.learners).difference(view.voters, view.learners)
+            reached = {id: places.get(id) for id in sorted(newcomers)}
+            await self._host.operations.reconfigure_with(change.voters, change.learners, reached)
+            removed = {*view.voters, *view.learners} - change.voters - change.learners
+            left = [place for id in sorted(removed) if (place := book.place(id)) is not None]
+            book.note([replace(place, gone=True) for place in left], wall_ms())
+
+        return await self._operation(request, act)
+
+    async def leader(self, request: Request) -> Response:
+        """Hand leadership over, on the leader."""
+
+        async def act(body: bytes) -> None:
+            await self._host.operations.transfer(msgspec.json.decode(body, type=LeaderChange).to)
+
+        return await self._operation(request, act)
+
+    async def number(self, request: Request) -> Response:
+        """Give the node another number: for a node that waits because its disk was lost."""
+
+        async def act(body: bytes) -> None:
+            give(self._host, msgspec.json.decode(body, type=NumberChange).number)
+
+        return await self._operation(request, act)
+
+    async def backup(self, request: Request) -> Response:
+        """Return a copy of the state with all acknowledged writes, as `net.operators.backups`."""
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        if not isinstance(self._host.node, Replica):
+            return deny(
+                409,
+                f"{self._host.protocol.name} keeps a register for each key and no log: "
+                "there is no moment at which a copy could show all of them",
+            )
+        try:
+            await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
+            pieces = backup_file.stream(self._host)
+            head = await anext(pieces)
+        except Busy as error:
+            return deny(409, str(error), again=True)
+        except TimeoutError:
+            return deny(504, "no quorum answers: a copy might lack what was acknowledged")
+        return StreamingResponse(_joined(head, pieces), media_type="application/octet-stream")
+
+    def _refusal(self, request: Request) -> Response | None:
+        """Refuse users without permission, and requests that a foreign page could cause."""
+        return self._stranger(request) or foreign(request)
+
+    def _stranger(self, request: Request) -> Response | None:
+        """Refuse users that may not operate the cluster."""
+        user, password = _credentials(request.headers.get("authorization", ""))
+        try:
+            admitted = self._admits(user, password, request.client.host if request.client else "")
+        except Guessing as error:
+            return deny(429, str(error))
+        if not admitted:
+            wrong = "the password is wrong, or its user may not do everything; " if password else ""
+            return deny(
+                401,
+                f"{wrong}this needs the password of a user who may do everything: "
+                "--password-file FILE, or the header Authorization: Bearer PASSWORD",
+            )
+        return None
+
+    async def _operation(
+        self, request: Request, act: Callable[[bytes], Awaitable[None]]
+    ) -> Response:
+        if (refusal := self._refusal(request)) is not None:
+            return refusal
+        body = await sent(request, BODY_BYTES)
+        if isinstance(body, Response):
+            return body
+        try:
+            await asyncio.wait_for(act(body), OPERATION_S)
+        except (msgspec.MsgspecError, ValueError) as error:
+            return deny(400, str(error))
+        except Refused as error:
+            return deny(409, str(error), leader=self._host.view.leader)
+        except TimeoutError:
+            return deny(504, "outcome unknown: ask again for the status")
+        except OSError as error:
+            return deny(500, f"not done: {error}")
+        return answer({"done": True})
+
+
+async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
+    async with contextlib.aclosing(pieces):
+        yield head
+        async for piece in pieces:
+            yield piece
+
+
+def _credentials(header: str) -> tuple[str, str]:
+    """Return user and password from an Authorization header; by default, default and none."""
+    kind, _, text = header.partition(" ")
+    if kind.lower() == "bearer":
+        return "default", text.strip()
+    if kind.lower() == "basic":
+        try:
+            user, _, password = b64decode(text, validate=True).decode().partition(":")
+        except ValueError:
+            return "", ""
+        return user or "default", password
+    return "default", ""
+
+
+class _Served(H11Protocol):
+    """A connection; if there are many, it closes an idle one, so that operators always get in."""
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        known = cast(set[H11Protocol], self.connections)
+        files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        most = CONNECTIONS if files == resource.RLIM_INFINITY else min(CONNECTIONS, files // 8)
+        idle = (each for each in known if each.cycle is None or each.cycle.response_complete)
+        if len(known) >= most and (one := next(idle, None)) is not None:
+            known.discard(one)
+            one.transport.abort()
+        super().connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        date = b"date", formatdate(usegmt=True).encode()
+        self.server_state.default_headers = [date, *self.config.encoded_headers]
+        super().data_received(data)
+
+
+class _Server(uvicorn.Server):
+    def __init__(self, config: uvicorn.Config, tls: ssl.SSLContext | None, optional: bool) -> None:
+        super().__init__(config)
+        self._tls, self._optional = tls, optional
+        self._stopping = asyncio.Event()
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        """Begin to listen, with an `Entrance` if there is TLS."""
+        await super().startup([])
+        loop = asyncio.get_running_loop()
+        for each in sockets or ():
+            if self._tls is None:
+                server = await loop.create_server(self._served, sock=each, backlog=AT_ONCE)
+                self.servers.append(server)
+            else:
+                entrance = Entrance(each, self._served, self._tls, self._optional)
+                self.servers.append(cast(asyncio.Server, entrance))
+
+    def _served(self) -> asyncio.Protocol:
+        """Return the protocol object for a new connection."""
+        return _Served(self.config, self.server_state, self.lifespan.state)
+
+    async def main_loop(self) -> None:
+        """Wait for `stop`, without uvicorn's ticks: `_Served` keeps the date of the answers."""
+        await self._stopping.wait()
+
+    def stop(self) -> None:
+        """Accept no new connections, and end when all requests are answered."""
+        self.should_exit = True
+        self._stopping.set()
+
+    @contextlib.contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        """Do nothing: the process has its own signal handlers."""
+        yield
+
+
+class HttpServer:
+    """Serves an `Api` on a listening socket until it is closed."""
+
+    def __init__(
+        self,
+        api: Api,
+        listen: socket.socket,
+        tls: ssl.SSLContext | None = None,
+        optional: bool = False,
+    ) -> None:
+        """With `tls` the server speaks HTTPS; with `optional`, HTTP as well."""
+        host = listen.getsockname()[0]
+        loopback = host in ("127.0.0.1", "::1")
+        trusted = ["127.0.0.1", "localhost", "[::1]"] if loopback else ["*"]
+        config = uvicorn.Config(
+            api.app(trusted),
+            http="h11",
+            log_config=None,
+            access_log=False,
+            lifespan="off",
+            ws="none",
+            limit_concurrency=256,
+            timeout_keep_alive=30,
+        )
+        config.load()
+        anyio.get_cancelled_exc_class()  # loads modules that the first backup needs
+        self._api = api
+        self._server = _Server(config, tls, optional)
+        self._task = asyncio.create_task(self._server.serve([listen]))
+
+    async def close(self) -> None:
+        """Stop; requests under way get a moment, then an answer, and are then cut off."""
+        self._server.stop()
+        for end in (self._api.give_up, self._cut_off, self._task.cancel):
+            await asyncio.wait([self._task], timeout=CLOSING_S)
+            if self._task.done():
+                return
+            end()
+
+    def _cut_off(self) -> None:
+        # A client may read a backup too slowly, for instance: the answer ends with the connection,
+        # which is always possible.
+        for connection in list(self._server.server_state.connections):
+            connection.transport.abort()

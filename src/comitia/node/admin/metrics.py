@@ -1,0 +1,206 @@
+"""Metrics for Prometheus, read from a host on request: nothing is counted twice.
+
+Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
+Each service adds its figures, and its original's names: see `comitia.node.service_reports`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
+
+from comitia import __version__
+from comitia.node.admin.fault_tolerance import health
+from comitia.node.admin.status import unready
+from comitia.node.host import Host
+from comitia.system.durations import BOUNDS_S, Durations
+from comitia.system.memory import memory_limit
+
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class Metrics:
+    """The metrics of one host."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._registry = CollectorRegistry()
+        self._registry.register(self)
+        ProcessCollector(registry=self._registry)  # memory, processor, files: only on Linux
+
+    def text(self) -> bytes:
+        """Return everything in Prometheus' text format."""
+        return generate_latest(self._registry)
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the present metrics."""
+        host = self._host
+        view, storage, links, snapshots = host.view, host.storage, host.links, host.compaction
+        intake = host.application.intake
+        led = float(view.leader is not None)
+        leads = float(view.leader == host.id)
+        for name, text, value in (
+            ("comitia_has_leader", "Whether a leader is known", led),
+            ("comitia_is_leader", "Whether this node leads", leads),
+            ("comitia_ready", "Whether clients may be sent here", float(not unready(host))),
+            ("comitia_epoch", "Term, view or epoch", view.epoch),
+            ("comitia_last_slot", "Last slot in the log", view.last),
+            ("comitia_committed_slot", "Last slot known to be decided", view.committed),
+            ("comitia_applied_slot", "Last slot applied", host.applied),
+            (
+                "comitia_snapshot_slot",
+                "Slot of the snapshot the log starts from",
+                host.snapshot_slot,
+            ),
+            (
+                "comitia_snapshot_running",
+                "A snapshot is being taken",
+                float(host.compaction.running),
+            ),
+            ("comitia_disk_full", "Whether the disk refuses writes", float(bool(storage.stuck))),
+            ("comitia_disk_low", "Whether there is room for no more log", float(bool(storage.low))),
+            ("comitia_wal_used_bytes", "Size of the write-ahead log", storage.wal.used_bytes),
+            ("comitia_sync_in_thread", "Whether a thread does the syncs", float(storage.slow)),
+            ("comitia_peers_connected", "Peers that can be sent to", len(links.connected)),
+            ("comitia_feature_level", "Feature level of this version", host.application.knows),
+            ("comitia_memory_limit_bytes", "Memory that the process may use", memory_limit()),
+            ("comitia_commands_in_flight", "Commands that await replies", intake.commands),
+            ("etcd_server_has_leader", "As comitia_has_leader", led),
+            ("etcd_server_is_leader", "As comitia_is_leader", leads),
+        ):
+            yield GaugeMetricFamily(name, text, value)
+        for name, text, value in (
+            ("comitia_turns", "Turns of the event loop with input", host.turns),
+            ("comitia_leader_changes", "Leaders seen", host.leader_changes),
+            ("comitia_commands", "Commands of clients that were answered", intake.total),
+            (
+                "comitia_hand_overs",
+                "Times this node led and handed over because of its disk",
+                host.handover.count,
+            ),
+            ("comitia_messages_shed", "Messages dropped while the disk was full", host.shed),
+            ("comitia_snapshots_taken", "Snapshots taken", snapshots.taken),
+            ("comitia_wal_written_bytes", "Bytes written to the log", storage.written_bytes),
+            ("comitia_link_sent_frames", "Messages sent to peers", links.sent_frames),
+            ("comitia_link_sent_bytes", "Payload sent to peers", links.sent_bytes),
+            ("comitia_link_received_bytes", "Payload received from peers", links.received_bytes),
+            (
+                "comitia_link_bad_connections",
+                "Connections closed for what came in",
+                links.bad_bytes,
+            ),
+            ("comitia_link_bad_bytes", "As comitia_link_bad_connections", links.bad_bytes),
+            ("etcd_server_leader_changes_seen", "As comitia_leader_changes", host.leader_changes),
+            ("etcd_server_proposals_committed", "As comitia_committed_slot", view.committed),
+            ("etcd_server_proposals_applied", "As comitia_applied_slot", host.applied),
+        ):
+            yield CounterMetricFamily(name, text, value)
+        version = GaugeMetricFamily("comitia_build_info", "1, for this version", labels=["version"])
+        version.add_metric([__version__], 1.0)
+        yield version
+        yield from self._by_peer()
+        yield from self._by_service()
+        yield from self._by_resource()
+        for name in ("comitia_wal_sync_duration_seconds", "etcd_disk_wal_fsync_duration_seconds"):
+            yield histogram(name, "Time to make a record durable", storage.syncs)
+
+    def _by_service(self) -> Iterator[Metric]:
+        families: dict[str, GaugeMetricFamily | CounterMetricFamily] = {}
+        alarms = GaugeMetricFamily(
+            "comitia_service_alarm", "1 for each alarm that is raised", labels=["service", "alarm"]
+        )
+        for service, reporter in self._host.application.reporters.items():
+            summary = reporter.summary()
+            for figures, kind, scope in (
+                (summary.local, GaugeMetricFamily, "at this member"),
+                (summary.stored, GaugeMetricFamily, "in the cluster"),
+                (summary.totals, CounterMetricFamily, "since this member started"),
+            ):
+                for name, value in figures.items():
+                    if name not in families:
+                        text = f"{name.replace('_', ' ').capitalize()} {scope}"
+                        families[name] = kind(f"comitia_service_{name}", text, labels=["service"])
+                    families[name].add_metric([service], value)
+            for name in summary.alarms:
+                alarms.add_metric([service, name], 1)
+            yield from reporter.metrics()
+        yield from families.values()
+        yield alarms
+
+    def _by_resource(self) -> Iterator[Metric]:
+        labels = ["resource"]
+        used = GaugeMetricFamily("comitia_budget_used", "What clients hold", labels=labels)
+        limit = GaugeMetricFamily("comitia_budget_limit", "What clients may hold", labels=labels)
+        refused = CounterMetricFamily(
+            "comitia_budget_refused", "Clients refused or disconnected at the limit", labels=labels
+        )
+        for name, usage in self._host.application.budget_usage().items():
+            used.add_metric([name], usage.used)
+            limit.add_metric([name], usage.limit)
+            refused.add_metric([name], usage.refused)
+        yield from (used, limit, refused)
+
+    def _by_peer(self) -> Iterator[Metric]:
+        links = self._host.links
+        members = health(self._host)
+        yield GaugeMetricFamily(
+            "comitia_failures_tolerated",
+            "How many more voters may fail; negative when too many have",
+            members.tolerates,
+        )
+        trouble = GaugeMetricFamily(
+            "comitia_member_in_trouble",
+            "Members that would not carry on for another that fails",
+            labels=["member"],
+        )
+        for member in {*self._host.view.voters, *self._host.view.learners}:
+            trouble.add_metric([f"n{member}"], float(member in dict(members.troubles)))
+        yield trouble
+        clocks = GaugeMetricFamily(
+            "comitia_clock_error_seconds",
+            "By how much a member's wall clock is ahead of cluster time",
+            labels=["member"],
+        )
+        for member, error_ms in self._host.clocks.errors().items():
+            clocks.add_metric([f"n{member}"], error_ms / 1000)
+        yield clocks
+        certificates = GaugeMetricFamily(
+            "comitia_certificate_end_seconds",
+            "When a member's certificate ends, in seconds since 1970",
+            labels=["member"],
+        )
+        ends = {id: report.certified_s for id, report in links.reports.items()}
+        if self._host.certificates is not None:
+            ends[self._host.id] = self._host.certificates.end_s
+        for member, end_s in ends.items():
+            if end_s:
+                certificates.add_metric([f"n{member}"], end_s)
+        yield certificates
+        rtt = GaugeMetricFamily("comitia_peer_rtt_seconds", "Round trip", labels=["peer"])
+        for peer, rtt_ms in links.rtt_ms.items():
+            rtt.add_metric([f"n{peer}"], rtt_ms / 1000)
+        yield rtt
+        dropped = CounterMetricFamily("comitia_peer_dropped", "Frames dropped", labels=["peer"])
+        # Peers without dropped messages are included: Prometheus sees no increase in a first value.
+        others = {place.id for place in links.book.places if not place.gone} - {self._host.id}
+        for peer in sorted(others | {*links.dropped}):
+            dropped.add_metric([f"n{peer}"], links.dropped[peer])
+        yield dropped
+
+
+def histogram(name: str, text: str, durations: Durations) -> Metric:
+    """Return `durations` as a histogram."""
+    family = HistogramMetricFamily(name, text)
+    total, buckets = 0, []
+    for bound, count in zip([*map(str, BOUNDS_S), "+Inf"], durations.buckets, strict=True):
+        total += count
+        buckets.append((bound, float(total)))
+    family.add_metric([], buckets, durations.total_s)
+    return family

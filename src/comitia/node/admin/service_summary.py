@@ -1,0 +1,70 @@
+"""The services of a whole cluster, from the summaries of its members."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+
+import msgspec
+
+from comitia.node.admin.status import Status
+
+
+class Service(msgspec.Struct, kw_only=True):
+    """One service of a cluster."""
+
+    name: str
+    addresses: list[str]
+    """Where its clients connect, for each member that has its port open."""
+    figures: dict[str, int]
+    """The figures of the data, and the sums of those of the members' clients."""
+    totals: dict[str, int]
+    """The sums of the members' counts since they started."""
+    alarms: dict[str, str]
+
+
+def services(found: Mapping[int, Status], lookout: Status) -> list[Service]:
+    """Return the services that have an open port or an alarm; `lookout` knows what is stored."""
+    members = [status for _, status in sorted(found.items()) if status.outside is None]
+    result = []
+    for name in dict.fromkeys(name for status in members for name in status.services):
+        told = [status.services[name] for status in members if name in status.services]
+        newest = lookout.services.get(name, told[0])  # the lookout may have an earlier version
+        port = newest.port or name
+        local, totals = Counter[str](), Counter[str]()
+        alarms: dict[str, str] = {}
+        for summary in told:
+            local.update(summary.local)
+            totals.update(summary.totals)
+            alarms |= summary.alarms
+        addresses = [status.doors[port] for status in members if port in status.doors]
+        if addresses or alarms:
+            figures = {**local, **newest.stored}
+            result.append(
+                Service(
+                    name=name,
+                    addresses=addresses,
+                    figures=figures,
+                    totals=dict(totals),
+                    alarms=alarms,
+                )
+            )
+    return result
+
+
+def described(figures: Mapping[str, float], unit: str = "") -> list[str]:
+    """Return figures for a terminal, as `keys 1,204` and `size 3.1 MiB`."""
+    return [
+        f"{name.removesuffix('_bytes').replace('_', ' ')} "
+        + (size(value) if name.endswith("_bytes") else f"{value:,.0f}")
+        + unit
+        for name, value in figures.items()
+    ]
+
+
+def size(count: float) -> str:
+    """Return a number of bytes for people."""
+    for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if count >= 1 << shift:
+            return f"{count / (1 << shift):,.1f} {unit}"
+    return f"{count:.0f} B"

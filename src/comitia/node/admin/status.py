@@ -1,0 +1,214 @@
+"""The status of a node, as one record for people and for the `comitia` command."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from comitia import __version__, extension
+from comitia.kernel import Replica
+from comitia.node.admin.fault_tolerance import health, outside
+from comitia.node.admin.passwords import difference
+from comitia.node.service_reports import Summary, Usage
+from comitia.node.tls.certificates import ending
+
+if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
+    from comitia.node.host import Host
+
+REVENANT_S = 10.0
+"""A node of the cluster from whose data this one was made has stopped if it is silent for this
+long.  It dials every two seconds.
+"""
+
+
+class Peer(msgspec.Struct, kw_only=True):
+    """Another node, as this one sees it."""
+
+    node: int
+    address: str
+    http: str | None
+    connected: bool
+    rtt_ms: float | None
+    refused: str | None
+    """Why that node refused this one's greeting."""
+    dropped: int
+    committed: int | None = None
+    """The last slot that it knew to be decided, a second ago at most."""
+    certificate: str | None = None
+    """Advice about its certificate, if that has expired or soon will."""
+    passwords: str | None = None
+    """Advice if its clients need another password than those of this node."""
+    level: int | None = None
+    """The feature level of its version, if it has reported one."""
+
+
+class Status(msgspec.Struct, kw_only=True):
+    """The status of a node at one moment."""
+
+    cluster: str
+    node: int
+    protocol: str
+    version: str
+    role: str
+    epoch: int
+    led: bool
+    """Whether members follow a leader; in other protocols every member serves by itself."""
+    leader: int | None
+    last: int
+    committed: int
+    applied: int
+    snapshot: int
+    voters: tuple[int, ...]
+    learners: tuple[int, ...]
+    facts: dict[str, str]
+    doors: dict[str, str]
+    """The names and addresses of the front doors."""
+    peers: list[Peer]
+    sync_p50_ms: float | None
+    sync_p99_ms: float | None
+    disk: str | None
+    """Why the disk accepts no writes, or soon will not."""
+    log_bytes: int
+    now_ms: int
+    """The time of the node's wall clock."""
+    outside: str | None = None
+    """Why the node takes no part in its cluster, or not yet."""
+    instead_of: int = 0
+    """The number in its configuration, if it was given another one since."""
+    troubles: dict[str, str] = {}
+    """Members, by name, that could not replace another one that fails, with the reasons."""
+    clocks: dict[str, int] = {}
+    """How many ms the wall clock of each member, by name, is ahead of cluster time."""
+    files: int = 0
+    """How many files the process may have open, one per client; 0 if unknown."""
+    certificate: str | None = None
+    """A present or coming problem with the node's certificate, with advice."""
+    address: str = ""
+    """The address at which its peers reach it."""
+    free: int = 0
+    """An unused node number, as far as this node knows."""
+    quorum: int = 0
+    """How many voters decide; 0 for a majority."""
+    tolerates: int | None = None
+    """How many more voters may fail; negative if too many have.  None from an earlier version."""
+    commands: int = 0
+    """Commands of clients answered since the start."""
+    syncs: dict[str, float] = {}
+    """The time in ms within which 9 of 10 recent syncs finished on the disk of each member, by
+    name; 0 if there were few.
+    """
+    revenants: tuple[str, ...] = ()
+    """Advice about nodes that run on the data from which this cluster was made."""
+    extension: str = ""
+    """Whether the node uses the extension in C, or why not; empty from an earlier version."""
+    level: int | None = None
+    """The feature level of its version; None from an earlier version."""
+    services: dict[str, Summary] = {}
+    """The figures and alarms of each service, by name."""
+    budget: dict[str, Usage] = {}
+    """The use of each resource that all clients share."""
+
+
+def status(host: Host, doors: dict[str, str]) -> Status:
+    """Return the present status of `host`."""
+    view, links, storage = host.view, host.links, host.storage
+    connected = set(links.connected)
+    members = health(host)
+    heard_s = asyncio.get_running_loop().time() - REVENANT_S
+    return Status(
+        cluster=links.identity.cluster,
+        node=host.id,
+        protocol=host.protocol.name,
+        version=__version__,
+        extension=extension.described(),
+        role=view.role,
+        epoch=view.epoch,
+        led=isinstance(host.node, Replica),
+        leader=view.leader,
+        last=view.last,
+        committed=view.committed,
+        applied=host.applied,
+        snapshot=host.snapshot_slot,
+        voters=view.voters,
+        learners=view.learners,
+        facts=dict(view.facts),
+        doors=doors,
+        peers=[
+            Peer(
+                node=place.id,
+                address=str(place.peer),
+                http=None if place.http is None else str(place.http),
+                connected=place.id in connected,
+                rtt_ms=links.rtt_ms.get(place.id),
+                refused=links.refusals.get(place.id),
+                dropped=links.dropped[place.id],
+                committed=said.committed if (said := links.reports.get(place.id)) else None,
+                certificate=ending(said.certified_s) if said and said.certified_s else None,
+                passwords=_passwords(host, place.id),
+                level=said.knows if said else None,
+            )
+            for place in links.book.places
+            if place.id != host.id and not place.gone
+        ],
+        sync_p50_ms=storage.syncs.percentile_ms(50),
+        sync_p99_ms=storage.syncs.percentile_ms(99),
+        disk=storage.stuck or storage.low,
+        log_bytes=storage.wal.used_bytes,
+        now_ms=host.clocks.wall_ms(),
+        outside=outside(host),
+        instead_of=0 if links.gate is None else links.gate.admission.papers.instead_of,
+        clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
+        files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+        certificate=None if host.certificates is None else host.certificates.care,
+        address=str(own.peer) if (own := links.book.place(host.id)) else "",
+        free=1 + max(host.id, *_numbers(host)),
+        troubles={f"n{id}": reason for id, reason in members.troubles},
+        quorum=view.quorum,
+        budget=dict(host.application.budget_usage()),
+        level=host.application.knows,
+        services={name: each.summary() for name, each in host.application.reporters.items()},
+        tolerates=members.tolerates,
+        commands=host.application.intake.total,
+        revenants=tuple(reason for reason, at_s in links.revenants.items() if at_s > heard_s),
+        syncs={f"n{host.id}": host.sync_ms}
+        | {f"n{id}": links.reports[id].sync_ms for id in connected if id in links.reports},
+    )
+
+
+def _passwords(host: Host, peer: int) -> str | None:
+    """Return the problem if clients of `host` would be refused at `peer`, or vice versa."""
+    said = host.links.reports.get(peer)
+    if said is None or said.passwords is None:
+        return None
+    return difference(peer, said.passwords, host.id, host.passwords())
+
+
+def _numbers(host: Host) -> set[int]:
+    """Return every present or former member number."""
+    gate = host.links.gate
+    disks = () if gate is None else gate.admission.papers.known
+    places = host.links.book.places
+    return {*host.view.voters, *(id for id, _ in disks), *(place.id for place in places)}
+
+
+def unready(host: Host) -> list[str]:
+    """Return why clients should not be sent here at present; empty if they may."""
+    reasons = []
+    if host.failure.done():
+        reasons.append("the node has stopped")
+    if (reason := outside(host)) is not None:
+        return [*reasons, reason]
+    if host.id not in (*host.view.voters, *host.view.learners):
+        reasons.append(f"n{host.id} is not a member: comitia members add n{host.id}")
+    if host.view.leader is None and isinstance(host.node, Replica):
+        reasons.append("no leader is known")
+    elif not host.caught_up:
+        reasons.append(f"n{host.id} is catching up")
+    if not isinstance(host.node, Replica) and health(host).tolerates < 0:
+        reasons.append("too many members are in trouble: no quorum answers")
+    if host.no_writes is not None:
+        reasons.append(f"the disk takes no writes: {host.no_writes}")
+    return reasons

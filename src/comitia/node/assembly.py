@@ -1,0 +1,61 @@
+"""Assembles a host from its parts: log, address book, links."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection
+from pathlib import Path
+
+from comitia.kernel import Node, NodeId, Protocol
+from comitia.kernel.stable_state import StableCodec
+from comitia.node.application import Application
+from comitia.node.host import Host
+from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.identity import Gate
+from comitia.node.storage.node_id_change import forget_old_number
+from comitia.node.storage.wal import SEGMENT_BYTES
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.keyring import Ring
+from comitia.node.transport.address_book import Book, Place
+from comitia.node.transport.frames import slow_checksums
+from comitia.node.transport.links import Links
+from comitia.system.logging import Journal
+
+log = Journal("comitia.node")
+
+
+def assemble(
+    node: Node,
+    protocol: Protocol,
+    cluster: str,
+    directory: Path,
+    places: Collection[Place],
+    application: Application,
+    founders: Collection[NodeId] | None = None,
+    ring: Ring | None = None,
+    segment_bytes: int = SEGMENT_BYTES,
+) -> Host:
+    """Return the host of `node`, which stores its data in `directory`; members are at `places`.
+
+    With `founders`, which the configuration names, members check each other's papers; with a `ring`
+    they prove their identity by keys.  The log consists of files of `segment_bytes`, of which there
+    are always two.  Raises Locked, BookError, SnapshotError, LawBroken, OSError.
+    """
+    if (reason := slow_checksums()) is not None:
+        log.warning("every write, message and snapshot is slow", reason=reason)
+    identity = Identity(cluster, node.id, protocol.name, protocol.codec.version)
+    with contextlib.ExitStack() as opened:
+        storage = Storage(directory, identity, StableCodec(type(node)), segment_bytes)
+        opened.callback(storage.close)
+        if founders is not None:
+            forget_old_number(directory, node.id)
+        book = Book(directory / "book", places)
+        gate = None
+        if founders is not None:
+            proved = ring is not None and ring.lies
+            liars = protocol.lies.borne(len(founders)) if protocol.lies is not None else 0
+            gate = Gate(directory, identity, founders, proved, liars)
+        links = Links(identity, book, gate, ring)
+        host = Host(node, protocol, storage, links, application, directory)
+        opened.pop_all()
+    return host

@@ -1,0 +1,211 @@
+"""The clocks of a real member, and cluster time, which the members keep together.
+
+    data/clock     cluster time at one moment of the elapsed clock, and which boot that counts from
+
+This time continues while the process is down.  The file is not synced: after a crash of the
+machine, its content is useless anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+
+from comitia.kernel import Node, NodeId, Replica, View, replace
+from comitia.kernel.cluster_time import LOOK_MS, Clock
+from comitia.kernel.message import Record
+from comitia.node.application import Application
+from comitia.node.storage.io_thread import Beside
+from comitia.node.transport.links import Links
+from comitia.node.transport.peer_status import Report
+from comitia.system.logging import Journal
+from comitia.system.periodic import Regularly
+
+ELAPSED = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
+BOOT = Path("/proc/sys/kernel/random/boot_id")
+NAME = "clock"
+KEPT_MS = 20
+"""Cluster time is saved again when it differs this much from the last note."""
+
+log = Journal("comitia.host")
+
+
+class Running(Protocol):
+    """The interface between clocks and the node that they serve."""
+
+    id: NodeId
+    node: Node
+    links: Links
+    application: Application
+
+    @property
+    def view(self) -> View:
+        """Return the node's public view."""
+
+    @property
+    def waiting(self) -> str | None:
+        """Return why the node does not take part yet, if so."""
+
+    def wake(self) -> None:
+        """Run a turn: there is work to do."""
+
+
+class Kept(Record):
+    """Cluster time at one moment."""
+
+    boot: str
+    elapsed_ms: int
+    time_ms: int
+
+
+_encode = msgspec.json.Encoder().encode
+_decode = msgspec.json.Decoder(Kept).decode
+
+
+def elapsed_ms() -> int:
+    """Return the time of this machine's elapsed clock."""
+    return time.clock_gettime_ns(ELAPSED) // 1_000_000
+
+
+def wall_ms() -> int:
+    """Return the time of this machine's wall clock, in ms since 1970."""
+    return time.time_ns() // 1_000_000
+
+
+class Clocks:
+    """Feeds a `Clock` with the times of this machine and of the peers of `host`."""
+
+    def __init__(self, host: Running, directory: Path) -> None:
+        self._host, self._path = host, directory / NAME
+        self.beside = Beside("clock")
+        self.wall_ms = wall_ms
+        """This machine's wall clock."""
+        self.known = asyncio.Event()
+        """Set once this member knows cluster time."""
+        try:
+            self._boot = BOOT.read_text().strip()
+        except OSError:  # a system that does not name its boots
+            self._boot = ""
+        self.clock = Clock(host.id, kept=self._read())
+        self._looking = Regularly(lambda: LOOK_MS / 1000, self._look)
+
+    def now_ms(self) -> int:
+        """Return cluster time; before it is known, this machine's estimate."""
+        elapsed = elapsed_ms()
+        if self.clock.known:
+            return self.clock.now(elapsed)
+        return max(self._seen(), self.clock.counted(elapsed) or self.wall_ms())
+
+    def errors(self) -> dict[NodeId, int]:
+        """Return how many ms the wall clock of each member is ahead of cluster time.
+
+        A clock that is off by more than `AGREE_MS` is wrong.  Empty while cluster time is unknown.
+        """
+        return self.clock.errors(elapsed_ms(), self.wall_ms())
+
+    @property
+    def error_ms(self) -> int:
+        """Return how far this machine's clock is ahead of cluster time; 0 while that is unknown."""
+        return self.wall_ms() - self.clock.now(elapsed_ms()) if self.clock.known else 0
+
+    def start(self) -> None:
+        """Check the clocks at once, and then every second."""
+        self._looking.start()
+        self._look()
+
+    def close(self) -> None:
+        """Stop checking."""
+        if self._looking.stop() and self.clock.known:
+            self._keep()
+
+    def heard(self, peer: NodeId, report: Report) -> None:
+        """`peer` has sent its report."""
+        time_ms = report.time_ms if self._trusting else 0
+        self._become(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
+        self._without_leader()
+
+    def begin(self) -> None:
+        """This member leads: if no member knew the time so far, it begins here.
+
+        Followers receive it before anything with such a timestamp, because both use the same
+        connection; so does the next leader, from one of those that elect it.
+        """
+        if self.clock.known:
+            return
+        elapsed = elapsed_ms()
+        voters = self._host.view.voters
+        self._become(self.clock.begun(elapsed, self.wall_ms(), voters, self._seen()))
+
+    @property
+    def _trusting(self) -> bool:
+        """Return whether this member believes another about cluster time.
+
+        Where a member may lie, each begins by itself, with the median of all clocks.
+        """
+        return not self._host.links.lies
+
+    def _without_leader(self) -> None:
+        """In a protocol without a leader, another member has to begin."""
+        host = self._host
+        led = isinstance(host.node, Replica) and self._trusting
+        if self.clock.known or led or host.waiting is not None:
+            return
+        voters, silent = host.view.voters, host.links.connected if self._trusting else ()
+        if self.clock.first(elapsed_ms(), voters, silent, alone=not self._trusting):
+            self.begin()
+
+    def _look(self) -> None:
+        elapsed = elapsed_ms()
+        if self.clock.known:
+            clock = self.clock.reached(elapsed, self._seen())
+            self._become(clock.looked(elapsed, self.wall_ms(), self._host.view.voters))
+            self._keep()
+        else:
+            self._without_leader()
+
+    def _become(self, clock: Clock) -> None:
+        self.clock = clock
+        if clock.known and not self.known.is_set():
+            self.known.set()
+            self._keep()  # before its first use: the process may be killed at once
+            log.info("time", time_ms=self.now_ms(), clock_ahead_ms=self.errors()[clock.id])
+            self._host.links.tell()
+            self._host.wake()
+
+    def _seen(self) -> int:
+        """Return the latest timestamp in the application's state."""
+        seen: int = getattr(self._host.application, "time_ms", 0)  # one that needs no time has none
+        return seen
+
+    # The data with which a restarted process continues.
+
+    def _read(self) -> tuple[int, int]:
+        try:
+            kept = _decode(self._path.read_bytes())
+        except (OSError, msgspec.MsgspecError):
+            return 0, 0  # there is no file, or a crash of the machine damaged it
+        same = kept.boot == self._boot != "" and kept.elapsed_ms <= elapsed_ms()
+        return (kept.time_ms, kept.elapsed_ms) if same else (0, 0)
+
+    def _keep(self) -> None:
+        elapsed = elapsed_ms()
+        now = self.clock.now(elapsed)
+        if not self._boot or abs(now - self.clock.counted(elapsed)) < KEPT_MS:
+            return
+        kept = _encode(Kept(self._boot, elapsed, now))
+        try:
+            self.beside.do(lambda: self._write(kept))
+        except OSError as error:  # the disk may be full: the next check tries again
+            log.debug("time not kept", error=str(error))
+        else:
+            self.clock = replace(self.clock, kept=(now, elapsed))
+
+    def _write(self, kept: bytes) -> None:
+        making = self._path.with_name(f"{NAME}.making")
+        making.write_bytes(kept)
+        making.rename(self._path)

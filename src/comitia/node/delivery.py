@@ -1,0 +1,118 @@
+"""Releases the outputs of a node, messages, values and answers, once their state is on disk."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from comitia.kernel import (
+    Compact,
+    Message,
+    NodeId,
+    Request,
+    Slot,
+)
+from comitia.node.admin.admin_requests import Operations
+from comitia.node.effect_queue import Backlog
+from comitia.node.node_state import Condition
+from comitia.node.storage import snapshots
+from comitia.node.storage.compaction import Compaction
+from comitia.node.timers import Timers
+from comitia.node.transport import frames
+from comitia.node.transport.snapshot_transfer import Transfers
+from comitia.system.logging import Journal
+
+RESTORED_BYTES = 2 << 20
+"""The largest snapshot that a serving node restores within its loop."""
+
+log = Journal("comitia.host")
+
+
+class Delivery(Condition):
+    """Passes the outputs of a turn to peers, to the application and to operators."""
+
+    timers: Timers
+    transfers: Transfers
+    compaction: Compaction
+    operations: Operations
+    backlog: Backlog
+    outgrown: asyncio.Event
+    """Set when the node must start again, and so restore its state in a thread: a snapshot is too
+    large for the loop, or a tentatively executed value was not decided.
+    """
+    restarts: bool
+    """Whether the caller restarts the node."""
+    _snapshots: Path
+    _encoded: tuple[Message | None, bytes]
+
+    def _hear(self, src: NodeId, message: Message) -> None:
+        raise NotImplementedError
+
+    def post(self, to: NodeId, message: Message) -> None:
+        """Send `message`; a message to this node itself is input of the next round."""
+        if to == self.id:
+            self._hear(to, message)
+            return
+        if message != self._encoded[0]:  # a message to several peers is encoded once
+            self._encoded = (message, self.protocol.codec.encode(message))
+        self.links.send(to, frames.MESSAGE, self._encoded[1])
+
+    def post_snapshot(self, to: NodeId, message: Message, slot: Slot) -> None:
+        """Send the snapshot of `slot` with `message`."""
+        try:
+            self.transfers.send(to, self.protocol.codec.encode(message), slot)
+        except (snapshots.SnapshotError, OSError) as error:
+            log.error("cannot send a snapshot", node=to, error=str(error))
+
+    def apply(self, slot: Slot, value: bytes) -> None:
+        """Hand a decided value to the application."""
+        assert slot > self.applied, f"slot {slot} delivered after {self.applied}"
+        self.application.apply(slot, value)
+        self.applied = slot
+        self.compaction.applied_bytes += len(value)
+
+    def foresee(self, slot: Slot, value: bytes, vote: bytes) -> None:
+        """Let the application execute `value` tentatively, if that can be undone and no caller
+        waits for a state without it.
+        """
+        if self.restarts and not self._onlookers:
+            self.application.foresee(slot, value, vote)
+
+    def recant(self) -> None:
+        """A tentatively executed value was not decided: start again from the disk, without it."""
+        if self.application.ahead:
+            log.info("starting again", reason="what was executed early was not decided")
+            self.backlog.clear()  # it is on disk, and will be delivered again
+            self.outgrown.set()
+
+    def install(self, slot: Slot) -> None:
+        """Replace the application's state by the snapshot that arrived."""
+        log.info("installing snapshot", slot=slot)
+        self.compaction.abandon()
+        size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size
+        if self.restarts and size > RESTORED_BYTES:
+            self.backlog.clear()  # it is on disk, and will be delivered again
+            self.outgrown.set()
+        else:
+            self._restore(slot)
+
+    def _restore(self, slot: Slot) -> None:
+        path = snapshots.snapshot_path(self._snapshots, slot)
+        self.application.restore(snapshots.read_chunks(path))
+        self.applied = slot
+
+    def answered(self, request: Request, result: object) -> None:
+        """Pass an answer on to the application or operator that asked."""
+        if (token := getattr(request, "token", 0)) < 0:
+            self.operations.answered(token, result)
+        else:
+            self.application.answered(request, result)
+
+    def refused(self, request: Request, reason: str) -> None:
+        """Pass a refusal on to the application or operator that asked."""
+        if (token := getattr(request, "token", 0)) < 0:
+            self.operations.refused(token, reason)
+        elif isinstance(request, Compact):
+            log.warning("compaction refused", reason=reason)
+        else:
+            self.application.refused(request, reason)

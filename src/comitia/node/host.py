@@ -1,0 +1,546 @@
+"""Runs one node: an event loop that feeds it, a reliable disk, links to its peers.
+
+The host collects all input of one turn of the loop (frames of all peers, timers, requests), steps
+the node through it, sends the messages that need not wait, makes the changed stable attributes
+durable with one record and one sync, and then releases all other outputs of the node.  Messages to
+itself come back as input of the same turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from comitia.kernel import (
+    Clients,
+    DecodeError,
+    Message,
+    Node,
+    NodeId,
+    Propose,
+    Protocol,
+    Replica,
+    Request,
+    Slot,
+)
+from comitia.kernel.node_contract import admit, glance
+from comitia.kernel.stable_state import StableCodec
+from comitia.node import timeout_extension
+from comitia.node.admin.admin_requests import Operations
+from comitia.node.application import Application
+from comitia.node.clocks import Clocks
+from comitia.node.delivery import Delivery
+from comitia.node.effect_queue import Backlog
+from comitia.node.leader_handover import HandOver
+from comitia.node.step_trace import Recorder
+from comitia.node.storage import snapshots
+from comitia.node.storage.compaction import Compaction
+from comitia.node.storage.disk_skew import Moments, apart
+from comitia.node.storage.durable_state import Storage
+from comitia.node.storage.identity import Outdated
+from comitia.node.storage.io_thread import CLOSING_S, Beside
+from comitia.node.timers import Timers
+from comitia.node.tls.certificates import Certificates
+from comitia.node.tls.keyring import Keyring
+from comitia.node.transport import frames
+from comitia.node.transport.address_book import Address
+from comitia.node.transport.frames import FrameError
+from comitia.node.transport.links import Links
+from comitia.node.transport.peer_status import Report
+from comitia.node.transport.snapshot_transfer import Transfers
+from comitia.node.turn import Turn
+from comitia.system.logging import Journal
+
+INBOX = 10_000
+"""The inputs that may wait for the disk before the host stops reading from peers."""
+
+BACKLOG = 1000
+"""The decided values that may wait to be carried out while the node goes on."""
+
+Input = tuple[Callable[..., None], tuple[Any, ...]]
+
+log = Journal("comitia.host")
+
+
+class Host(Delivery):
+    """Runs `node` until `failure` fails or it is closed."""
+
+    def __init__(
+        self,
+        node: Node,
+        protocol: Protocol,
+        storage: Storage,
+        links: Links,
+        application: Application,
+        directory: Path,
+    ) -> None:
+        """`directory` holds the snapshots.  Raises LawBroken."""
+        admit(node)
+        self.node, self.protocol, self.id = node, protocol, node.id
+        self.storage, self.links, self.application = storage, links, application
+        self._codec = StableCodec(type(node))
+        self._loop = asyncio.get_running_loop()  # each look for it costs a system call
+        self.timers = Timers(self._on_due)
+        self._snapshots = directory / "snapshots"
+        self.transfers = Transfers(
+            links,
+            self._snapshots,
+            self._on_snapshot,
+            self._expected,
+            self._here,
+            self._needless,
+            self._describes,
+        )
+        self.compaction = Compaction(self, self._snapshots)
+        self.clocks = Clocks(self, directory)
+        self._restoring = Beside("restoring")
+        self._inbox: list[Input] = []
+        self._pressing = False  # some of it may not wait for later inputs
+        self._scheduled = self._turning = False
+        self._resting = False  # another turn would be in vain until the disk has written
+        self._closing = False
+        self.backlog = Backlog()
+        self.outgrown = asyncio.Event()
+        self.restarts = False
+        self.listens = False
+        """Whether the node has read its data and is reachable; it may still wait for some peers."""
+        self._onlookers = 0  # the number of callers in `settled`
+        self._open = False  # the node has taken steps, but its turn has not ended yet
+        self.operations = Operations(self)
+        self.handover = HandOver(self)
+        self._postponed: dict[str, tuple[float, float]] = {}
+        """Timers that wait (`timeout_extension.py`): the end of the wait, and when they were
+        due."""
+        self._encoded: tuple[Message | None, bytes] = (None, b"")
+        self._snapshot_slot: Slot = 0
+        self._leader: NodeId | None = None
+        self._refusing: str | None = None
+        self._begun = self._caught_up = False
+        self._came_to: Slot | None = None  # the end of the log when this process started
+        self._moments: Moments | None = None
+        self._ahead_of: tuple[NodeId, ...] = ()  # a majority with older copies of their disks
+        self.links.on_keys = self._on_keys
+        self.applied: Slot = 0
+        self.turns = self.leader_changes = self.shed = 0
+        self.certificates: Certificates | None = None
+        self.recorder: Recorder | None = None
+        self.served: dict[str, Address | None] = {}
+        self.passwords: Callable[[], tuple[bytes, ...]] = tuple
+        self.on_settled: Callable[[], None] = lambda: None
+        self.failure: asyncio.Future[None] = self._loop.create_future()
+
+    async def start(self, listen: Address | socket.socket | None) -> None:
+        """Restore the state on disk and begin, once the cluster is founded.
+
+        Raises Outdated, and the exceptions of storage, snapshots and links.
+        """
+        # In a thread: meanwhile, clients and operators are told why they wait.
+        await self._restoring.finished(self._load)
+        self.storage.on_space = self._on_space
+        self.storage.on_failure = self.fail
+        self.storage.on_works = self.links.tell
+        self.storage.watch(self._snapshot_files)
+        self.on_settled()
+        log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
+        self.links.reporter = self.report
+        self.links.on_report = self._on_report
+        self.links.level = lambda: self.application.level
+        gate = self.links.gate
+        if gate is not None:
+            gate.start(self.storage.mark, self.storage.values is None)
+            gate.on_outdated = self._on_outdated
+            gate.on_succeeded = self._on_succeeded
+            if gate.successor and not self.restarts:
+                raise Outdated(gate.waiting)
+            if isinstance(self.node, Replica) and self.protocol.lies is None:
+                decided, view = self.node.decided_slot, self.view
+                self._came_to = max(decided, view.last)
+                known = dict(gate.known_before)
+                self._moments = Moments(self.id, decided, view.voters, known)
+        await self.links.start(listen, self)
+        self.listens = True
+        if gate is not None:
+            if gate.waiting is not None:
+                log.info("waiting", node=self.id, reason=gate.waiting)
+            await gate.admitted.wait()
+            if gate.rejoins and self.storage.values is None and isinstance(self.node, Replica):
+                self.node.forgotten = True
+        if self.recorder is not None:
+            self.recorder.start(self.node, self.storage.values is None)
+        self._begun = True
+        self.compaction.start()
+        self.handover.start()
+        self._inbox.insert(0, (self.node.on_start, ()))  # before the requests made meanwhile
+        self.clocks.start()
+        self.wake()
+
+    def _load(self) -> None:
+        values = self.storage.recover()
+        if values is not None:
+            self._codec.restore(self.node, values)
+        self._snapshot_slot = self.compaction.durable = self.snapshot_slot
+        snapshots.tidy(self._snapshots, self._snapshot_slot)
+        if self._snapshot_slot:
+            self._restore(self._snapshot_slot)
+
+    def _snapshot_files(self) -> list[Path]:
+        slot = self.compaction.durable
+        return [snapshots.snapshot_path(self._snapshots, slot)] if slot else []
+
+    def _on_report(self, peer: NodeId, report: Report) -> None:
+        self.clocks.heard(peer, report)
+        if self._begun:
+            self._refuse_writes()
+        if self._moments is not None and not self.failure.done():
+            self._compare_moments(self._moments, peer, report)
+        self.compaction.laggards.heard(
+            peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
+        )
+
+    def _compare_moments(self, moments: Moments, peer: NodeId, report: Report) -> None:
+        """Stop if the members' disks are copies of different moments, and this node would continue
+        from another one than the rest.
+        """
+        gate = self.links.gate
+        if self.id in report.ahead_of and self.view.committed <= (self._came_to or 0):
+            self.fail(Outdated(apart(peer, report.ahead_of)))
+        elif lost := moments.heard(peer, report):
+            assert gate is not None
+            gate.forget_lives()
+            self._ahead_of = lost
+            self.links.tell()
+            self.fail(Outdated(apart(self.id, lost)))
+
+    def _on_outdated(self, reason: str) -> None:
+        self.fail(Outdated(reason))
+
+    def _on_succeeded(self) -> None:
+        """Another cluster continues with these data: stop serving, and report the reason."""
+        gate = self.links.gate
+        assert gate is not None
+        if not self.restarts:
+            self.fail(Outdated(gate.waiting))
+        elif self._begun:
+            self.outgrown.set()
+        else:
+            gate.admitted.clear()
+
+    async def close(self) -> None:
+        """Stop cleanly: take no more turns, so that the log ends with the mark of a clean stop.
+
+        Turns whose record is under way end as usual; acknowledged writes are on disk already.
+        """
+        self._closing = True
+        self.timers.close()
+        self.clocks.close()
+        await self.handover.close()
+        await self.compaction.close()
+        await self.transfers.close()
+        deadline_s = time.monotonic() + CLOSING_S
+        while time.monotonic() < deadline_s:
+            if self.storage.in_flight and not self.storage.stuck:
+                assert self.storage.values is not None
+                self.storage.commit(self.storage.values, lambda: None)
+            elif not self.backlog:
+                break
+            self.backlog.work()
+            await asyncio.sleep(0.005)
+        await self.links.close()
+        papers = () if self.links.gate is None else (self.links.gate.beside,)
+        self.storage.close(
+            self._restoring,
+            self.compaction.beside,
+            self.transfers.files,
+            self.transfers.checking,
+            self.links.book.beside,
+            self.clocks.beside,
+            *papers,
+        )
+
+    # Requests to the node.
+
+    def wake(self) -> None:
+        """Run a turn as soon as the present input has been read."""
+        if not (self._scheduled or self._resting):
+            self._scheduled = True
+            self._loop.call_soon(self._guarded_turn)
+
+    def request(self, request: Request) -> None:
+        """Hand `request` to the node: in the present turn, if there is one, or in the next."""
+        reason = self.storage.low
+        if reason is None or not isinstance(request, Propose) or self._may_use_reserve(request):
+            self._enter(self.node.on_request, request)
+        else:  # the remaining room in the log is for elections, heartbeats, reads and renewals
+            self._enter(self._refuse, request, reason)
+
+    def _may_use_reserve(self, request: Propose) -> bool:
+        return self.has_reserve and self.application.may_use_reserve(request.value)
+
+    def _refuse(self, request: Request, reason: str, turn: Turn) -> None:
+        turn.refuse(request, reason)
+
+    def send_application(self, to: NodeId, payload: bytes) -> None:
+        """Send `payload` to the application on member `to`; it may be lost."""
+        self.links.send(to, frames.APPLICATION, payload)
+        if not self._turning:  # every turn ends with a flush
+            self.wake()
+
+    # Input.
+
+    def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
+        """Let the node take `step` in the next turn, which comes at once if it `presses`."""
+        self._inbox.append((step, arguments))
+        if len(self._inbox) == INBOX:
+            self.links.pause(True)
+        if presses:
+            self._pressing = True
+            if not self._turning:
+                self.wake()
+
+    def _hear(self, src: NodeId, message: Message) -> None:
+        waits = isinstance(self.node, Replica) and self.node.may_wait(message)
+        self._enter(self.node.on_message, src, message, presses=not waits)
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """`src` has sent `payload`.  Raises FrameError."""
+        if self._closing or not self._begun:
+            return  # lost, as messages may be
+        if kind == frames.MESSAGE:
+            try:
+                message = self.protocol.codec.decode(payload)
+            except DecodeError as error:
+                raise FrameError(str(error)) from error
+            self._hear(src, message)
+        elif kind == frames.APPLICATION:
+            self.application.application_message(src, payload)
+            self.wake()
+        elif kind in (frames.OFFER, frames.CHUNK, frames.PROGRESS):
+            self.transfers.on_frame(src, kind, payload)
+            self.wake()
+        else:
+            raise FrameError(f"a frame of kind {kind}")
+
+    def on_linked(self, peer: NodeId) -> None:
+        """Frames to `peer` have a connection again."""
+        log.info("linked", node=peer)
+        self.transfers.on_linked(peer)
+        self.links.tell()  # other members use it to judge which of them reach each other
+        self.wake()
+
+    def _on_keys(self) -> None:
+        """There may be new clients."""
+        ring = self.links.keyring
+        assert isinstance(ring, Keyring)
+        self.request(Clients(ring.keys_of([id for id in ring.certificates if id < 0])))
+
+    def _on_due(self, timer: str) -> None:
+        self._enter(self._fire, timer)
+
+    def _fire(self, timer: str, turn: Turn) -> None:
+        due_s = self.timers.take(timer)
+        if due_s is None:
+            return
+        again_s, first_s = self._postponed.get(timer, (0.0, 0.0))
+        if again_s != due_s:  # the node has set it again since
+            first_s = due_s
+        if timeout_extension.waits(self, timer, due_s - first_s):
+            again_ms = timeout_extension.AGAIN_MS
+        elif timer in self.protocol.patient and again_s != due_s and self._may_have_missed(due_s):
+            again_ms = timeout_extension.LAST_LOOK_MS
+        else:
+            self.node.on_timer(timer, turn)
+            return
+        self._postponed[timer] = self.timers.set(timer, again_ms), first_s
+
+    def _may_have_missed(self, due_s: float) -> bool:
+        """Return whether messages may be unread; a leader's heartbeats show if it stood still."""
+        return self._leader != self.id or self.timers.stood_still(due_s)
+
+    def _expected(self, src: NodeId, message: bytes) -> bytes | None:
+        try:
+            decoded = self.protocol.codec.decode(message)
+        except DecodeError:
+            return None
+        return self.node.expected(src, decoded) if isinstance(self.node, Replica) else b""
+
+    def _describes(self, message: bytes, slot: Slot) -> bool:
+        if isinstance(self.node, Replica):
+            with contextlib.suppress(DecodeError):  # `_expected` refuses such a message
+                return self.node.describes(self.protocol.codec.decode(message), slot)
+        return True
+
+    def _here(self) -> Slot:
+        return max(self.applied, self.snapshot_slot)
+
+    def _needless(self, src: NodeId, message: bytes) -> None:
+        """The node answers `message` without the snapshot that `src` offers: it needs none."""
+        with contextlib.suppress(DecodeError):
+            self._hear(src, self.protocol.codec.decode(message))
+
+    def _on_snapshot(self, src: NodeId, message: bytes, slot: Slot, digest: bytes) -> None:
+        try:
+            decoded = self.protocol.codec.decode(message)
+        except DecodeError as error:
+            log.error("snapshot ignored", node=src, slot=slot, error=str(error))
+            return
+        self._enter(self._offer, src, decoded, slot, digest)
+
+    def _offer(self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn) -> None:
+        if not self.transfers.holds(src, slot):
+            return  # another one is arriving instead
+        turn.offered = src, slot
+        self.node.on_snapshot(src, message, digest, turn)
+        turn.offered = None
+
+    # The turn.
+
+    def _guarded_turn(self) -> None:
+        self._scheduled = False
+        if self._closing or not self._begun or self.failure.done() or self.outgrown.is_set():
+            return  # after a failed step, the node's state is unreliable
+        self._turning = True
+        try:
+            self._turn()
+        except Exception as error:
+            self.fail(error)
+            raise
+        finally:
+            self._turning = False
+
+    def _turn(self) -> None:
+        self.turns += 1
+        storage, application = self.storage, self.application
+        if self.backlog:
+            self.backlog.work()
+            self.wake()
+            if (
+                len(self.backlog) > BACKLOG
+            ):  # peers and clients wait, but the loop's other work does not
+                application.after_turn()
+                self.links.flush()
+                return
+        heard = bool(self._inbox) and not storage.busy
+        if heard:
+            # Peers come first: decisions from their answers need not wait for the disk to write new
+            # requests.
+            # The end of the leader's turn tells the decisions; it can wait for its clients' next
+            # commands, which then share the message.
+            intake = application.intake
+            follows = self._leader != self.id and self._leader is not None
+            self._round(ends=follows or intake.for_others or not intake.commands)
+            application.after_turn()
+            self.links.flush()
+        if application.intake.gathers(heard):
+            self.wake()
+            return
+        if not storage.busy or storage.stuck is not None:
+            application.intake.awaited = 0
+            for request in application.requests():
+                self.request(request)
+        if storage.stuck is not None:
+            self._shed(storage.stuck)
+        again = not storage.busy and (self._pressing or self._open or storage.rewriting)
+        if again:
+            self._round()
+        if again or not heard:
+            self._resting = storage.busy and storage.stuck is None  # the end of its write wakes
+            application.after_turn()
+            self._resting = False
+        self.links.flush()
+        self.compaction.consider()
+        if self._pressing and not storage.busy:
+            self.wake()
+
+    def _round(self, ends: bool = True) -> None:
+        inbox, self._inbox, self._pressing = self._inbox, [], False
+        if len(inbox) >= INBOX:
+            self.links.pause(False)
+        self._open = not ends
+        if ends:
+            inbox.append((self.node.on_turn, ()))
+        turn = Turn(self)
+        for step, arguments in inbox:
+            turn.step()
+            step(*arguments, turn)
+            if self.recorder is not None:
+                self.recorder.stepped(self.node)
+        if (slot := self.snapshot_slot) != self._snapshot_slot:
+            self._snapshot_slot = slot
+            turn.hold(self.compaction.done, slot)
+        glance(self.node)
+        self._note_leader()
+        self.links.flush()  # early messages overtake the disk
+        self._commit(turn)
+
+    def _commit(self, turn: Turn) -> None:
+        if self.recorder is not None:
+            self.recorder.taken()
+        self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
+
+    def _release(self, turn: Turn) -> None:
+        if self.failure.done() or self.outgrown.is_set():
+            return  # it is on disk, and will be delivered again
+        try:
+            if self.recorder is not None:
+                self.recorder.released()
+            turn.release()
+        except Exception as error:
+            self.fail(error)
+            raise
+        if not self._turning or self.backlog:
+            self.wake()  # released by the disk's thread: its consequences come next
+
+    def _shed(self, reason: str) -> None:
+        """No write becomes durable: drop peers' messages and refuse requests; keep timers waiting,
+        and new clients, which are not announced again.
+        """
+        inbox, self._inbox = self._inbox, []
+        self.links.pause(False)
+        for step, arguments in inbox:
+            if step in (self._fire, self.node.on_start) or isinstance(arguments[0], Clients):
+                self._inbox.append((step, arguments))
+            elif step == self.node.on_request:
+                self.refused(arguments[0], reason)
+            else:
+                self.shed += 1
+
+    def _note_leader(self) -> None:
+        leader = self.node.leader if isinstance(self.node, Replica) else None
+        if leader == self.id:
+            self.clocks.begin()
+        if leader != self._leader:
+            self.leader_changes += leader is not None
+            self._leader = leader
+            log.info("leader", leader=leader, epoch=self.view.epoch)
+            self._refuse_writes()
+
+    def _on_space(self) -> None:
+        reason = self.storage.stuck or self.storage.low
+        if reason is None:
+            log.info("the disk takes writes again")
+        else:
+            log.error(
+                "the disk takes no writes", reason=reason, mute=self.storage.stuck is not None
+            )
+        self._refuse_writes()
+        self.links.tell()
+        self.wake()
+
+    def _refuse_writes(self) -> None:
+        if (reason := self.no_writes) != self._refusing:
+            self._refusing = reason
+            self.application.write_refused(reason)
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the node because of `error`; `failure` notifies the caller that runs it."""
+        if not self.failure.done():
+            log.error("the node stops", error=repr(error))
+        self.timers.close()
+        self.backlog.clear()  # it is on disk, and comes again: none may be left out
+        if not self.failure.done():
+            self.failure.set_exception(error)

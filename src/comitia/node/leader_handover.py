@@ -1,0 +1,144 @@
+"""A leader whose disk is full, or much slower than another member's, hands leadership over by
+itself.
+
+Members report the condition of their disks once a second (`net.peers.report`).  A leader checks as
+often, and hands over only to a voter that has kept up and whose disk is better; so if all disks are
+full, or equally slow, leadership stays.  Leadership does not wander either: the slowness must last,
+the other disk must be several times as fast, and the effect of a snapshot on a disk does not count.
+
+A stopping leader hands over as well: otherwise all clients would wait for an election.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Replica
+from comitia.node.admin.admin_requests import Refused
+from comitia.node.transport.peer_status import Report
+from comitia.system.logging import Journal
+from comitia.system.periodic import pause
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+LOOK_S = 1.0
+FULL_LOOKS = 3
+"""A disk counts as full after this many checks: others then had time to report theirs."""
+SLOW_LOOKS = 20
+"""A disk counts as slow after this many checks, with writes before each."""
+SLOWER, SLOWER_MS = 4.0, 5.0
+"""Another disk must be this many times as fast, and faster by at least this much."""
+TRY_S = 15.0
+LEAVE_S = 1.0
+"""How long a stopping leader may take: the other members may be stopping, too."""
+
+log = Journal("comitia.host")
+
+
+class HandOver:
+    """The part of one member: it watches its disk while it leads."""
+
+    def __init__(self, host: Delivery) -> None:
+        self._host = host
+        self._task: asyncio.Task[None] | None = None
+        self._full = self._slow = 0  # checks in a row
+        self._syncs = 0
+        self._committed: deque[int] = deque([0], maxlen=3)  # the results of the last checks
+        self.count = 0
+        """How often this member has handed over because of its disk."""
+
+    def start(self) -> None:
+        """Begin the checks."""
+        if isinstance(self._host.node, Replica):
+            self._task = asyncio.create_task(self._watch())
+
+    async def close(self) -> None:
+        """Stop checking."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def leave(self) -> None:
+        """This member is about to stop: let another lead, if one can.
+
+        The caller that runs the host does this first, while clients are still served."""
+        host = self._host
+        if self._task is None or host.view.leader != host.id or host.storage.stuck is not None:
+            return
+        if host.failure.done() or host.outgrown.is_set():
+            return  # the node takes no steps any more
+        if not (disks := self._better_disks()):
+            return
+        to = min(disks, key=lambda id: (disks[id], id))
+        with contextlib.suppress(Refused, TimeoutError):
+            async with asyncio.timeout(LEAVE_S):
+                await host.operations.transfer(to)
+                while host.view.leader in (None, host.id) and to in host.links.connected:
+                    await asyncio.sleep(0.005)
+
+    async def _watch(self) -> None:
+        behind = True
+        while True:
+            await asyncio.sleep(pause(LOOK_S))
+            if behind and self._host.caught_up:
+                behind = False
+                log.info("caught up", node=self._host.id, applied=self._host.applied)
+            if (found := self.look()) is not None:
+                await self._hand_over(*found)
+
+    async def _hand_over(self, to: NodeId, reason: str) -> None:
+        log.warning("handing over", to=to, reason=reason)
+        self._full = self._slow = 0
+        try:
+            async with asyncio.timeout(TRY_S):
+                await self._host.operations.transfer(to)
+        except (Refused, TimeoutError) as error:
+            log.warning("not handed over", to=to, reason=str(error) or "no answer in time")
+        else:
+            self.count += 1
+
+    def look(self) -> tuple[NodeId, str] | None:
+        """Return the member to hand over to, and the reason; None if there is no need."""
+        host = self._host
+        storage, view = host.storage, host.view
+        self._committed.append(view.committed)
+        syncs, self._syncs = self._syncs, storage.syncs.count
+        if view.leader != host.id or storage.stuck is not None:  # its version cannot even be asked
+            self._full = self._slow = 0
+            return None
+        disks = self._better_disks()
+        self._full = self._full + 1 if storage.low is not None else 0
+        if storage.low is not None and self._full >= FULL_LOOKS and disks:
+            return min(disks, key=lambda id: (disks[id], id)), storage.low
+        disks = {id: sync_ms for id, sync_ms in disks.items() if sync_ms}
+        own_ms = host.sync_ms
+        to = min(disks, key=lambda id: (disks[id], id), default=host.id)
+        fastest_ms = disks.get(to, own_ms)
+        slow = own_ms > SLOWER * fastest_ms and own_ms - fastest_ms > SLOWER_MS
+        if not slow or syncs == self._syncs or host.compaction.running:
+            self._slow = 0
+            return None
+        self._slow += 1
+        if self._slow < SLOW_LOOKS:
+            return None
+        return to, f"syncs take {own_ms:.1f} ms here and {fastest_ms:.1f} ms there"
+
+    def _better_disks(self) -> dict[NodeId, float]:
+        """Return the sync times of voters that accept writes and have kept up."""
+        host = self._host
+        return {
+            id: report.sync_ms
+            for id, report in host.links.reports.items()
+            if id in host.view.voters
+            and id in host.links.connected
+            and report.disk is None
+            and self.kept_up(report)
+        }
+
+    def kept_up(self, report: Report) -> bool:
+        """Return whether the member with this `report` knows the decisions of some checks ago."""
+        return report.committed >= self._committed[0]

@@ -1,0 +1,76 @@
+"""The addresses on which this node listens, and those that it announces to others."""
+
+from __future__ import annotations
+
+import socket
+from ipaddress import ip_address
+
+from comitia.errors import Error
+from comitia.kernel import NodeId, replace
+from comitia.node.config import Config
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.system.logging import Journal
+
+log = Journal("comitia.listening")
+
+
+class PortTaken(Error, OSError):
+    """A node cannot listen on a port; the text names the port and the setting."""
+
+
+def listening(setting: str, text: str) -> socket.socket:
+    """Return a socket bound to the address in `text`, the value of `setting`.  Raises PortTaken."""
+    address = Address.parse(text)
+    try:
+        found = socket.getaddrinfo(
+            address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
+        # An address that others reach, if the name has one; IPv4 if it has both kinds.
+        _, family, at = min((_here_only(at[0]), family, at) for family, _, _, _, at in found)
+        sock = socket.socket(family, socket.SOCK_STREAM)
+        try:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if family == socket.AF_INET6 and address.everywhere:
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+            sock.bind(at)
+            sock.listen(1024)
+        except OSError:
+            sock.close()
+            raise
+    except OSError as error:
+        raise PortTaken(
+            f"cannot listen on {address}: {error.strerror}; "
+            f"stop the program that uses it, or choose another with --{setting} HOST:PORT "
+            f"(COMITIA_{setting.upper()})"
+        ) from error
+    sock.setblocking(False)
+    if not address.here_only and _here_only(at[0]):
+        # Debian has this address in /etc/hosts for a machine's own name.
+        log.warning(
+            "only this machine reaches a port",
+            setting=setting,
+            reason=f"here {address.host} is {at[0]}: listen on the number of this machine in its "
+            f"network, or on 0.0.0.0:{address.port}",
+        )
+    return sock
+
+
+def _here_only(host: str | int) -> bool:
+    return ip_address(str(host).partition("%")[0]).is_loopback
+
+
+def places(config: Config, listed: NodeId = 0) -> list[Place]:
+    """Return the members' addresses from the configuration, including this node.
+
+    If `listed` is given, the configuration has this node under that other number.
+    """
+    own = Place(config.node, config.reached_at(), config.asked_at(), listed=listed)
+    founders = config.founders().items()  # at this node's address, its old number is gone
+    return [*(Place(id, at) for id, at in founders if config.node != id and at != own.peer), own]
+
+
+def announce(book: Book, own: Place, now_ms: int) -> None:
+    """Announce this node's address to all, if it has changed or was never announced."""
+    known = book.place(own.id)
+    if known is not None and (known.stamp == 0 or known != replace(own, stamp=known.stamp)):
+        book.note([own], now_ms)

@@ -1,0 +1,259 @@
+"""The condition of a node, for its peers, its operators and its service."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+
+from comitia.kernel import (
+    Node,
+    NodeId,
+    Protocol,
+    Replica,
+    Request,
+    Slot,
+    View,
+    replace,
+)
+from comitia.node.application import Application
+from comitia.node.clocks import Clocks
+from comitia.node.storage.durable_state import Storage
+from comitia.node.tls.certificates import Certificates
+from comitia.node.tls.keyring import Keyring
+from comitia.node.transport.address_book import Address
+from comitia.node.transport.links import Links
+from comitia.node.transport.peer_status import Memory, Report
+
+SYNCS = 20
+"""The speed of a disk is measured over this many syncs."""
+SETTLED_S, LOOK_S = 5.0, 0.002
+"""How long tentatively executed values may take to be decided, and how often to check."""
+ELECTION_BYTES = 512 << 10
+"""The last room of a log on a full disk, which only the protocol itself may use."""
+AT_WORK_S = 0.05
+"""How often a node whose application holds up the loop gives its peers a sign of life."""
+
+
+class Condition:
+    """The facts about a running node, and the requests that it accepts."""
+
+    id: NodeId
+    node: Node
+    protocol: Protocol
+    storage: Storage
+    links: Links
+    application: Application
+    clocks: Clocks
+    applied: Slot
+    """The last slot included in the application's state."""
+    failure: asyncio.Future[None]
+    """Fails when the node must stop: a bug was found, or the disk failed."""
+    on_settled: Callable[[], None]
+    """Called when the state was loaded or a snapshot taken: the present objects in memory stay."""
+    served: dict[str, Address | None]
+    """The addresses for clients on other machines, by the name of the front door."""
+    certificates: Certificates | None
+    """The certificates that prove this node's identity, if its connections are encrypted."""
+    passwords: Callable[[], tuple[bytes, ...]]
+    """Returns marks of the passwords needed here: see `net.operators.passwords.marks`."""
+    _at_work_s = 0.0  # until when peers need not be told again: see `at_work`
+    _held_up = False  # `at_work` was called in this turn of the loop
+    _begun: bool
+    _caught_up: bool
+    _onlookers: int  # the number of callers in `settled`
+    _came_to: Slot | None  # the end of the log when this process started
+    _ahead_of: tuple[NodeId, ...]  # a majority with older copies of their disks
+
+    def wake(self) -> None:
+        """Run a turn as soon as the present input has been read."""
+        raise NotImplementedError
+
+    def request(self, request: Request) -> None:
+        """Hand `request` to the node."""
+        raise NotImplementedError
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the node because of `error`."""
+        raise NotImplementedError
+
+    @property
+    def waiting(self) -> str | None:
+        """Return why the node does not take part yet; None once it does."""
+        if self._begun:
+            return None
+        gate = self.links.gate
+        return (gate and gate.waiting) or "the state is being restored"
+
+    @property
+    def caught_up(self) -> bool:
+        """Return whether it has, since its start, applied everything that others knew to be
+        decided.
+
+        Later it may lag for a while, like any follower under load.
+        """
+        if self._caught_up or not isinstance(self.node, Replica):
+            return True  # registers are read from a quorum, whatever this member has missed
+        links, leader = self.links, self.view.leader
+        if leader == self.id or leader in links.connected:
+            heard = [links.reports[id] for id in links.connected if id in links.reports]
+            slots = sorted([report.committed for report in heard], reverse=True)
+            lies = self.protocol.lies
+            liars = 0 if lies is None else lies.borne(len(self.view.voters))
+            self._caught_up = self.applied >= (slots[liars] if len(slots) > liars else 0)
+        return self._caught_up
+
+    def report(self) -> Report:
+        """Return this node's report for its peers."""
+        introduction = None
+        if self.links.gate is not None:
+            admission, view = self.links.gate.admission, self.view
+            admission.mark = self.storage.mark
+            if self._begun:
+                admission.members = frozenset((*view.voters, *view.learners))
+            introduction = admission.introduction()
+        return Report(
+            introduction,
+            self.clocks.wall_ms(),
+            self.sync_ms,
+            self.storage.stuck or self.storage.low,
+            self.view.committed,
+            self.now_ms() if self.timed else 0,
+            tuple(self.links.connected),
+            self.application.knows,
+            self.served.get("redis"),
+            0.0 if self.certificates is None else self.certificates.end_s,
+            self.storage.works or time.monotonic() < self._at_work_s,
+            tuple((name, at) for name, at in self.served.items() if at and name != "redis"),
+            self.passwords(),
+            self._came_to,
+            self._ahead_of,
+            self._held_up,
+            self.application.memory,
+        )
+
+    def at_work(self) -> None:
+        """The application holds up the loop, but makes progress: peers should wait for this node.
+
+        Call it every few milliseconds meanwhile: `comitia.service.heartbeat_watchdog` does, for
+        Python code.
+        """
+        if not self._held_up:
+            self._held_up, self._at_work_s = True, 0.0
+            asyncio.get_running_loop().call_soon(self._go_on)
+        if (now_s := time.monotonic()) >= self._at_work_s:
+            self._at_work_s = now_s + AT_WORK_S
+            self.links.tell()
+
+    def _go_on(self) -> None:
+        self._held_up = False
+        self.links.tell()
+
+    @property
+    def sync_ms(self) -> float:
+        """Return the time within which 9 of 10 recent syncs finished; 0 if there were few."""
+        syncs = self.storage.syncs
+        return syncs.percentile_ms(90, newest=100) or 0.0 if syncs.count >= SYNCS else 0.0
+
+    @property
+    def known(self) -> int:
+        """Return the feature level that all members know, according to their latest reports."""
+        view, reports = self.view, self.links.reports
+        others = {*view.voters, *view.learners} - {self.id}
+        told = [reports[id].knows if id in reports else 0 for id in others]
+        return min([self.application.knows, *told])
+
+    @property
+    def memories(self) -> list[Memory]:
+        """Return what the other members have last reported about their memory."""
+        view, reports = self.view, self.links.reports
+        told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
+        return [each for each in told if each is not None]
+
+    @property
+    def cluster_name(self) -> str:
+        """The cluster's name."""
+        return self.links.identity.cluster
+
+    @property
+    def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
+        """Return the voters that prove their identity by a key of their own: their addresses and
+        certificates.
+        """
+        ring, book = self.links.keyring, self.links.book
+        known = ring.certificates if isinstance(ring, Keyring) else {}
+        places = [(id, book.place(id)) for id in self.view.voters if id in known]
+        return tuple((id, str(place.peer), known[id]) for id, place in places if place is not None)
+
+    @property
+    def doors(self) -> dict[NodeId, Address | None]:
+        """Return the addresses for Redis clients: see `served_by`."""
+        return self.served_by("redis")
+
+    def served_by(self, door: str) -> dict[NodeId, Address | None]:
+        """Return the addresses of a front door: at this node, and at those that it can send to."""
+        reports = self.links.reports
+        told = {id: reports[id] for id in self.links.connected if id in reports}
+        doors = {
+            id: report.served if door == "redis" else dict(report.doors).get(door)
+            for id, report in told.items()
+        }
+        return dict(sorted((doors | {self.id: self.served.get(door)}).items()))
+
+    @property
+    def timed(self) -> bool:
+        """Return whether cluster time is known; before, `now_ms` is this machine's estimate."""
+        return self.clocks.known.is_set()
+
+    def now_ms(self) -> int:
+        """Return cluster time, in ms since 1970."""
+        return self.clocks.now_ms()
+
+    @property
+    def view(self) -> View:
+        """Return the public view of the node; before it takes part, it follows no leader."""
+        view = self.protocol.view(self.node)
+        return view if self._begun else replace(view, leader=None)
+
+    @property
+    def no_writes(self) -> str | None:
+        """Return why clients cannot write through this member; None when they can.
+
+        A follower without room for a further segment passes writes on, unless the leader has none
+        either.
+        """
+        storage = self.storage
+        if storage.stuck or not storage.low:
+            return storage.stuck
+        if not isinstance(self.node, Replica) or self.node.leader == self.id:
+            return storage.low
+        report = self.links.reports.get(self.node.leader or 0)
+        return storage.low if report is not None and report.disk else None
+
+    @property
+    def has_reserve(self) -> bool:
+        """Return whether the log's present segment has room beyond what elections need."""
+        return self.storage.stuck is None and self.storage.wal.free_bytes > ELECTION_BYTES
+
+    @property
+    def snapshot_slot(self) -> Slot:
+        """Return the slot of the snapshot with which the node's log starts."""
+        return self.node.snapshot_slot if isinstance(self.node, Replica) else 0
+
+    async def settled(self) -> None:
+        """Wait until the application's state includes all decided values and no others.
+
+        The caller sees such a state until it awaits anything else.  Raises TimeoutError, which
+        names the cause.
+        """
+        self._onlookers += 1
+        try:
+            async with asyncio.timeout(SETTLED_S):
+                while self.application.ahead:
+                    await asyncio.sleep(LOOK_S)
+        except TimeoutError:
+            raise TimeoutError(
+                "the last commands that this node has executed are not decided yet; try again"
+            ) from None
+        finally:
+            self._onlookers -= 1

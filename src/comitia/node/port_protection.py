@@ -1,0 +1,38 @@
+"""Checks that ports open to other machines are protected.  If not, a node refuses to start."""
+
+from __future__ import annotations
+
+from comitia.errors import Error
+from comitia.node.config import Config
+
+
+class Unprotected(Error, ValueError):
+    """Anybody in the network could read or change everything; the text names the setting to use."""
+
+
+def check_protected(config: Config, password: str | None, signed: bool = False) -> None:
+    """Raise Unprotected if other machines reach a port without encryption or authentication.
+
+    `signed`: peers prove their identity by keys of their own, as in PBFT.
+    """
+    if config.unprotected:
+        return
+    doors = config.listens()
+    doors |= {name: config.address(name, getattr(config, name)) for name in ("peer", "http")}
+    beyond = {name for name, at in doors.items() if not at.here_only}
+    lacking = []
+    if (not config.tls or config.tls_optional) and beyond - ({"peer"} if signed else set()):
+        lacking.append(
+            "encryption: comitia tls init certs n1=HOST n2=HOST ..., then --tls certs/n1 (tls)"
+        )
+    if password is None and beyond - {"peer"}:
+        lacking.append("a password: --password-file FILE (password_file), or COMITIA_PASSWORD")
+    if not lacking:
+        return
+    open_ = ", ".join(f"{name} ({doors[name]})" for name in doors if name in beyond)
+    raise Unprotected(
+        f"other machines reach {open_}, and anybody on them could read and change everything.\n"
+        + "".join(f"  It lacks {each}\n" for each in lacking)
+        + "  In a network where everybody is trusted: --unprotected (unprotected = true, or "
+        "COMITIA_UNPROTECTED=1)"
+    )

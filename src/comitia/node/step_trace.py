@@ -1,0 +1,286 @@
+"""The steps of a real node in a file, which `comitia trace check` compares with a specification.
+
+Each process writes a file of its own, `n2-0003.steps` for the third start of n2.  It holds pickles:
+the name of the protocol, a `Start`, and then for each turn a `Taken` before its write to the log
+and a `Released` after it.  A step is recorded as the attributes that it has rebound; of a log or a
+table, only the changes.
+
+A process that is killed leaves turns that were taken and not released.  The state that the next
+process restores shows how many of them have reached the disk.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator
+from enum import Enum
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from comitia.errors import Error
+from comitia.kernel import Log, Node, NodeId, Protocol, Record, Table
+from comitia.kernel.node_attributes import attributes_of
+
+Attributes = dict[str, Any]
+
+
+class TraceError(Error, ValueError):
+    """The files are no complete record of a cluster; the text says why."""
+
+
+class Start(Record):
+    """A process has restored its node."""
+
+    id: NodeId
+    founders: tuple[NodeId, ...]
+    new: bool
+    """Whether its disk was empty."""
+    attributes: Attributes
+
+
+class Taken(Record):
+    """The steps of one turn, whose outputs still wait for the disk."""
+
+    at_ns: int
+    steps: list[Attributes]
+
+
+class Released(Record):
+    """The oldest turn that waited is on disk, and its messages leave the node."""
+
+    at_ns: int
+
+
+class LogChange(Record):
+    """A log that has the former items from `first` to `kept`, followed by `new` ones."""
+
+    first: int
+    kept: int
+    new: tuple[Any, ...]
+
+
+class TableChange(Record):
+    """The `difference` of a table from the former one."""
+
+    gone: tuple[Any, ...]
+    new: tuple[tuple[Any, Any], ...]
+
+
+class Recorder:
+    """Writes down the steps of one node; its host calls the methods."""
+
+    def __init__(self, folder: Path, protocol: Protocol, founders: tuple[NodeId, ...]) -> None:
+        self._folder, self._protocol, self._founders = folder, protocol, founders
+        self._names = {name for each in protocol.specifications for name in each.watch}
+        self._last: Attributes = {}
+        self._steps: list[Attributes] = []
+        self._fresh = True
+
+    def start(self, node: Node, new: bool) -> None:
+        """Begin a file with `node` as it was restored.  Raises OSError."""
+        self._folder.mkdir(parents=True, exist_ok=True)
+        self._path = self._folder / _name(node.id, len(_files(self._folder, node.id)) + 1)
+        self._path.touch(0o600, exist_ok=False)  # it holds the values of clients
+        self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
+
+    def stepped(self, node: Node) -> None:
+        """`node` has taken a step.  The first always counts: it shows what the disk has kept."""
+        if (changes := self._changes(node)) or self._fresh:
+            self._steps.append(changes)
+        self._fresh = False
+
+    def taken(self) -> None:
+        """The state after these steps goes to the disk.  Raises OSError."""
+        steps, self._steps = self._steps, []
+        self._write(Taken(time.time_ns(), steps))
+
+    def released(self) -> None:
+        """The oldest of those states is on disk.  Raises OSError."""
+        self._write(Released(time.time_ns()))
+
+    def _changes(self, node: Node) -> Attributes:
+        last, now = self._last, attributes_of(node)
+        self._last = {name: now[name] for name in self._names or now}
+        return {
+            name: _change(last.get(name), value)
+            for name, value in self._last.items()
+            if name not in last or last[name] is not value
+        }
+
+    def _write(self, *records: object) -> None:
+        with self._path.open("ab") as file:
+            file.write(b"".join(map(pickle.dumps, records)))
+
+
+def _change(old: Any, new: Any) -> Any:
+    if isinstance(new, Log):
+        kept = new.first - 1
+        if isinstance(old, Log) and old.first <= new.first:
+            kept = new.shared_until(old)
+        return LogChange(new.first, kept, new.slice(kept + 1, new.last))
+    if isinstance(new, Table):
+        return TableChange(*new.difference(old if isinstance(old, Table) else Table()))
+    return new
+
+
+def _changed(old: Any, change: Any) -> Any:
+    if isinstance(change, LogChange):
+        kept = old.slice(change.first, change.kept) if change.kept >= change.first else ()
+        return Log((*kept, *change.new), change.first)
+    if isinstance(change, TableChange):
+        return (old if isinstance(old, Table) else Table()).apply(change.gone, change.new)
+    return change
+
+
+def _after(attributes: Attributes, step: Attributes) -> Attributes:
+    return attributes | {name: _changed(attributes.get(name), new) for name, new in step.items()}
+
+
+class Step(NamedTuple):
+    """A step of a node that has reached its disk."""
+
+    at_ns: int
+    path: Path
+    node: Node
+    """It has only the attributes that were recorded."""
+
+
+class Recording:
+    """The files of all nodes in a folder."""
+
+    def __init__(self, folder: Path) -> None:
+        """Raises TraceError."""
+        self._folder = folder
+        self._paths = [path for path in _files(folder, "*") if path.stat().st_size]
+        if not self._paths:
+            raise TraceError(f"{folder} holds no steps: start the nodes with --trace {folder}")
+        self.protocol = str(next(_records(self._paths[0]), ""))
+        """The name of the protocol that the nodes ran."""
+
+    def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
+        """Return the founding members before their first steps.  Raises TraceError."""
+        if self.protocol != protocol.name:
+            raise TraceError(f"the nodes ran {self.protocol}, and not {protocol.name}")
+        starts: dict[NodeId, Start] = {}
+        for path in self._paths:
+            match list(islice(_records(path), 2)):
+                case [protocol.name, Start() as start]:
+                    pass
+                case _:
+                    raise TraceError(f"{path} holds no steps of a node that runs {protocol.name}")
+            if start.id not in starts and not start.new:
+                raise TraceError(
+                    f"{path.name} begins when n{start.id} had data already: a specification "
+                    "begins with empty nodes, so record a cluster from its first start"
+                )
+            starts.setdefault(start.id, start)
+        founders = next(iter(starts.values())).founders
+        if {*starts} != {*founders}:
+            raise TraceError(
+                f"{self._folder} holds steps of {_names(starts)}, but the cluster was founded by "
+                f"{_names(founders)}: the steps of all founders are needed, and of no other node"
+            )
+        kind = type(protocol.make(founders[0], founders))
+        return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}
+
+    def steps(self, first: Node) -> Iterator[Step]:
+        """Yield the steps that follow `first`, one of `nodes`.  Raises TraceError."""
+        kind, id = type(first), first.id
+        durable: Attributes = {}
+        waiting: deque[tuple[Path, Taken]] = deque()
+
+        def release(at_ns: int) -> Iterator[Step]:
+            nonlocal durable
+            path, turn = waiting.popleft()
+            for step in turn.steps:
+                durable = _after(durable, step)
+                yield Step(at_ns, path, _node(kind, id, durable))
+
+        for number, path in enumerate(_files(self._folder, id), 1):
+            if path.name != _name(id, number):
+                raise TraceError(f"{self._folder} has {path.name}, but no {_name(id, number)}")
+            for record in _records(path):
+                match record:
+                    case Start():
+                        restored = _after({}, record.attributes)
+                        turns = [turn for _, turn in waiting]
+                        for turn in turns[: _survivors(kind, durable, turns, restored)]:
+                            yield from release(turn.at_ns)
+                        if record.new and durable and not _same(kind, durable, restored):
+                            raise TraceError(
+                                f"n{id} begins {path.name} with an empty disk: it has lost its "
+                                f"data, or {self._folder} holds the steps of two clusters"
+                            )
+                        durable = restored
+                        waiting.clear()
+                    case Taken():
+                        waiting.append((path, record))
+                    case Released() if waiting:
+                        yield from release(record.at_ns)
+                    case str():
+                        pass  # the name of the protocol
+                    case _:
+                        raise TraceError(f"{path} is damaged: a record is out of place")
+
+
+def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
+    """Return how many of the `turns` after `state` lead to the stable attributes on `disk`."""
+    for count, turn in enumerate(turns):
+        if _same(kind, state, disk):
+            return count
+        for step in turn.steps:
+            state = _after(state, step)
+    return len(turns) if _same(kind, state, disk) else 0
+
+
+def _same(kind: type[Node], state: Attributes, disk: Attributes) -> bool:
+    return all(state.get(name) == disk[name] for name in kind.stable if name in disk)
+
+
+def _node(kind: type[Node], id: NodeId, attributes: Attributes) -> Node:
+    node = object.__new__(kind)
+    vars(node).update(attributes, id=id)
+    return node
+
+
+def _names(ids: Iterable[NodeId]) -> str:
+    return ", ".join(f"n{id}" for id in sorted(ids))
+
+
+def _name(id: NodeId, start: int) -> str:
+    return f"n{id}-{start:04}.steps"
+
+
+def _files(folder: Path, id: NodeId | str) -> list[Path]:
+    return sorted(folder.glob(f"n{id}-*.steps"))
+
+
+def _records(path: Path) -> Iterator[Any]:
+    with path.open("rb") as file:
+        while file.peek(1):
+            try:
+                yield _Values(file).load()
+            except Exception as error:  # pickle names no classes for what damaged data raise
+                if file.peek(1) or isinstance(error, TraceError):
+                    raise TraceError(f"{path} cannot be read: {error}") from error
+                # The process was killed while it wrote its last record.
+
+
+class _Values(pickle.Unpickler):
+    """Builds only the values that nodes hold, so that a file cannot run code."""
+
+    def find_class(self, module: str, name: str) -> Any:
+        found = getattr(sys.modules.get(module), name, None)
+        if (module, name) == ("msgspec._core", "_rebuild") or (
+            isinstance(found, type)
+            and (
+                issubclass(found, Record | Enum | Log | Table)
+                or found.__module__.startswith(("comitia.quorums.", "immutables."))
+            )
+        ):
+            return found
+        raise TraceError(f"{module}.{name} is no value of a known protocol")

@@ -1,0 +1,218 @@
+"""Backup files: the state of a whole cluster after one slot, in checksummed frames.
+
+    magic and format, header, chunk ..., empty frame, seal
+
+The frames are those of a snapshot (`comitia.node.storage.snapshots`): every checksum continues the
+one before.  A node streams everything but the seal.  The program that takes the backup adds the
+seal once it has read everything back and knows the digest of the state: a file without a seal is
+not complete.
+"""
+
+from __future__ import annotations
+
+import io
+import itertools
+import os
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import aclosing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import google_crc32c
+import msgspec
+
+from comitia import __version__
+from comitia.kernel import Slot
+from comitia.kernel.message import Record
+from comitia.node.storage.snapshots import Frames, SnapshotError, extend, framed
+from comitia.system.fsync import sync
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
+
+MAGIC = b"CBACKUP"
+FORMAT = 1
+
+
+class BackupError(SnapshotError):
+    """The file is a damaged or incomplete backup, or none; the text names file and place."""
+
+
+class Header(Record):
+    """The origin and the time of a backup."""
+
+    cluster: str
+    protocol: str
+    version: str
+    """The version of Comitia."""
+    node: int
+    """The member that gave the backup."""
+    slot: Slot
+    """The last slot applied: it includes everything acknowledged before the backup began."""
+    epoch: int
+    voters: tuple[int, ...]
+    taken_ms: int
+    """Cluster time in ms since 1970, with which deadlines in the state are compared."""
+    cluster_id: bytes = b""
+    """Distinguishes clusters of the same name; empty in backups of earlier versions."""
+
+
+class Seal(Record):
+    """The results of reading everything back."""
+
+    digest: bytes
+    """The digest of the state: `GET /digest` returns the same for a replica at that slot."""
+    chunks: int
+    size: int
+    """The bytes of all chunks."""
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_header = msgspec.msgpack.Decoder(Header).decode
+_seal = msgspec.msgpack.Decoder(Seal).decode
+
+
+async def stream(host: Host) -> AsyncGenerator[bytes]:
+    """Yield a backup of the state of `host`, without the seal; the first piece is the header.
+
+    Raises Busy, also half-way.
+    """
+    head = MAGIC + bytes([FORMAT])
+    crc = google_crc32c.value(head)
+    async with aclosing(host.compaction.copy()) as copy:
+        began = False
+        async for slot, chunk in copy:
+            if not began:
+                began, view, gate = True, host.view, host.links.gate
+                header = Header(
+                    cluster=host.links.identity.cluster,
+                    protocol=host.protocol.name,
+                    version=__version__,
+                    node=host.id,
+                    slot=slot,
+                    epoch=view.epoch,
+                    voters=view.voters,
+                    taken_ms=host.now_ms(),
+                    cluster_id=b"" if gate is None else gate.admission.papers.cluster,
+                )
+                data, crc = framed(_encode(header), crc)
+                yield head + data
+            data, crc = framed(chunk, crc)
+            yield data
+    yield framed(b"", crc)[0]
+
+
+def write(path: Path, header: Header, chunks: Iterable[bytes]) -> None:
+    """Write a backup to `path`, without the seal.  Raises OSError."""
+    head = MAGIC + bytes([FORMAT])
+    crc = google_crc32c.value(head)
+    with path.open("wb") as file:
+        file.write(head)
+        for chunk in itertools.chain((_encode(header),), filter(None, chunks), (b"",)):
+            data, crc = framed(chunk, crc)
+            extend(file, data)
+        file.flush()
+        sync(file.fileno())
+
+
+class _FromTheBeginning(io.RawIOBase):
+    """An open file with a position of its own: several readers may share one descriptor."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd, self._place = fd, 0
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        count = os.preadv(self._fd, [buffer], self._place)
+        self._place += count
+        return count
+
+    def tell(self) -> int:
+        return self._place
+
+
+class Backup:
+    """A backup file, read as often as needed; its content is always checked before it is used.
+
+    The file is opened once: a replacement between check and use is never read, and overwritten data
+    are refused.
+    """
+
+    def __init__(self, path: Path, sealed: bool = True) -> None:
+        """Read the header; a file that is not `sealed` must end where the seal will be.
+
+        Raises BackupError, OSError.
+        """
+        self.path, self.sealed = path, sealed
+        self.seal: Seal | None = None
+        self._end = (0, 0, 0)  # checksum, chunks and bytes, after all were read
+        self._file = path.open("rb" if sealed else "r+b")
+        try:
+            with self._frames() as (header, _):
+                self.header = header
+        except BaseException:
+            self._file.close()
+            raise
+
+    def __enter__(self) -> Backup:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._file.close()
+
+    @contextmanager
+    def _frames(self) -> Iterator[tuple[Header, Frames]]:
+        """Read the header again, and return the frames behind it."""
+        file = io.BufferedReader(_FromTheBeginning(self._file.fileno()))
+        try:
+            head = file.read(len(MAGIC) + 1)
+            if len(head) <= len(MAGIC) or head[:-1] != MAGIC:
+                raise BackupError(f"{self.path}, offset 0: not a backup")
+            if head[-1] != FORMAT:
+                raise BackupError(
+                    f"{self.path}: a backup of format {head[-1]}, and this version reads "
+                    f"{FORMAT}: use the version of Comitia that made it, or a later one"
+                )
+            frames = Frames(file, self.path, google_crc32c.value(head))
+            yield _header(frames.next()), frames
+        except msgspec.MsgspecError as error:
+            raise BackupError(f"{self.path}: sound, but not understood: {error}") from error
+        except SnapshotError as error:
+            raise BackupError(str(error)) from error
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the state.  Raises BackupError, possibly after some chunks."""
+        with self._frames() as (header, frames):
+            count = size = 0
+            while chunk := frames.next():
+                count, size = count + 1, size + len(chunk)
+                yield chunk
+            seal = self.seal
+            if self.sealed:
+                if not frames.left:
+                    raise BackupError(f"{self.path}: no seal at its end: it was not completed")
+                seal = _seal(frames.next())
+            if frames.left:
+                raise BackupError(f"{self.path}: {frames.left} bytes too many at its end")
+            if (header, seal) != (self.header, self.seal or seal):
+                raise BackupError(f"{self.path}: written over since it was checked")
+            self.seal = seal
+            self._end = (frames.crc, count, size)
+
+    def close_with(self, digest: bytes) -> None:
+        """Add the seal: all `chunks` were read, and make up a state with this digest.
+
+        The seal is durable when this returns.  Raises OSError.
+        """
+        crc, count, size = self._end
+        assert count and not self.sealed, "sealed before it was read, or twice"
+        self.seal, self.sealed = Seal(digest, count, size), True
+        self._file.seek(0, os.SEEK_END)
+        self._file.write(framed(_encode(self.seal), crc)[0])
+        self._file.flush()
+        sync(self._file.fileno())

@@ -1,0 +1,413 @@
+"""Decides when and how the log is cut: snapshots are taken a little at a time, beside the load.
+
+The application gives its state one chunk at a time, with pauses that are at least as long as the
+work, and a thread syncs the file, so that no turn waits for it.
+
+Memory holds the log as well as the state.  So the snapshot of a large state comes early if it costs
+little time, and is then *brisk*: it gets its share of the time however long the clients' turns are.
+Under a load that leaves no time for this, clients come first, and the log grows longer.
+
+But the log must fit into memory.  A snapshot begins at the latest when the log has taken half of
+its `room`, and makes no more pauses when it has taken three quarters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from comitia.kernel import Compact, Replica, Slot
+from comitia.kernel.lagging_members import Laggards
+from comitia.node.storage import snapshots
+from comitia.node.storage.io_thread import CLOSING_S, Beside
+from comitia.node.storage.snapshots import SnapshotWriter
+from comitia.system.logging import Journal
+from comitia.system.memory import capacity, give_back, memory_limit
+
+if TYPE_CHECKING:
+    from comitia.node.node_state import Condition
+
+T = TypeVar("T")
+
+LOG_BYTES = 64 << 20
+"""The log is cut when it has grown by this much, or by the size of the last snapshot."""
+EARLY_BYTES, EARLY_PART = 32 << 20, 1 / 4
+"""After a snapshot of at least this size, it is cut early: when it has grown by as much, and by
+this part of that snapshot, ...
+"""
+CHEAP = 1 / 8
+"""... if snapshots then take no more than this part of the time."""
+KEPT = 4
+"""While a member catches up, the log may grow to this many times as much before it is cut, if it
+has room.
+"""
+QUIET_S, QUIET_BYTES = 10.0, 1 << 20
+"""If clients have written less than this for so long, they pause: a good moment to cut the log."""
+REST_BYTES = 8 << 20
+"""This happens after so many applied bytes, or an eighth of the last snapshot."""
+SLICE_S, BRISK_S, URGENT_S = 0.0005, 0.01, 0.03
+"""How long chunks are made without a pause: usually, at most in a brisk snapshot, and when the log
+is about to outgrow its room.
+"""
+SLICE_BYTES = 4 << 20
+"""A slice also ends with this many bytes, which wait in memory for the disk."""
+PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.1
+WAIT_S = 0.01
+"""The pause when the application has no further chunk yet."""
+IDLE_SHARE, COPY_SHARE = 3, 1
+"""Pauses, as multiples of the work before: for a snapshot, and for a copy that is awaited."""
+RETRY_S = 10.0
+STALLED_S = 30.0
+"""If a copy of the state waits this long for its reader, the node's own snapshot comes first."""
+REWRITE_S = 0.005
+
+log = Journal("comitia.snapshots")
+
+
+class Busy(Exception):
+    """Another snapshot is under way, or this one took too long; the text says which."""
+
+
+async def paced(
+    chunks: Iterator[bytes],
+    share: float = IDLE_SHARE,
+    clock: Callable[[], float] = time.monotonic,
+    longest_s: float = SLICE_S,
+    urgent: Callable[[], bool] = lambda: False,
+) -> AsyncIterator[list[bytes]]:
+    """Yield `chunks`, some at a time, with pauses that leave the loop's time to clients: `share`
+    times the duration by `clock`, which may or may not include the time of the reader.
+
+    If long turns prolong a pause, the next slice grows in proportion, up to `longest_s`.  While
+    the work is `urgent`, slices are long and there are no pauses.
+    """
+    slice_s = SLICE_S
+    while True:
+        before_s = clock()
+        some: list[bytes] = []
+        size = 0
+        while chunk := next(chunks, None):
+            some.append(chunk)
+            size += len(chunk)
+            if clock() - before_s > slice_s or size >= SLICE_BYTES:
+                break
+        if some:
+            yield some
+        if chunk is None:
+            return
+        if chunk and urgent():
+            slice_s = URGENT_S
+            continue
+        took_s = clock() - before_s
+        pause_s = min(max(PAUSE_S, share * took_s), LONGEST_PAUSE_S)
+        if not chunk and took_s < SLICE_S / 4:  # the work is done elsewhere
+            pause_s = WAIT_S
+        due_s = time.monotonic() + pause_s
+        await asyncio.sleep(pause_s)
+        slice_s = min(max(SLICE_S, (time.monotonic() - due_s) / share), longest_s)
+
+
+class Effort:
+    """The time that a snapshot has cost, without the time in which it waited for its turn."""
+
+    def __init__(self) -> None:
+        self.spent_s = 0.0
+
+    def of(self, work: Callable[..., T], *arguments: object) -> T:
+        """Do `work`, in any thread, and count its processor time."""
+        before_s = time.thread_time()
+        result = work(*arguments)
+        self.spent_s += time.thread_time() - before_s
+        return result
+
+    def making(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Yield `chunks`, and count the time in which they are made."""
+        while (chunk := self.of(next, chunks, None)) is not None:
+            yield chunk
+
+
+class Copying:
+    """A copy of the state for another reader."""
+
+    def __init__(self, slot: Slot) -> None:
+        self.slot = slot
+        self.progress_s = time.monotonic()
+
+    @property
+    def stalled(self) -> bool:
+        """Return whether its time is over, so that a snapshot may be taken instead."""
+        return time.monotonic() - self.progress_s > STALLED_S
+
+
+class Compaction:
+    """Takes snapshots of a host's application, one after the other."""
+
+    def __init__(self, host: Condition, directory: Path) -> None:
+        self._host, self._directory = host, directory
+        self.log_bytes = LOG_BYTES
+        """The least growth of the log before it is cut, however much a snapshot costs."""
+        self.room = capacity(memory_limit())
+        """The memory that the log may take."""
+        self.early = True
+        """Whether cheap snapshots come early; their cost is unknown if another process has it."""
+        self._due_bytes = self._begun_bytes = 0
+        self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
+        self._taken: Compact | None = None  # the log before this snapshot is still needed
+        self.laggards = Laggards()
+        """Members for which the log is kept."""
+        self._task: asyncio.Task[None] | None = None
+        self._rewriting: asyncio.Task[None] | None = None
+        self._copying: Copying | None = None
+        self._not_before_s = 0.0  # after a failure; meanwhile others may copy the state
+        self._closed = False
+        self.beside = Beside("snapshots")
+        self._looking: asyncio.TimerHandle | None = None
+        self._size = 0  # the size of the last snapshot
+        self._seen = 0  # `applied_bytes` at the last check
+        self.applied_bytes = 0
+        """Bytes applied since the last snapshot: memory holds them, and a restart repeats them."""
+        self._uncut_bytes = 0  # those before it, while the log is kept for a member that lags
+        self._newest = 0, 0  # the slots of the last two snapshots
+        self.durable: Slot = 0
+        """The slot of the snapshot with which the log on disk starts."""
+        self.taken = 0
+        self.last_s = 0.0
+
+    @property
+    def running(self) -> bool:
+        """Return whether a snapshot is being taken."""
+        return self._task is not None
+
+    def consider(self) -> None:
+        """Begin a snapshot if the log has grown enough; called every turn."""
+        host = self._host
+        if self._taken is not None:
+            if not self._is_needed():
+                host.request(self._taken)
+                self._taken, self._uncut_bytes = None, 0
+            return
+        written = host.storage.written_bytes
+        early = written < max(self.log_bytes, self._due_bytes) and not self._fills(1 / 2)
+        if early and (written < self._early_bytes or time.monotonic() < self._early_s):
+            return
+        if self._busy:
+            return
+        if not isinstance(host.node, Replica):
+            # There is no application state to save: the node's own state is simply written again.
+            self._due_bytes = written + 2 * self.log_bytes
+            self._again()
+        elif host.node.keeps or self._is_needed():
+            return  # the node decides when, or does not want it yet
+        elif host.applied > host.snapshot_slot and time.monotonic() >= self._not_before_s:
+            self.begin(brisk=early or (self.early and not self.taken))
+
+    def _fills(self, part: float) -> bool:
+        """Return whether the applied entries take more than this part of the log's room."""
+        return self.applied_bytes + self._uncut_bytes > part * self.room
+
+    def _is_needed(self) -> bool:
+        """Return whether the log is kept for a member that catches up.  This has a limit, and does
+        not apply with a full disk: then that member may need another snapshot.
+        """
+        host, behind = self._host, self.laggards.behind
+        if isinstance(host.node, Replica) and host.node.keeps and not host.snapshot_slot:
+            return False  # a member that lost its disk can begin from no snapshot yet
+        if not behind or behind.isdisjoint((*host.view.voters, *host.view.learners)):
+            return False
+        grown = host.storage.written_bytes - self._begun_bytes
+        fits = grown < KEPT * max(self.log_bytes, self._size) and not self._fills(3 / 4)
+        if fits and host.storage.low is None:
+            return True
+        self.laggards.give_up()
+        return False
+
+    def start(self) -> None:
+        """Begin to check for quiet moments."""
+        # Not all members should do it at the same moment.
+        pause_s = QUIET_S * random.uniform(1, 2)
+        self._looking = asyncio.get_running_loop().call_later(pause_s, self._look)
+
+    def _look(self) -> None:
+        if self._host.failure.done():
+            return  # the state that it has applied is unreliable
+        self.start()
+        host, seen, self._seen = self._host, self._seen, self.applied_bytes
+        quiet = 0 <= self.applied_bytes - seen < QUIET_BYTES
+        # A slow member applies little although clients write, and a snapshot would slow it further.
+        quiet = quiet and host.applied >= self.laggards.furthest
+        due = self.applied_bytes > max(REST_BYTES, self._size // 8)
+        may = isinstance(host.node, Replica) and not host.node.keeps and not self._busy
+        may = may and self._taken is None
+        may = may and time.monotonic() >= self._not_before_s
+        if quiet and due and may and not self._is_needed():
+            self.begin()
+
+    def keep(self, slot: Slot) -> None:
+        """Save the present state, after `slot`, for a snapshot that the node wants."""
+        if self._closed:
+            return  # it would still be written when the folder has another user
+        if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
+            self.begin((slot, self._host.application.snapshot()))
+
+    def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
+        """Begin a snapshot of the present state, or of the one that was `kept`."""
+        assert self._task is None
+        self._copying = None
+        self._task = asyncio.create_task(self._take(kept, brisk))
+        self._task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._task = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._host.fail(error)
+
+    async def _take(self, kept: tuple[Slot, Iterator[bytes]] | None, brisk: bool) -> None:
+        host, began_s = self._host, time.monotonic()
+        mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
+        slot = host.applied if kept is None else kept[0]
+        effort = Effort()
+        try:
+            chunks = kept[1] if kept else effort.of(host.application.snapshot)
+            writer = await self._write(slot, chunks, effort, brisk)
+        except (OSError, MemoryError) as error:
+            log.error("snapshot not taken", slot=slot, error=str(error) or "out of memory")
+            self._not_before_s = time.monotonic() + RETRY_S
+        else:
+            self.taken += 1
+            self.last_s = time.monotonic() - began_s
+            self._size = writer.size
+            self.applied_bytes -= applied_bytes
+            self._uncut_bytes = applied_bytes
+            self._plan(mark, began_s, effort.spent_s + writer.synced_s)
+            log.info("snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_s, 3))
+            # A node may continue with an older one for long: it needs that, and perhaps the last
+            # two.
+            self._forget(self._newest[0], but=(self.durable, host.snapshot_slot))
+            self._newest = self._newest[1], slot
+            host.on_settled()
+            self._taken = Compact(slot, digest=writer.digest)
+            host.wake()
+
+    def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
+        """Decide when the next snapshot is due; the last began when the log had `mark` bytes."""
+        later = random.random()  # not all members should do it at the same moment
+        self._begun_bytes = mark
+        self._due_bytes = mark + int(max(self.log_bytes, self._size) * (1 + later / 2))
+        self._early_bytes = mark + max(EARLY_BYTES, self._size * EARLY_PART) * (1 + later / 4)
+        matters = self.early and self._size >= EARLY_BYTES
+        self._early_s = began_s + cost_s / CHEAP if matters else math.inf
+
+    @property
+    def _busy(self) -> bool:
+        """Return whether the application gives its state to a reader: one at a time is possible."""
+        copying = self._copying
+        return self._task is not None or (copying is not None and not copying.stalled)
+
+    async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
+        """Yield the application's present state, and its slot, for another reader.
+
+        Raises Busy, also half-way, if the reader takes too long.
+        """
+        try:
+            await self._host.settled()
+        except TimeoutError as error:
+            raise Busy(str(error)) from error
+        if self._busy:
+            raise Busy("another copy or snapshot is being taken on this node")
+        copying = self._copying = Copying(self._host.applied)
+        try:
+            async for some in paced(
+                self._host.application.snapshot(), COPY_SHARE, time.thread_time
+            ):
+                for chunk in some:
+                    yield copying.slot, chunk
+                    if self._copying is not copying:
+                        raise Busy("the copy was not read in time")
+                    copying.progress_s = time.monotonic()
+        finally:
+            if self._copying is copying:
+                self._copying = None
+
+    async def _write(
+        self, slot: Slot, chunks: Iterator[bytes], effort: Effort, brisk: bool
+    ) -> SnapshotWriter:
+        finished, node = self.beside.finished, self._host.node
+        # Members can only compare snapshots whose moments the protocol has chosen.
+        compared = self._host.protocol.lies is not None or (
+            isinstance(node, Replica) and node.keeps
+        )
+        writer = await finished(lambda: SnapshotWriter(self._directory, slot, compared))
+        chunks, urgent = effort.making(chunks), partial(self._fills, 3 / 4)
+        if brisk:
+            slices = paced(
+                chunks, IDLE_SHARE, lambda: effort.spent_s + writer.synced_s, BRISK_S, urgent
+            )
+        else:
+            slices = paced(chunks, urgent=urgent)
+        try:
+            async for some in slices:
+                await finished(partial(effort.of, writer.add_all, some))
+            await finished(writer.finish)
+        except BaseException:
+            self.beside.begin(writer.abandon)
+            raise
+        return writer
+
+    def done(self, slot: Slot) -> None:
+        """The node's log on disk starts from the snapshot of `slot`: remove older data."""
+        self.durable = slot
+        self._forget(slot)
+        self.beside.begin(give_back)  # at once: a growing state cannot use the memory of entries
+        self._again()
+
+    def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
+        """Remove the snapshots before that of `slot`, `but` keep these."""
+
+        def forget() -> None:
+            try:
+                snapshots.forget_before(self._directory, slot, but)
+            except OSError as error:
+                log.warning("older snapshots stay until the next", error=str(error))
+
+        self.beside.begin(forget)
+
+    def _again(self) -> None:
+        if self._closed:
+            return
+        self._host.storage.rewrite()
+        if self._rewriting is None:
+            self._rewriting = asyncio.create_task(self._rewrite())
+
+    async def _rewrite(self) -> None:
+        try:
+            while self._host.storage.rewriting:
+                self._host.wake()
+                await asyncio.sleep(REWRITE_S)
+            self.beside.begin(give_back)
+        finally:
+            self._rewriting = None
+
+    def abandon(self) -> None:
+        """Drop the snapshot being taken: the state from which it began has been replaced."""
+        self.applied_bytes = self._uncut_bytes = self._seen = 0
+        self._taken = None
+        if self._task is not None:
+            self._task.cancel()
+
+    async def close(self) -> None:
+        """Stop; the log is not rewritten any more."""
+        self._closed = True
+        if self._looking is not None:
+            self._looking.cancel()
+        tasks = [task for task in (self._task, self._rewriting) if task is not None]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=2 * CLOSING_S)
+        self.beside.end()

@@ -1,0 +1,425 @@
+"""Stores the durable state of a host's node; only this module knows when the disk syncs.
+
+`commit` takes the stable attributes after a turn and calls back once they are on disk.  A thread
+writes and syncs.  If 9 of 10 syncs take less than about 1.5 ms, the loop waits for each,
+which is fastest; on slower disks, and when a sync takes long, the loop goes on, with a window of
+turns in flight that share the next sync.  Callbacks come in order.
+
+After a compaction the full state is written again, in parts that accompany later turns, so that
+earlier segments can be removed and no turn waits for it: see `net.disk.rewriting`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import fcntl
+import os
+import sys
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from comitia.errors import Error
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.storage.io_thread import CLOSING_S, Beside, Piece
+from comitia.node.storage.wal import SEGMENT_BYTES, Wal
+from comitia.node.storage.wal_rewrite import parts, read_state
+from comitia.node.storage.wal_segment import (
+    CHANGE,
+    STATE_BEGIN,
+    STATE_END,
+    STATE_PART,
+    Identity,
+    Item,
+)
+from comitia.system.durations import Durations
+from comitia.system.logging import Journal
+from comitia.system.periodic import pause
+
+WINDOW = 16
+"""The most turns in flight while a thread syncs."""
+SLOW_SYNC_S, FAST_SYNC_S = 0.0015, 0.0012
+"""The time of the 9th of 10 syncs: above the first limit the loop goes on, below the second it
+waits.
+
+The median would hardly distinguish a disk that is busy with a snapshot, where some syncs take long,
+from one that three nodes share, where going on costs an eighth of the writes.
+"""
+PATIENCE_S = 0.01
+"""How long the loop waits for one sync."""
+HANGS_S = 2.0
+"""A disk that has accepted nothing for this long hangs."""
+LATE_S = 0.1
+"""If a write takes longer, others are notified, and again after each such time."""
+RETRY_S = 0.5
+"""How often a full disk is tried again."""
+WATCH_S, RESTS = 1.0, 3
+"""How often the node checks that its files are still there; if it has written nothing, it leaves
+out this many checks in a row.
+"""
+PART_PAUSE_S = 0.004
+"""The time between two parts, so that the accompanying turns are not slowed."""
+WAITING_BYTES = 4 << 20
+"""No further part is made while parts of this size wait for a slow disk, in memory."""
+NO_ROOM = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
+)
+"""These errors pass: the disk is full, or programs have too many files open."""
+GONE = "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
+
+Done = Callable[[], None]
+
+log = Journal("comitia.storage")
+
+
+class Locked(Error):
+    """Another process uses the data directory."""
+
+
+class Storage:
+    """The stable attributes of one node, on disk."""
+
+    def __init__(
+        self,
+        directory: Path,
+        identity: Identity,
+        codec: StableCodec,
+        segment_bytes: int = SEGMENT_BYTES,
+    ) -> None:
+        """Raises Locked; reads nothing yet."""
+        directory.mkdir(parents=True, exist_ok=True)
+        self._loop = asyncio.get_running_loop()  # `recover` may run beside it in a thread
+        self.lock = _lock(directory)
+        """The open file that shows other processes that `directory` is in use."""
+        self.wal = Wal(directory / "wal", identity, segment_bytes)
+        self._codec = codec
+        self._disk = Beside("disk")
+        self._spares = Beside("spare segment")
+        self._queue: deque[tuple[list[Item], Done]] = deque()
+        self._syncing = 0  # how many of the first in the queue the thread is making durable
+        self._writing: Piece[float] | None = None  # the thread's present work
+        self._patience: asyncio.TimerHandle | None = None  # until the disk counts as hanging
+        self._telling: asyncio.TimerHandle | None = None  # until others learn that it works
+        self._state: Iterator[bytes] | None = None
+        self._state_segment = 0
+        self._recovered = False
+        self._part_due_s = 0.0
+        self._spare_for = 0
+        self._preparing: Piece[None] | None = None
+        self._closed = False
+        self._retrying: asyncio.TimerHandle | None = None
+        self._watching: asyncio.TimerHandle | None = None
+        self._looked: Piece[list[Path]] | None = None
+        self._no_room: str | None = None
+        self._gone: str | None = None
+        self._p90_s = FAST_SYNC_S / 2
+        self.values: Values | None = None
+        """The stable attributes as of the newest commit."""
+        self.slow = False
+        """Whether the loop does not wait for syncs."""
+        self.stuck: str | None = None
+        """Why writes do not become durable: there is no room, or the disk hangs; else None."""
+        self.low: str | None = None
+        """Why the log should not grow: no further segment fits, or a file is gone; else None."""
+        self.paces_threads = True
+        """Whether, on slow disks, all threads of the process take turns more often."""
+        self.syncs = Durations()
+        self.written_bytes = 0
+        """The growth of the log, including the data found on disk at the start."""
+        self.mark = 0
+        """How far the log is durable: this number only grows, whatever is removed."""
+        self.on_space: Callable[[], None] = lambda: None
+        """Called when `stuck` or `low` changed."""
+        self.works = False
+        """Whether a write takes long, and the disk makes progress with it."""
+        self.on_works: Callable[[], None] = lambda: None
+        """Called regularly while `works` is true."""
+        self.on_failure: Callable[[BaseException], None] = _raise
+        """Called when the disk failed for another reason than space: the node must stop."""
+
+    def recover(self) -> Values | None:
+        """Return the state that the last process left, None on a new disk.
+
+        Raises the exceptions of `read_state`.
+        """
+        self.values, self._recovered = read_state(self.wal, self._codec), True
+        self.written_bytes, self.mark = self.wal.used_bytes, self.wal.mark
+        self._prepare_spare()
+        return self.values
+
+    @property
+    def busy(self) -> bool:
+        """Return whether the limit of turns in flight is reached."""
+        return self.stuck is not None or len(self._queue) >= WINDOW
+
+    @property
+    def full(self) -> bool:
+        """Return whether the newest write failed for lack of space."""
+        return self.stuck is not None and not self._syncing
+
+    @property
+    def in_flight(self) -> bool:
+        """Return whether callbacks are waiting for the disk."""
+        return bool(self._queue)
+
+    @property
+    def rewriting(self) -> bool:
+        """Return whether the full state is being written again: then call `commit` regularly."""
+        return self._state is not None
+
+    def commit(self, values: Values, done: Done) -> None:
+        """Make `values` durable, then call `done`: before this returns, or later in the loop.
+
+        `done` may not commit.
+        """
+        change = self._codec.difference(self.values, values)
+        self.values = values
+        items: list[Item] = [(CHANGE, change)] if change else []
+        if self._state is not None and self._takes_part():
+            self._part_due_s = time.monotonic() + PART_PAUSE_S
+            items.append(self._next_part(self._state))
+        if not self._queue and not items:
+            done()
+            return
+        self._queue.append((items, done))
+        if not self._syncing and not self.stuck:
+            self._sync()
+
+    def rewrite(self) -> None:
+        """Write the full state again, along with the next commits, then remove older data."""
+        assert self.values is not None
+        if self._state is None:
+            self._state = parts(self._codec, self._now)
+            self._queue.append(([(STATE_BEGIN, next(self._state))], lambda: None))
+
+    def _now(self) -> Values:
+        assert self.values is not None
+        return self.values
+
+    def _takes_part(self) -> bool:
+        """Return whether the next part of the full state is due, and few wait for the disk."""
+        waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
+        return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
+
+    def _next_part(self, state: Iterator[bytes]) -> Item:
+        part = next(state, None)
+        if part is None:
+            self._state = None
+            return STATE_END, b""
+        return STATE_PART, part
+
+    def _sync(self) -> None:
+        """Make everything in the queue durable."""
+        count = self._syncing = len(self._queue)
+        writing = self._writing = self._disk.begin(lambda: self._write(count))
+        if not self.slow and writing.wait(PATIENCE_S):
+            self._synced(writing)
+            return
+        loop = asyncio.get_running_loop()
+        self._patience = loop.call_later(HANGS_S, self._look, self.wal.steps)
+        self._telling = loop.call_later(LATE_S, self._tell)
+        writing.then(lambda: self._tell_loop(self._synced, writing))
+
+    def _tell_loop(self, call: Callable[[Piece[Any]], None], piece: Piece[Any]) -> None:
+        if not self._loop.is_closed():  # the state after a failure of the node
+            self._loop.call_soon_threadsafe(call, piece)
+
+    def _tell(self) -> None:
+        """The write under way is large, or the disk slow: notify others."""
+        if self.stuck is None:
+            self.works = True
+            self.on_works()
+            self._telling = asyncio.get_running_loop().call_later(LATE_S, self._tell)
+
+    def _look(self, steps: int) -> None:
+        """Return whether the disk has written a part since it had done `steps`."""
+        if self.wal.steps == steps:
+            self._hangs()
+        else:
+            loop = asyncio.get_running_loop()
+            self._patience = loop.call_later(HANGS_S, self._look, self.wal.steps)
+
+    def _hangs(self) -> None:
+        """The write under way may still end: it is not repeated, and no other is begun."""
+        self.works = False
+        if self.stuck is None:
+            self.stuck = f"{self.wal.directory}: a write has not ended for {HANGS_S:.0f} s"
+            self.on_space()
+
+    def _synced(self, writing: Piece[float]) -> None:
+        if self._closed or writing is not self._writing:
+            return
+        self._writing = None
+        self.works = False
+        if self._patience is not None and self._telling is not None:
+            self._patience.cancel()
+            self._telling.cancel()
+            self._patience = self._telling = None
+        count, self._syncing = self._syncing, 0
+        if writing.error is not None:
+            self._refused(writing.error)
+            return
+        self._release(count, writing.result())
+        if self._queue and not self._syncing:
+            self._sync()
+
+    def _write(self, count: int) -> float:
+        """Make the first `count` of the queue durable as one frame; return the time it took."""
+        items = [item for i in range(count) for item in self._queue[i][0]]
+        before = time.perf_counter()
+        self.written_bytes += self.wal.append(items)
+        took_s = time.perf_counter() - before
+        for kind, _ in items:
+            if kind == STATE_BEGIN:
+                self._state_segment = self.wal.segment
+            elif kind == STATE_END:
+                self._forget()
+        return took_s
+
+    def _forget(self) -> None:
+        try:
+            self.wal.forget_before(self._state_segment)
+        except OSError as error:  # the write itself succeeded, and must not be repeated for this
+            log.warning("older segments stay until the state is next rewritten", error=str(error))
+
+    def _release(self, count: int, took_s: float) -> None:
+        self.syncs.add(took_s)
+        self.mark = self.wal.mark
+        self._p90_s *= 1.045 if took_s > self._p90_s else 0.995  # rests where 1 in 10 takes longer
+        if self.slow != (self._p90_s > (FAST_SYNC_S if self.slow else SLOW_SYNC_S)):
+            self.slow = not self.slow
+            if self.paces_threads:
+                sys.setswitchinterval(0.0005 if self.slow else 0.005)
+        if self.stuck is not None:
+            self.stuck = None
+            self.on_space()
+        if self._spare_for != self.wal.segment:
+            self._prepare_spare()
+        for _ in range(count):
+            self._queue.popleft()[1]()
+        while self._queue and not self._queue[0][0]:  # an empty change, as durable as the rest
+            self._queue.popleft()[1]()
+
+    def _refused(self, error: BaseException) -> None:
+        if not isinstance(error, OSError) or error.errno not in NO_ROOM:
+            self.on_failure(error)
+            return
+        reason = f"{self.wal.directory}: {error.strerror}"
+        if self.stuck != reason:
+            self.stuck = reason
+            self.on_space()
+        self._retry_later()
+
+    def _retry_later(self) -> None:
+        if self._retrying is None:
+            self._retrying = asyncio.get_running_loop().call_later(RETRY_S, self._retry)
+
+    def _retry(self) -> None:
+        self._retrying = None
+        if self._no_room:
+            self._prepare_spare()
+        if self.stuck and not self._syncing:
+            self._sync()
+
+    def _prepare_spare(self) -> None:
+        self._spare_for = self.wal.segment
+        preparing = self._preparing = self._spares.begin(self.wal.prepare)
+        preparing.then(lambda: self._tell_loop(self._spare_made, preparing))
+
+    def _spare_made(self, preparing: Piece[None]) -> None:
+        if preparing is self._preparing:
+            self._preparing = None
+            self._prepared(preparing.error)
+
+    def _prepared(self, error: BaseException | None) -> None:
+        if self._closed:
+            return
+        self._no_room = None
+        if isinstance(error, OSError) and error.errno in NO_ROOM:
+            self._no_room = f"{self.wal.directory}: {error.strerror}"
+            self._retry_later()
+        elif error is not None:
+            self.on_failure(error)
+            return
+        self._note_low()
+
+    def _note_low(self) -> None:
+        if (low := self._gone or self._no_room) != self.low:
+            self.low = low
+            self.on_space()
+
+    def watch(self, others: Callable[[], list[Path]]) -> None:
+        """Check regularly that the log still exists, and the `others` that a start would need.
+
+        The system lets a process write and sync a file that was removed, so no write tells.
+        """
+
+        def needed() -> list[Path]:
+            return [*map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)), *others()]
+
+        def later(mark: int, rests: int) -> None:
+            self._watching = self._loop.call_later(pause(WATCH_S), look, mark, rests)
+
+        def look(mark: int, rests: int) -> None:
+            if rests and mark == self.mark:
+                later(mark, rests - 1)
+                return
+            # In the thread that removes old segments, so that none is caught half removed.
+            paths = needed()
+            looking = self._disk.begin(lambda: [path for path in paths if not path.exists()])
+            looking.then(lambda: self._tell_loop(looked, looking))
+
+        def looked(looking: Piece[list[Path]]) -> None:
+            if self._closed or looking is self._looked:
+                return
+            self._looked = looking
+            if looking.error is None:  # the next write tells whether the disk has failed
+                gone = [path for path in looking.result() if path in needed()]
+                self._gone = f"{gone[0]} {GONE}" if gone else None
+                self._note_low()
+            later(self.mark, 0 if self._gone else RESTS)
+
+        later(self.mark, 0)
+
+    def close(self, *others: Beside) -> None:
+        """Stop cleanly; writes that are not durable yet were not acknowledged either.
+
+        The folder stays locked while `others` still work on files there.
+        """
+        self._closed = True
+        for timer in (self._retrying, self._watching):
+            if timer is not None:
+                timer.cancel()
+        stopping = self._disk.begin(self.wal.stop if self._recovered else lambda: None)
+        threads = *others, self._spares  # last: a `recover` that is under way begins a spare
+        if not (stopping.wait(CLOSING_S) and all(each.end(CLOSING_S) for each in threads)):
+            log.error("stopped without waiting for the disk, which hangs")
+            return  # files stay open: the thread still uses them
+        if stopping.error is not None:  # then the next start assumes a crash, which is harmless
+            log.warning("the end is not marked", error=str(stopping.error))
+        self.wal.close()
+        os.close(self.lock)
+
+
+def _lock(directory: Path) -> int:
+    fd = os.open(directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
+    with contextlib.ExitStack() as opened:  # otherwise a full disk would leave the folder locked
+        opened.callback(os.close, fd)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            owner = os.pread(fd, 32, 0).decode(errors="replace").strip()
+            raise Locked(f"{directory} is in use by process {owner}; stop it first") from None
+        own = f"{os.getpid()}\n".encode()
+        os.pwrite(fd, own, 0)  # over the old contents, which a full disk allows
+        os.ftruncate(fd, len(own))
+        opened.pop_all()
+    return fd
+
+
+def _raise(error: BaseException) -> None:
+    raise error

@@ -1,0 +1,353 @@
+"""The identity papers of a node on disk, and their check by peers: `comitia.kernel.admission`.
+
+    data/identity     magic, then one frame like those of a snapshot: `Papers`
+
+    data/successor    the name of the cluster that continues with these data, once it was met
+
+A node writes everything that it says of itself to disk first.  The progress of the others' logs is
+written when contact with one of them is lost, at a clean stop, and every few seconds if it grew.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Collection, Iterable
+from pathlib import Path
+
+import google_crc32c
+import msgspec
+
+from comitia.errors import Error
+from comitia.kernel import NodeId
+from comitia.kernel.admission import Admission, Disk, Introduction, Papers, but_marks, cluster_id
+from comitia.kernel.message import replace
+from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.snapshots import Frames, SnapshotError, framed
+from comitia.node.storage.wal import identity_in
+from comitia.node.storage.wal_segment import Identity
+from comitia.system.fsync import sync, sync_directory
+from comitia.system.logging import Journal
+
+MAGIC = b"CPAPERS\x01"
+NAME, SUCCESSOR = "identity", "successor"
+MARKS_S = 5.0
+"""How often the progress of the others is written, if it grows."""
+
+log = Journal("comitia.links")
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(Papers).decode
+
+
+class Outdated(Error):
+    """This node runs on an older copy of its disk and must not continue."""
+
+
+def read(directory: Path) -> Papers | None:
+    """Return the papers in a data folder, None when it has none.  Raises SnapshotError, OSError."""
+    path = directory / NAME
+    try:
+        file = path.open("rb")
+    except FileNotFoundError:
+        return None
+    with file:
+        if file.read(len(MAGIC)) != MAGIC:
+            raise SnapshotError(f"{path}, offset 0: not the identity of a data folder")
+        try:
+            return _decode(Frames(file, path, google_crc32c.value(MAGIC)).next())
+        except msgspec.MsgspecError as error:
+            raise SnapshotError(f"{path}: sound, but not understood: {error}") from error
+
+
+def write(directory: Path, papers: Papers) -> None:
+    """Write `papers` to a data folder; they are on disk when this returns.  Raises OSError."""
+    making = directory / f"{NAME}.making"
+    with making.open("wb") as file:
+        file.write(MAGIC + framed(_encode(papers), google_crc32c.value(MAGIC))[0])
+        file.flush()
+        sync(file.fileno())
+    making.rename(directory / NAME)
+    sync_directory(directory)
+
+
+def papers_of(directory: Path) -> Papers:
+    """Return the papers of a data folder; new ones if it is new, or older than papers."""
+    papers = read(directory)
+    if papers is None:
+        wal = directory / "wal"
+        older = wal.is_dir() and identity_in(wal) is not None
+        papers = Papers(os.urandom(16), os.urandom(16) if older else b"", settled=not older)
+        write(directory, papers)
+    return papers
+
+
+class Gate:
+    """Admits or refuses peers, and records their reports about themselves."""
+
+    def __init__(
+        self,
+        directory: Path,
+        identity: Identity,
+        founders: Collection[NodeId],
+        proved: bool = False,
+        liars: int = 0,
+    ) -> None:
+        """Where peers have `proved` their identity, up to `liars` of them may lie about everything
+        else.  Then the keys define the cluster, no member waits for all founders, and reports about
+        third members are ignored.
+
+        Raises SnapshotError, OSError.
+        """
+        self._directory, self._proved = directory, proved
+        self._liars, self._asked = liars, len(founders) - 1 - liars
+        self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
+        named = founders if identity.node in founders and not proved else ()
+        papers = saved = papers_of(directory)
+        wal = directory / "wal"
+        if papers.cluster and papers.lives and (not wal.is_dir() or identity_in(wal) is None):
+            raise SnapshotError(
+                f"{wal} is empty, though n{identity.node} took part in a cluster: is its disk "
+                "mounted?"
+            )
+        if proved and not papers.cluster:
+            papers = replace(papers, cluster=cluster_id(identity.cluster, ()))
+        self.known_before = papers.known
+        """The other members' disks as this member knew them when the process started."""
+        self.admission = Admission(identity.node, identity.cluster, papers, named)
+        self._saved, self._closed = saved, False
+        self._saved_s = 0.0
+        self.beside = Beside("papers")
+        self.admitted = asyncio.Event()
+        """Set once this node may take part."""
+        self.renumbered = asyncio.Event()
+        """Set once this node has another number, under which it must start again."""
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when this node's introduction changes."""
+        self.on_outdated: Callable[[str], None] = lambda reason: None
+        """Called when this node must stop: it runs on an older copy of its disk."""
+        self._successors: set[NodeId] = set()  # members at whose address it was met
+        path = directory / SUCCESSOR
+        self.successor = path.read_text(encoding="utf-8").strip() if path.exists() else ""
+        """The cluster that continues with the data of this one, which was given up."""
+        self.on_succeeded: Callable[[], None] = lambda: None
+        """Called when there is a successor: this node must not serve any more."""
+        self.admission.asks = proved
+        if (failure := self.save()) is not None:  # a cluster of one is founded at once
+            raise SnapshotError(failure)
+        self._admit()
+
+    @property
+    def rejoins(self) -> bool:
+        """Return whether this member has lost a disk, and with it its promises."""
+        return bool(self.admission.papers.after)
+
+    def start(self, mark: int, new: bool = False) -> None:
+        """The log was read, up to `mark`, or is `new`.  Raises Outdated."""
+        if not new or self.rejoins or not self._asked:
+            self.admission.asks = False
+            self._admit()
+        refusal = self.admission.start(mark, os.urandom(8))
+        if refusal is not None:
+            raise Outdated(refusal.reason)
+        # With a full disk, this process continues under the id of the last one.
+        self.save()
+
+    @property
+    def waiting(self) -> str | None:
+        """Return the members for which this node waits before it takes part; None once it does."""
+        if self.successor:
+            return (
+                f"n{self.admission.id} holds data of a cluster that was given up and went on as "
+                f"{self.successor}: stop it; if these data are to go on instead, stop the other "
+                f"cluster, and remove {self._directory / SUCCESSOR} on each node of this one"
+            )
+        if self.admission.asks:
+            more = self._asked - len(self._witnesses)
+            return (
+                f"n{self.admission.id} comes with an empty disk: whether it had another before, "
+                f"{more} more members have to say"
+            )
+        if not self.admission.founding:
+            return None
+        if (found := self.admission.disagreeing) is not None:
+            peer, theirs, own = found
+            return (
+                f"n{peer} was started with the members {_named(theirs)}, and this one with "
+                f"{_named(own)}: give all of them the same list"
+            )
+        missing = _named(self.admission.missing) or "the others"
+        return (
+            f"waiting for the founding members {missing}. If one of them will join later, "
+            "remove it from --members and add it afterwards"
+        )
+
+    def heard(
+        self, peer: NodeId, introduction: Introduction | None, dialled: bool = False
+    ) -> str | None:
+        """`peer` introduces itself; return why it is refused, None if it is not."""
+        if introduction is None:
+            return None  # its version has no papers
+        if self._proved:
+            self._learn(peer, introduction)
+            introduction = replace(introduction, known=(), founders=(), founding=False)
+        admission = self.admission
+        refusal = admission.refusal(peer, introduction, dialled)
+        if refusal is not None:
+            if refusal.outdated == admission.id:
+                admission.outdated(introduction)
+                self.save()
+                self.on_outdated(refusal.reason)
+            if self._proved and any(id == peer for id, _ in admission.papers.known):
+                return _other_disk(peer)
+            return refusal.reason
+        before = admission.introduction()
+        admission.met(peer, introduction, dialled)
+        self._note_life(peer, introduction.disk)
+        now_s = asyncio.get_running_loop().time()
+        if _urgent(admission.papers) != _urgent(self._saved):
+            if (failure := self.save()) is not None:
+                return failure  # written to disk before it is sent
+        elif now_s > self._saved_s + MARKS_S and admission.papers != self._saved:
+            self._saved_s = now_s
+            self.note()
+        self._admit()
+        if _lasting(admission.introduction()) != _lasting(before):
+            self.on_change()
+        return None
+
+    def _note_life(self, peer: NodeId, disk: Disk) -> None:
+        """Remember the process id of `peer`, even before it has written anything."""
+        papers = self.admission.papers
+        known = dict(papers.known)
+        if (old := known.get(peer)) and (old.id, old.mark) == (disk.id, disk.mark) and old != disk:
+            known[peer] = disk
+            self.admission.papers = replace(papers, known=tuple(sorted(known.items())))
+
+    def forget_lives(self) -> None:
+        """Keep on disk what it said about others' when this process started, for the next one."""
+        self.admission.papers = replace(self.admission.papers, known=self.known_before)
+        self.save()
+        self._closed = True
+
+    def heard_of_successor(self, peer: NodeId, name: str) -> None:
+        """At the address of `peer`, a node of the cluster `name` says that it continues with the
+        data.
+
+        This is on disk when the call returns, so that no later start serves beside the other
+        cluster.
+        """
+        self._successors.add(peer)
+        if self.successor or len(self._successors) <= self._liars:
+            return
+        self.successor = name
+        log.error("this cluster was given up", successor=name, met_at=peer)
+
+        def note() -> None:
+            with (self._directory / SUCCESSOR).open("w", encoding="utf-8") as file:
+                file.write(f"{name}\n")
+                file.flush()
+                sync(file.fileno())
+            sync_directory(self._directory)
+
+        try:
+            self.beside.do(note)
+        except OSError as error:  # the next process will learn of it in the same way
+            log.warning("the successor is not written down", error=str(error))
+        self.on_succeeded()
+
+    def _learn(self, peer: NodeId, introduction: Introduction) -> None:
+        """Check whether this member had another disk before: more must say so than may lie."""
+        admission = self.admission
+        known = dict(introduction.known).get(admission.id)
+        if not admission.asks:
+            if known is None or not admission.lacks(known):
+                self._witnesses.pop(peer, None)
+                return
+            self._witnesses[peer] = known.id
+            if len(self._witnesses) > self._liars:
+                self.on_outdated(_other_disk(admission.id))
+            return
+        self._witnesses[peer] = known.id if known is not None else b""
+        lost = {
+            disk for disk in self._witnesses.values() if disk not in (b"", admission.papers.disk)
+        }
+        others = [disk for disk in self._witnesses.values() if disk in lost]
+        if len(others) > self._liars:
+            admission.papers = replace(admission.papers, after=tuple(sorted(lost)))
+            log.warning("disk lost", node=admission.id, known_by=len(others))
+        elif len(self._witnesses) < self._asked:
+            return
+        if self.save() is None:
+            admission.asks = False
+            self._witnesses.clear()
+            self.on_change()
+            self._admit()
+
+    def begin_anew(self, number: NodeId) -> None:
+        """After the next start, this node is n`number` and has no data.  Raises OSError."""
+        instead_of = self.admission.papers.instead_of or self.admission.id
+        papers = Papers(os.urandom(16), number=number, instead_of=instead_of)
+        self.beside.do(lambda: write(self._directory, papers))
+        self.renumbered.set()
+
+    def _admit(self) -> None:
+        if not self.admission.founding and not self.admission.asks and not self.successor:
+            self.admitted.set()
+
+    def save(self) -> str | None:
+        """Write the papers; return why that failed, in which case the new facts are forgotten."""
+        papers = self.admission.papers
+        if papers != self._saved and not self.renumbered.is_set() and not self._closed:
+            try:
+                self.beside.do(lambda: write(self._directory, papers))
+                self._saved = papers
+            except OSError as error:
+                self.admission.papers = self._saved
+                log.error("papers not kept", error=str(error))
+                return f"{self._directory / NAME}: {error.strerror}"
+        return None
+
+    def note(self) -> None:
+        """Schedule the progress of others' logs to be written; no caller waits for it."""
+        papers, before = self.admission.papers, self._saved
+
+        def noted() -> None:
+            try:
+                write(self._directory, papers)
+            except OSError as error:
+                log.warning("marks not kept", error=str(error))
+                if self._saved is papers:
+                    self._saved = before  # the next check tries again
+
+        if papers != before and not self.renumbered.is_set() and not self._closed:
+            self._saved = papers
+            self.beside.begin(noted)
+
+    def close(self) -> None:
+        """Write the last reports of others, and wait a moment for it."""
+        self.note()
+        self.beside.end()
+
+
+def _urgent(papers: Papers) -> tuple[object, ...]:
+    """Return the facts that are written before their sender is admitted: after a crash, it must be
+    known which processes this member has heard (`comitia.node.storage.disk_skew`).
+    """
+    return but_marks(papers), tuple(disk.life for _, disk in papers.known)
+
+
+def _named(members: Iterable[NodeId]) -> str:
+    return ", ".join(f"n{id}" for id in members)
+
+
+def _other_disk(id: NodeId) -> str:
+    return (
+        f"n{id} has another disk than before, or an older copy of it: start it with an empty data "
+        "folder, and it rejoins"
+    )
+
+
+def _lasting(said: Introduction) -> tuple[object, ...]:
+    """Return the facts that peers must hear at once; the others change with every record."""
+    return said.cluster, said.settled, said.founding, said.founders, said.ready

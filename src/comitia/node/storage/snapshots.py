@@ -1,0 +1,222 @@
+"""Snapshot files: the machine's state after a slot, in checksummed chunks, complete or absent.
+
+    magic, then for each chunk: length, CRC32C, bytes; at the end: 0, CRC32C
+
+Every checksum continues the one before, so the last vouches for the order and number of all, and
+(slot, size, last checksum) identifies a snapshot when a transfer is resumed.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+import time
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+import google_crc32c
+
+from comitia.kernel import Slot
+from comitia.kernel.message import Record
+from comitia.node.storage.merkle import Tree
+from comitia.system.fsync import sync, sync_directory
+
+MAGIC = b"CSNAP\x00\x00\x01"
+CHUNK_LIMIT = 1 << 30
+SYNC_BYTES = 4 << 20
+_HEAD = struct.Struct("<II")
+_NAME = re.compile(r"([0-9a-f]{16})\.snapshot")
+_OWN = re.compile(r"[0-9a-f]{16}(\.snapshot|\.writing|-from--?\d+\.receiv(ing|ed))")
+"""The names that a node gives to files here.  People and file systems may add others."""
+
+
+class SnapshotError(Exception):
+    """A snapshot file is missing or damaged; the text names the file and the place."""
+
+
+class Identification(Record):
+    """Identifies a snapshot; equal ones hold the same bytes."""
+
+    slot: Slot
+    size: int
+    crc: int
+
+
+class SnapshotWriter:
+    """Writes one snapshot; it counts once `finish` has returned."""
+
+    def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
+        """Unless the snapshot is `compared`, it gets no digest, which takes half of the time.
+
+        Raises OSError.
+        """
+        self._directory, self.slot = directory, slot
+        self._path = directory / f"{slot:016x}.writing"
+        self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
+        self._crc = google_crc32c.value(MAGIC)
+        self.size = 0
+        self.synced_s = 0.0
+        """How long it has waited for the disk, without using the processor."""
+        self._tree = Tree() if compared else None
+        self.digest = b""
+        """The digest of the finished snapshot: snapshots of the same chunks share it."""
+        try:
+            self._write(MAGIC)
+        except OSError:
+            self.abandon()
+            raise
+
+    def _write(self, data: bytes) -> None:
+        rest = memoryview(data)
+        while rest:
+            rest = rest[os.write(self._fd, rest) :]
+        if to_sync(self.size, len(data)):
+            self._sync()
+        self.size += len(data)
+        if self._tree is not None:
+            self._tree.add(data)
+
+    def _sync(self) -> None:
+        before_s = time.monotonic() - time.thread_time()
+        sync(self._fd)
+        self.synced_s += time.monotonic() - time.thread_time() - before_s
+
+    def add(self, chunk: bytes) -> None:
+        """Append `chunk`.  Raises OSError."""
+        assert 0 < len(chunk) <= CHUNK_LIMIT
+        data, self._crc = framed(chunk, self._crc)
+        self._write(data)
+
+    def add_all(self, chunks: Iterable[bytes]) -> None:
+        """Append `chunks`.  Raises OSError."""
+        for chunk in chunks:
+            self.add(chunk)
+
+    def finish(self) -> None:
+        """Make the snapshot durable under its name.  Raises OSError."""
+        self._write(framed(b"", self._crc)[0])
+        self.digest = b"" if self._tree is None else self._tree.finish()
+        self._sync()
+        self._close()
+        self._path.rename(snapshot_path(self._directory, self.slot))
+        sync_directory(self._directory)
+
+    def _close(self) -> None:
+        fd, self._fd = self._fd, -1  # its number may soon belong to another file
+        if fd >= 0:
+            os.close(fd)
+
+    def abandon(self) -> None:
+        """Remove the unfinished file.
+
+        A finished snapshot stays until a later one replaces it: its name may be that of an equal
+        snapshot, taken or received before, with which the log on disk starts.
+        """
+        self._close()
+        self._path.unlink(missing_ok=True)
+
+
+def to_sync(size: int, more: int) -> bool:
+    """Return whether a file of `size` bytes must be synced when it has `more`.
+
+    A large file is synced while it grows: if the disk had to write all of it at the end, the logs
+    of all nodes on this disk would have to wait, and their clients.
+    """
+    return (size + more) // SYNC_BYTES > size // SYNC_BYTES
+
+
+def extend(file: BinaryIO, piece: bytes) -> None:
+    """Add `piece` to a file that may become large.  Raises OSError."""
+    synced = to_sync(file.tell(), len(piece))
+    file.write(piece)
+    if synced:
+        file.flush()
+        sync(file.fileno())
+
+
+def snapshot_path(directory: Path, slot: Slot) -> Path:
+    """Return the path of the snapshot of `slot`."""
+    return directory / f"{slot:016x}.snapshot"
+
+
+def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
+    """Return `chunk` as a frame after the data covered by `crc`, and the new checksum."""
+    crc = google_crc32c.extend(crc, chunk)
+    return _HEAD.pack(len(chunk), crc) + chunk, crc
+
+
+class Frames:
+    """The rest of an open file, frame by frame, each checked as it is read."""
+
+    def __init__(self, file: BinaryIO, path: Path, crc: int) -> None:
+        """`crc` covers the data read before."""
+        self._file, self._path, self.crc = file, path, crc
+        self.left = os.fstat(file.fileno()).st_size - file.tell()
+
+    def next(self) -> bytes:
+        """Return the next frame's bytes.  Raises SnapshotError."""
+        offset = self._file.tell()
+        self.left -= _HEAD.size
+        if self.left < 0:
+            raise SnapshotError(f"{self._path}, offset {offset}: the end is lost")
+        head = self._file.read(_HEAD.size)
+        if len(head) < _HEAD.size:  # the file was truncated since it was opened
+            raise SnapshotError(f"{self._path}, offset {offset}: the end is lost")
+        length, expected = _HEAD.unpack(head)
+        self.left -= length
+        if self.left < 0:
+            raise SnapshotError(f"{self._path}, offset {offset}: damaged, or the end is lost")
+        chunk = self._file.read(length)
+        self.crc = google_crc32c.extend(self.crc, chunk)
+        if self.crc != expected:
+            raise SnapshotError(f"{self._path}, offset {offset}: damaged")
+        return chunk
+
+
+def read_chunks(path: Path) -> Iterator[bytes]:
+    """Yield the chunks of a snapshot.  Raises SnapshotError, possibly after some chunks."""
+    try:
+        file = path.open("rb")
+    except FileNotFoundError as error:
+        raise SnapshotError(f"{path}: the snapshot is missing") from error
+    with file:
+        if file.read(len(MAGIC)) != MAGIC:
+            raise SnapshotError(f"{path}, offset 0: not a snapshot of this format")
+        frames = Frames(file, path, google_crc32c.value(MAGIC))
+        while chunk := frames.next():
+            yield chunk
+        if frames.left:
+            raise SnapshotError(f"{path}, offset {file.tell()}: damaged")
+
+
+def identify(path: Path, slot: Slot) -> Identification:
+    """Return the identification of the snapshot of `slot`, without reading all of it.
+
+    Raises SnapshotError if there is none.
+    """
+    try:
+        with path.open("rb") as file:
+            size = file.seek(-_HEAD.size, os.SEEK_END) + _HEAD.size
+            _, crc = _HEAD.unpack(file.read(_HEAD.size))
+    except OSError as error:
+        raise SnapshotError(f"{path}: {error.strerror}") from error
+    return Identification(slot, size, crc)
+
+
+def tidy(directory: Path, keep: Slot) -> None:
+    """Remove snapshots of other slots than `keep`, and files left incomplete by a crash."""
+    directory.mkdir(parents=True, exist_ok=True)
+    sync_directory(directory.parent)
+    for path in directory.iterdir():
+        if _OWN.fullmatch(path.name) and path != snapshot_path(directory, keep):
+            path.unlink()
+
+
+def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> None:
+    """Remove the snapshots of slots before `slot`, `but` keep these."""
+    for path in directory.iterdir():
+        match = _NAME.fullmatch(path.name)
+        if match and (of := int(match[1], 16)) < slot and of not in but:
+            path.unlink()

@@ -1,0 +1,338 @@
+"""The write-ahead log: segments in a directory; append a frame, sync, begin a new segment, remove
+the oldest.
+
+A segment is complete before it counts: zeroed to its full size (so that a sync has no metadata to
+write), given its header, synced, renamed, and the directory synced.  A file that is shorter than
+its header says has lost its end and is refused.
+
+Data read back may only be in the kernel's memory: a killed process leaves them there, and after a
+failed sync the kernel assumes that they were written.  So `recover` writes the last frame again,
+the only one in doubt, and syncs it and the directories before anything relies on it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+from comitia.node.storage.wal_segment import (
+    FIRST,
+    FORMAT,
+    STOP,
+    Corrupt,
+    Framing,
+    Header,
+    Identity,
+    Item,
+    encode_header,
+    read_frames,
+    read_header,
+)
+from comitia.system.fsync import sync, sync_data, sync_directory
+
+SEGMENT_BYTES = 32 << 20
+"""The largest size of a segment; each segment of a new log is twice as large as the one before."""
+BEGIN_BYTES = 2 << 20
+STOP_BYTES = 32
+"""Enough for a frame that marks a clean stop."""
+PART_BYTES = 4 << 20
+"""Larger frames are made durable in parts of this size, which shows a slow disk's progress."""
+LARGE_BYTES = 256 << 10
+"""After a segment with frames of this average size, the next one is only reserved: its zeros would
+double the work of the disk, and save little in each sync.
+"""
+_ZEROS = bytes(1 << 20)
+_NAME = re.compile(r"[0-9a-f]{16}\.wal")
+_sync = sync_data
+
+
+class Wal:
+    """The log of one node.  Not thread-safe, but `prepare` may run in a thread beside the rest."""
+
+    def __init__(
+        self, directory: Path, identity: Identity, segment_bytes: int = SEGMENT_BYTES
+    ) -> None:
+        assert segment_bytes > FIRST
+        self.directory = directory
+        self._identity, self._segment_bytes = identity, segment_bytes
+        self._fd = -1
+        self._framing = Framing(identity, 0)
+        self._size = self.end = self.segment = 0
+        self._sizes: dict[int, int] = {}  # the size of all segments
+        self._frames = 0  # appended to this segment
+        self._large = False  # see LARGE_BYTES
+        self.oldest = 1
+        self.torn = False
+        """Whether `recover` dropped a frame that a crash had cut short."""
+        self.steps = 0
+        """Grows with each part of a large write that the disk has completed."""
+        self._preparing = threading.Lock()
+        self._stale: list[Path] = []
+
+    def recover(self) -> Iterator[tuple[int, tuple[Item, ...]]]:
+        """Yield every frame on disk with its segment's id; afterwards the log takes appends.
+
+        Segments before a gap are skipped: a crash interrupted their removal.
+
+        The caller must exhaust it.  Raises Corrupt for anything but a torn last frame, ValueError
+        if the log belongs to another node, and OSError.
+        """
+        self.directory.mkdir(parents=True, exist_ok=True)
+        for spare in self.directory.glob("spare*"):
+            spare.unlink()
+        if ids := [int(path.stem, 16) for path in _segments(self.directory)]:
+            yield from self._read(ids)
+        else:
+            self._begin(1, 0, previous_end=0)
+        # Directories, or their newest entries, may be new as well: without them the log would be
+        # lost.
+        for directory in (self.directory, *self.directory.parents[:2]):
+            sync_directory(directory)
+
+    def _read(self, ids: list[int]) -> Iterator[tuple[int, tuple[Item, ...]]]:
+        first = next(id for id in reversed(ids) if id - 1 not in ids)
+        self._stale = [self.path(id) for id in ids if id < first]
+        ids = ids[ids.index(first) :]
+        self.oldest = first
+        headers = [self._checked_header(id) for id in ids]
+        self._sizes = {header.segment: header.size for header in headers}
+        ends = [header.previous_end for header in headers[1:]] + [None]
+        begin, end, data = FIRST, FIRST, b""
+        for id, limit in zip(ids, ends, strict=True):
+            del data  # first: memory need not hold two segments
+            data, begin, end = self.path(id).read_bytes(), FIRST, FIRST
+            for items, next_end in read_frames(
+                self.path(id), data, Framing(self._identity, id), limit
+            ):
+                yield id, items
+                begin, end = end, next_end
+        self.torn = Framing(self._identity, ids[-1]).starts(data, end)
+        self._open(ids[-1], end, len(data))
+        self._write(data[begin:end], begin)
+        sync(self._fd)
+
+    def _checked_header(self, id: int) -> Header:
+        path = self.path(id)
+        with path.open("rb") as file:
+            header = read_header(path, file.read(FIRST), path.stat().st_size)
+        if header.identity != self._identity:
+            raise ValueError(
+                f"{path} belongs to {_name(header.identity)}, not to {_name(self._identity)}"
+                f"{_settings(header.identity, self._identity)}"
+            )
+        if header.segment != id:
+            raise Corrupt(path, 0, f"this is segment {header.segment} under another name")
+        return header
+
+    def path(self, id: int) -> Path:
+        """Return the path of segment `id`."""
+        return self.directory / f"{id:016x}.wal"
+
+    def _open(self, id: int, end: int, size: int) -> None:
+        fd = os.open(self.path(id), os.O_RDWR | os.O_CLOEXEC)  # first: it may be impossible
+        self.close()
+        self._fd = fd
+        self._framing = Framing(self._identity, id)
+        self.segment, self.end, self._size = id, end, size
+        self._sizes[id] = size
+
+    @property
+    def spare(self) -> Path:
+        """Return the path at which `prepare` leaves the next segment."""
+        return self.directory / "spare"
+
+    @property
+    def _forgotten(self) -> Path:
+        """Return the path at which `forget_before` leaves a segment's file for reuse."""
+        return self.directory / "spare.forgotten"
+
+    @property
+    def _next_bytes(self) -> int:
+        return min(max(2 * self._size, BEGIN_BYTES), self._segment_bytes)
+
+    def prepare(self) -> None:
+        """Prepare the next segment's file, zeroed and synced.  Raises OSError for a full disk."""
+        with self._preparing:
+            if self.spare.exists():
+                return
+            if self._forgotten.exists():
+                # Otherwise it could reappear under its old name, with the header of a later
+                # segment.
+                sync_directory(self.directory)
+                self._forgotten.rename(self.spare)
+                return
+            making = self.directory / "spare.making"
+            self._make(making, self._next_bytes)
+            making.rename(self.spare)
+
+    def _make(self, path: Path, size: int) -> None:
+        for _ in _zeroed(path, size, written=not self._large):
+            self.steps += 1
+
+    def _begin(self, id: int, room: int, previous_end: int) -> None:
+        if self._next_bytes >= FIRST + room:
+            self.prepare()
+        making = self.spare
+        if not making.exists() or (size := making.stat().st_size) < FIRST + room:
+            making, size = self.directory / "spare.large", FIRST + room
+            self._make(making, size)
+        header = Header(FORMAT, self._identity, id, size, previous_end)
+        fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)
+        try:
+            os.pwrite(fd, encode_header(header), 0)
+            sync(fd)
+        finally:
+            os.close(fd)
+        making.rename(self.path(id))
+        sync_directory(self.directory)
+        self._open(id, FIRST, size)
+
+    def roll(self, room: int = 0) -> None:
+        """Continue in a new segment with room for a frame of `room` bytes or more."""
+        self._large = self.end >= self._frames * LARGE_BYTES > 0
+        self._begin(self.segment + 1, room, previous_end=self.end)
+        self._frames = 0
+
+    def append(self, items: list[Item]) -> int:
+        """Make `items` durable as one frame; return its bytes.
+
+        Raises OSError.  After a full disk (`ENOSPC`) the same call may be repeated: the frame is
+        written again at the same place.
+        """
+        return self._append(items, STOP_BYTES)
+
+    def stop(self) -> None:
+        """Mark a clean end, for which every segment has room.  Raises OSError."""
+        self._append([(STOP, b"")], 0)
+
+    def _append(self, items: list[Item], leaving: int) -> int:
+        frame = self._framing.frame(items, self.end)
+        if self.end + len(frame) + leaving > self._size:
+            self.roll(len(frame) + leaving)
+            frame = self._framing.frame(items, self.end)
+        self._write(frame, self.end)
+        _sync(self._fd)
+        self.end += len(frame)
+        self._frames += 1
+        return len(frame)
+
+    def _write(self, data: bytes, offset: int) -> None:
+        for start in range(0, len(data), PART_BYTES):
+            if start:
+                _sync(self._fd)
+                self.steps += 1
+            rest = memoryview(data)[start : start + PART_BYTES]
+            while rest:
+                written = os.pwrite(self._fd, rest, offset)
+                rest, offset = rest[written:], offset + written
+
+    def forget_before(self, segment: int) -> None:
+        """Drop the segments before `segment`, oldest first; one file is kept for reuse.
+
+        Raises OSError; the next call then removes the rest.
+        """
+        while self.oldest < min(segment, self.segment):
+            path = self.path(self.oldest)
+            if not self._forgotten.exists() and path.stat().st_size == self._segment_bytes:
+                path.rename(self._forgotten)
+            else:
+                path.unlink()
+            del self._sizes[self.oldest]
+            self.oldest += 1
+        while self._stale:
+            self._stale.pop().unlink(missing_ok=True)
+
+    @property
+    def mark(self) -> int:
+        """Return the end of the log, a number that only grows; not while another thread appends."""
+        return self.segment << 40 | self.end
+
+    @property
+    def free_bytes(self) -> int:
+        """Return the room that is left in the present segment."""
+        return self._size - self.end
+
+    @property
+    def used_bytes(self) -> int:
+        """Return the approximate size of all frames on disk."""
+        return sum([*self._sizes.values()]) - self._size + self.end
+
+    def close(self) -> None:
+        """Close the file."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+def identity_in(directory: Path) -> Identity | None:
+    """Return the owner of the log in `directory`, None without one.  Raises Corrupt, OSError."""
+    for path in _segments(directory):
+        with path.open("rb") as file:
+            return read_header(path, file.read(FIRST), path.stat().st_size).identity
+    return None
+
+
+def _segments(directory: Path) -> list[Path]:
+    """Return the segments in `directory`, oldest first, without the files of other programs."""
+    if not directory.is_dir():
+        return []
+    return sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
+
+
+def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
+    """Make a file of zeros, and yield after each part that is durable.
+
+    Unless they must be `written`, it is enough that the file system reserves their room.
+    """
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
+    try:
+        if _reserve(fd, size) and not written:
+            sync(fd)
+            return
+        for offset in range(0, size, len(_ZEROS)):
+            piece = memoryview(_ZEROS)[: size - offset]
+            while piece:
+                piece = piece[os.write(fd, piece) :]
+            sync(fd)  # in small steps, so that the log's own syncs never wait for all of it
+            yield
+    except OSError:
+        path.unlink(missing_ok=True)
+        raise
+    finally:
+        os.close(fd)
+
+
+def _reserve(fd: int, size: int) -> bool:
+    """Reserve room for `size` bytes, so that a full disk reports this before a byte is written;
+    return whether the file system can.
+    """
+    if not hasattr(os, "posix_fallocate"):
+        return False
+    try:
+        os.posix_fallocate(fd, 0, size)
+    except OSError as error:
+        if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+            raise
+        return False
+    return True
+
+
+def _settings(held: Identity, given: Identity) -> str:
+    """Return the settings that start a node whose log is `held`, and not the one `given`."""
+    flags = [
+        f"--{name} {getattr(held, name)}"
+        for name in ("cluster", "node", "protocol")
+        if getattr(held, name) != getattr(given, name)
+    ]
+    return f"; start it with {' '.join(flags)}, or with another folder" if flags else ""
+
+
+def _name(identity: Identity) -> str:
+    return (
+        f"node {identity.node} of cluster {identity.cluster!r} "
+        f"({identity.protocol} v{identity.version})"
+    )

@@ -1,0 +1,138 @@
+"""The full state in a log: it is written again in parts between later changes, and read back.
+
+    STATE_BEGIN part   CHANGE   STATE_PART part   CHANGE   ...   STATE_END
+
+The parts make up the state at the beginning of the rewriting; after the end, the changes in between
+are applied on top.  A key of a `Table` may already be written in a later state: the changes on top
+repeat it.  So no older version of a table is needed, which would cost its size to read.
+
+After that, all segments before the beginning may be removed.  So the oldest remaining segment may
+begin anywhere, even within an earlier rewriting: parts and an end count only after their own
+beginning, and changes only after a beginning or the log's very first record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from comitia.kernel import DecodeError, Table
+from comitia.kernel.persistent_log import Log
+from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.storage.wal import Wal
+from comitia.node.storage.wal_segment import CHANGE, STATE_BEGIN, STATE_END, STATE_PART, Corrupt
+
+PART_BYTES = 256 << 10
+"""The approximate size of one part of the full state."""
+PART_ITEMS = 1000
+"""The most entries or keys in one part: small ones cost more time than bytes."""
+
+
+def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
+    """Cut the difference between the empty and the present state into pieces of about PART_BYTES.
+
+    `now` returns the present state; all changes since the first piece are written, too.
+    """
+    values = now()
+    state = tuple(_emptied(value) for value in values)
+    yield codec.difference(None, state)
+    for index, value in enumerate(values):
+        if isinstance(value, Log):
+            yield from _parts_of_log(codec, state, index, value)
+        elif isinstance(value, Table):
+            yield from _parts_of_table(codec, state, index, now)
+
+
+def _emptied(value: Any) -> Any:
+    if isinstance(value, Log):
+        return value.cut_after(value.first - 1)
+    return Table() if isinstance(value, Table) else value
+
+
+def _parts_of_log(codec: StableCodec, state: Values, index: int, log: Log[Any]) -> Iterator[bytes]:
+    while state[index].last < log.last:
+        last, _ = log.fitting(state[index].last + 1, _weight, PART_BYTES)
+        following = (*state[:index], log.cut_after(last), *state[index + 1 :])
+        yield codec.difference(state, following)
+        state = following
+
+
+def _parts_of_table(
+    codec: StableCodec, state: Values, index: int, now: Callable[[], Values]
+) -> Iterator[bytes]:
+    keys, at = now()[index].keys(), 0
+    while at < len(keys):
+        table, some, room = now()[index], [], PART_BYTES
+        while at < len(keys) and room > 0:
+            item = (keys[at], table[keys[at]]) if keys[at] in table else None
+            if item is not None:
+                some.append(item)
+            at, room = at + 1, room - _weight(item)
+        if part := codec.difference(state, (*state[:index], Table(some), *state[index + 1 :])):
+            yield part
+
+
+def _weight(item: object) -> int:
+    """Return how much of a part an item takes.  Earlier items tell nothing about later ones."""
+    return max(_size(item), PART_BYTES // PART_ITEMS)
+
+
+def _size(value: object) -> int:
+    if isinstance(value, bytes | str):
+        return len(value)
+    if isinstance(value, Struct):
+        value = astuple(value)
+    return sum(map(_size, value)) if isinstance(value, tuple | frozenset) else 8
+
+
+class _Reading:
+    """The state according to the records read so far."""
+
+    def __init__(self, codec: StableCodec) -> None:
+        self._codec = codec
+        self.known = False
+        """Whether `values` is the state: a rewriting was complete, or the log is."""
+        self.values: Values | None = None
+        self._rewritten: Values | None = None
+        self._later: list[bytes] | None = None
+        """The changes since the newest beginning; None before there was one."""
+
+    def take(self, kind: int, data: bytes) -> None:
+        """Read the next record.  Raises DecodeError."""
+        if self.known:
+            if kind == CHANGE:
+                self.values = self._codec.apply(self.values, data)
+        elif kind == STATE_BEGIN:
+            self._rewritten, self._later = self._codec.apply(None, data), []
+        elif self._later is None:
+            return  # it continues from a removed record
+        elif kind == CHANGE:
+            self._later.append(data)
+        elif kind == STATE_PART:
+            self._rewritten = self._codec.apply(self._rewritten, data)
+        elif kind == STATE_END:
+            self.known, self.values = True, self._rewritten
+            for change in self._later:
+                self.values = self._codec.apply(self.values, change)
+
+
+def read_state(wal: Wal, codec: StableCodec) -> Values | None:
+    """Recover `wal` and return its last durable state, None if the log is new.
+
+    Raises the exceptions of `Wal.recover`, and Corrupt if the records do not make up a state.
+    """
+    reading = _Reading(codec)
+    for segment, items in wal.recover():
+        reading.known = reading.known or wal.oldest == 1
+        for kind, data in items:
+            try:
+                reading.take(kind, data)
+            except DecodeError as error:
+                raise Corrupt(wal.path(segment), 0, str(error)) from error
+    if not reading.known and wal.oldest > 1:
+        missing = wal.path(wal.oldest - 1)
+        raise Corrupt(missing, 0, "the segment is missing and no later one holds the full state")
+    return reading.values

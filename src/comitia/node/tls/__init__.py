@@ -1,0 +1,1 @@
+"""Certificates and keys, and the listener that accepts TLS connections."""

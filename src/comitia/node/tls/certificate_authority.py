@@ -1,0 +1,177 @@
+"""A development authority: creates and renews the certificates of a cluster's nodes.
+
+certs/ca.crt      by it clients know the nodes: public
+certs/ca.key      makes more certificates: keep it away from the nodes
+certs/n1/         what n1 needs: see `comitia.node.tls.certificates`
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from collections.abc import Collection, Iterable, Mapping
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from comitia.kernel import NodeId
+from comitia.node.tls.certificates import AUTHORITY, CERTIFICATE, KEY, CertificateError
+from comitia.node.tls.keyring import KeysError, name_of, number_of, write_whole
+
+AUTHORITY_KEY = "ca.key"
+AUTHORITY_DAYS = 3650
+HERE = ("localhost", "127.0.0.1", "::1")
+"""Every node can be reached at these addresses from its own machine."""
+_SKEW = timedelta(hours=1)  # the clocks of other machines may be behind
+
+
+class Authority:
+    """The authority that vouches for the nodes' identities."""
+
+    def __init__(self, directory: Path) -> None:
+        """Read the authority in `directory`, or create one.  Raises CertificateError, OSError."""
+        self._directory = directory
+        key, certificate = directory / AUTHORITY_KEY, directory / AUTHORITY
+        self.new = not key.exists()
+        if self.new:
+            if certificate.exists():
+                raise CertificateError(
+                    f"{certificate} is there and {key} is not: only who has that key can make more "
+                    "certificates; choose another folder for a new authority"
+                )
+            self._found(key, certificate)
+        try:
+            private = serialization.load_pem_private_key(key.read_bytes(), None)
+            self._certificate = x509.load_pem_x509_certificate(certificate.read_bytes())
+        except (ValueError, TypeError) as error:
+            raise CertificateError(f"{directory}: no authority: {error}") from error
+        if not isinstance(private, ec.EllipticCurvePrivateKey):
+            raise CertificateError(f"{key}: want a key of an elliptic curve, as tls init makes it")
+        self._key = private
+
+    def _found(self, key: Path, certificate: Path) -> None:
+        self._directory.mkdir(parents=True, exist_ok=True)
+        private = ec.generate_private_key(ec.SECP256R1())
+        name = _named("Comitia development authority")
+        made = (
+            _begun(name, private.public_key(), AUTHORITY_DAYS)
+            .issuer_name(name)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_usage(signs=True), critical=True)
+            .sign(private, hashes.SHA256())
+        )
+        write_whole(certificate, _text(made), 0o644)
+        write_whole(key, _secret(private), 0o600)
+
+    @property
+    def known(self) -> dict[NodeId, tuple[str, ...]]:
+        """Return the nodes that have certificates, and the hosts in each."""
+        found = {}
+        for path in self._directory.glob(f"*/{CERTIFICATE}"):
+            try:
+                id = number_of(path.parent.name)
+                certificate = x509.load_pem_x509_certificate(path.read_bytes())
+                names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+            except (KeysError, ValueError, x509.ExtensionNotFound):
+                continue
+            found[id] = tuple(str(name.value) for name in names.value)
+        return dict(sorted(found.items()))
+
+    def certify(self, nodes: Mapping[NodeId, Collection[str]], days: int) -> None:
+        """Create a new key and certificate for each of `nodes`, with its hosts."""
+        for id, hosts in nodes.items():
+            self._issue(name_of(id), (*HERE, *hosts), days)
+
+    def certify_client(self, name: str, days: int) -> None:
+        """Create a new key and certificate for a client.  Raises CertificateError."""
+        try:
+            number_of(name)
+        except KeysError:
+            if re.fullmatch(r"\w[\w.:@-]{0,63}", name, re.ASCII):
+                self._issue(name, (), days)
+                return
+        raise CertificateError(
+            f"{name!r} cannot name a client: use letters, digits and . : @ - _, but not n1 or c1"
+        )
+
+    def _issue(self, name: str, hosts: Collection[str], days: int) -> None:
+        """Write the folder `name`; only a certificate with `hosts` can be that of a server."""
+        private = ec.generate_private_key(ec.SECP256R1())
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        purposes = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
+        purposes.append(ExtendedKeyUsageOID.CLIENT_AUTH)
+        begun = (
+            _begun(_named(name), private.public_key(), days)
+            .issuer_name(self._certificate.subject)
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_usage(signs=False), critical=True)
+            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
+            .add_extension(issuer, critical=False)
+        )
+        if hosts:
+            begun = begun.add_extension(x509.SubjectAlternativeName(_hosts(hosts)), critical=False)
+        made = begun.sign(self._key, hashes.SHA256())
+        folder = self._directory / name
+        folder.mkdir(mode=0o700, exist_ok=True)
+        write_whole(folder / AUTHORITY, _text(self._certificate), 0o644)
+        write_whole(folder / KEY, _secret(private), 0o600)
+        write_whole(folder / CERTIFICATE, _text(made), 0o644)
+
+
+def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:
+    now = datetime.now(UTC)
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .public_key(key)
+        .serial_number(int.from_bytes(os.urandom(16), "big") | 1)
+        .not_valid_before(now - _SKEW)
+        .not_valid_after(now + timedelta(days=days))
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _named(name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+
+
+def _usage(signs: bool) -> x509.KeyUsage:
+    """Return a key's purpose: an authority `signs` certificates, a node proves its identity."""
+    return x509.KeyUsage(
+        digital_signature=True, content_commitment=False, key_encipherment=False,
+        data_encipherment=False, key_agreement=False, key_cert_sign=signs, crl_sign=signs,
+        encipher_only=False, decipher_only=False,
+    )  # fmt: skip
+
+
+def _hosts(names: Iterable[str]) -> list[x509.GeneralName]:
+    """Return names and IP addresses in the form of certificates.  Raises CertificateError."""
+    found: list[x509.GeneralName] = []
+    for name in dict.fromkeys(names):
+        try:
+            found.append(x509.IPAddress(ipaddress.ip_address(name.strip("[]"))))
+            continue
+        except ValueError:
+            host = name
+        try:
+            found.append(x509.DNSName(host.encode("idna").decode()))
+        except (ValueError, TypeError) as error:
+            raise CertificateError(f"{name!r} is not a host name: {error}") from error
+    return found
+
+
+def _text(certificate: x509.Certificate) -> str:
+    return certificate.public_bytes(serialization.Encoding.PEM).decode()
+
+
+def _secret(key: ec.EllipticCurvePrivateKey) -> str:
+    return key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.NoEncryption(),
+    ).decode()

@@ -1,0 +1,320 @@
+"""Keys, which prove the identity of a node or a client, in files that ordinary tools read.
+
+    keys/members.pem     everybody's certificate: public, the same file on every machine
+    keys/n1.pem          the private key of n1: for its machine alone, mode 0600
+    keys/c1.pem          that of a client, c1
+
+Keys are Ed25519 (RFC 8032).  A certificate is signed by its own key and trusted because it is in
+`members.pem`, without any other authority.  Connections are TLS 1.3 with a certificate on both
+sides, so the other end is certainly the node with that number.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+import stat
+import tempfile
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Collection, Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
+
+from comitia.errors import Error
+from comitia.kernel import NodeId
+from comitia.node.config import Config
+from comitia.system.fsync import sync
+from comitia.system.logging import Journal
+
+if TYPE_CHECKING:
+    from nacl.signing import SigningKey
+
+MEMBERS = "members.pem"
+CLIENT: NodeId = -1
+"""c1, the first client: that of a cluster that creates its keys by itself."""
+RENEW_S = 5.0
+"""How often a process checks whether `members.pem` was replaced."""
+
+log = Journal("comitia.keys")
+
+_ED25519 = bytes.fromhex("300506032b6570")  # the algorithm (RFC 8410)
+_PRIVATE = bytes.fromhex("302e020100300506032b657004220420")  # before the 32 bytes of a key
+_PUBLIC = bytes.fromhex("302a300506032b6570032100")
+_NAME = bytes.fromhex("0603550403")  # commonName
+_ALWAYS = b"\x30\x22\x18\x0f20000101000000Z\x18\x0f99991231235959Z"
+
+
+class KeysError(Error, ValueError):
+    """Keys cannot be used; the text gives the reason and advice."""
+
+
+def name_of(id: NodeId) -> str:
+    """Return the name for the number of a member, n1, or of a client, c1: clients count down."""
+    return f"n{id}" if id > 0 else f"c{-id}"
+
+
+def number_of(name: str) -> NodeId:
+    """Return the number for `name`.  Raises KeysError."""
+    kind, digits = name[:1], name[1:]
+    if kind not in ("n", "c") or not digits.isdecimal() or int(digits) < 1:
+        raise KeysError(f"{name!r} names no key: want n1, n2, ... for members, c1, ... for clients")
+    return int(digits) if kind == "n" else -int(digits)
+
+
+class Ring(Protocol):
+    """The means by which nodes prove their identities to each other."""
+
+    @property
+    def lies(self) -> bool:
+        """Return whether a node that has proved its identity may say false things about others."""
+
+    @property
+    def optional(self) -> bool:
+        """Return whether connections without encryption and proof are accepted as well."""
+
+    def context(self, serving: bool) -> ssl.SSLContext:
+        """Return the TLS context for the `serving` or the dialling end of a connection."""
+
+    def who(self, tls: ssl.SSLObject) -> NodeId | None:
+        """Return the identity of the other end of a connection."""
+
+    def renew(self) -> None:
+        """Load files that were replaced."""
+
+    async def keep_renewed(self) -> None:
+        """Check regularly, until cancelled, whether files were replaced."""
+
+    def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
+        """Return the public keys of these nodes, as far as they sign their messages."""
+
+
+class Keyring:
+    """A node's own key, and the certificates of all nodes and clients."""
+
+    lies = True
+    optional = False
+
+    def __init__(self, directory: Path, id: NodeId) -> None:
+        """Raises KeysError."""
+        self.id, self._directory = id, directory
+        self.own = directory / f"{name_of(id)}.pem"
+        """The file with its private key."""
+        self._members = directory / MEMBERS
+        self.on_change: Callable[[Collection[NodeId]], None] = lambda ids: None
+        """Called when certificates have changed, with those whose earlier ones were replaced."""
+        self.seed = _seed_in(self.own)
+        _signing_key(self.seed)  # says now if PyNaCl is missing, and not at the first message
+        self._stamp = _stamp(self._members)
+        self.certificates = certificates_in(self._members)
+        self._ids = {certificate: id for id, certificate in self.certificates.items()}
+        if self.certificates.get(id) is None:
+            raise KeysError(f"{directory / MEMBERS} has no certificate of {name_of(id)}")
+
+    @property
+    def public(self) -> Mapping[NodeId, bytes]:
+        """Return all public keys."""
+        return {id: public_in(der) for id, der in self.certificates.items()}
+
+    def context(self, serving: bool) -> ssl.SSLContext:
+        """Return the TLS context for the `serving` or the dialling end of a connection."""
+        kind = ssl.PROTOCOL_TLS_SERVER if serving else ssl.PROTOCOL_TLS_CLIENT
+        context = ssl.SSLContext(kind)
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.check_hostname = False  # only the key counts, wherever its owner is
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_cert_chain(self.own)
+        context.load_verify_locations(cadata=b"".join(self.certificates.values()))
+        return context
+
+    def learn(self, certificates: Mapping[NodeId, bytes]) -> None:
+        """Replace the certificates of all owners."""
+        new = {id: der for id, der in certificates.items() if self.certificates.get(id) != der}
+        if not new:
+            return
+        changed = [id for id in new if id in self.certificates]
+        self.certificates = {**self.certificates, **new}
+        self._ids = {certificate: id for id, certificate in self.certificates.items()}
+        log.info("keys learnt", of=", ".join(map(name_of, sorted(new))))
+        self.on_change(changed)
+
+    def renew(self) -> None:
+        """Load `members.pem` if it was replaced."""
+        stamp = _stamp(self._members)
+        if stamp != self._stamp:
+            self._stamp = stamp
+            try:
+                self.learn(certificates_in(self._members))
+            except KeysError as error:
+                log.error("keys not renewed", reason=str(error))
+
+    async def keep_renewed(self) -> None:
+        """Check regularly, until cancelled, whether `members.pem` was replaced."""
+        while True:
+            await asyncio.sleep(RENEW_S)
+            self.renew()
+
+    def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
+        """Return the public keys of these, in order."""
+        return tuple((id, key) for id, key in sorted(self.public.items()) if id in ids)
+
+    def who(self, tls: ssl.SSLObject) -> NodeId | None:
+        """Return the identity of the other end of a connection."""
+        return self._ids.get(tls.getpeercert(binary_form=True) or b"")
+
+
+def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list[NodeId]:
+    """Create the keys of `ids` that `directory` lacks, or all of them `anew`; return the new ones'
+    ids.
+
+    Raises KeysError, OSError.
+    """
+    directory.mkdir(parents=True, exist_ok=True)
+    path = directory / MEMBERS
+    known = certificates_in(path) if path.exists() else {}
+    new = [id for id in ids if anew or id not in known]
+    for id in new:
+        seed = os.urandom(32)
+        known[id] = _certificate(name_of(id), seed)
+        text = _pem("PRIVATE KEY", _PRIVATE + seed) + _pem("CERTIFICATE", known[id])
+        write_whole(directory / f"{name_of(id)}.pem", text, 0o600)
+    if new:
+        public = "".join(
+            f"{name_of(id)}\n{_pem('CERTIFICATE', der)}" for id, der in sorted(known.items())
+        )
+        write_whole(path, public, 0o644)
+    return new
+
+
+def keyring(config: Config) -> Keyring:
+    """Return the keys of a node; a cluster on a single machine creates its own at its first start.
+
+    Raises KeysError, OSError.
+    """
+    directory = Path(config.keys) if config.keys else Path(config.data).parent / "keys"
+    founders = config.founders()
+    if not config.keys and all(at.here_only for at in founders.values()):
+        generate_at_once(directory, [*founders, CLIENT])
+        if config.node not in certificates_in(directory / MEMBERS):  # a node that joins later
+            generate(directory, [config.node])
+    return Keyring(directory, config.node)
+
+
+def _stamp(path: Path) -> tuple[int, int]:
+    """Return a value that changes when a file is replaced."""
+    try:
+        at = path.stat()
+    except OSError:
+        return 0, 0
+    return at.st_mtime_ns, at.st_ino
+
+
+def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
+    """Create the keys of a cluster whose nodes, on one machine, all start at once and may all call
+    this.
+
+    Raises KeysError, OSError.
+    """
+    if (directory / MEMBERS).exists():
+        return
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    making = Path(tempfile.mkdtemp(prefix=".keys-", dir=directory.parent))
+    generate(making, ids)
+    try:
+        making.rename(directory)
+    except OSError:
+        if not (directory / MEMBERS).exists():
+            raise
+        for path in making.iterdir():  # another node was faster: its keys are used by all
+            path.unlink()
+        making.rmdir()
+
+
+def certificates_in(path: Path) -> dict[NodeId, bytes]:
+    """Return the certificates in a file, by their owners.  Raises KeysError."""
+    try:
+        text = path.read_text(encoding="utf-8")
+    except OSError as error:
+        make = f"comitia keys generate {path.parent} n1 n2 n3 n4 c1"
+        raise KeysError(f"{path}: {error.strerror}; make keys: {make}") from error
+    begin, end = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
+    found = {}
+    try:
+        for part in text.split(begin)[1:]:
+            der = ssl.PEM_cert_to_DER_cert(begin + part[: part.index(end) + len(end)])
+            at = der.rindex(_NAME) + len(_NAME)
+            name = der[at + 2 : at + 2 + der[at + 1]].decode()
+            public_in(der)
+            found[number_of(name)] = der
+    except (ValueError, IndexError) as error:
+        raise KeysError(f"{path}: not certificates with Ed25519 keys: {error}") from error
+    return found
+
+
+def _seed_in(path: Path) -> bytes:
+    """Return the private key in a file that no other user may read.  Raises KeysError."""
+    try:
+        if stat.S_IMODE(path.stat().st_mode) & 0o077:
+            raise KeysError(f"{path}: others may read this private key; chmod 600 {path}")
+        text = path.read_text(encoding="utf-8")
+    except OSError as error:
+        make = f"comitia keys generate {path.parent} {path.stem}"
+        raise KeysError(f"{path}: {error.strerror}; make it: {make}") from error
+    _, _, rest = text.partition("-----BEGIN PRIVATE KEY-----")
+    try:
+        der = b64decode(rest.partition("-----END PRIVATE KEY-----")[0])
+    except ValueError as error:
+        raise KeysError(f"{path}: no private key: {error}") from error
+    if not der.startswith(_PRIVATE) or len(der) != len(_PRIVATE) + 32:
+        raise KeysError(f"{path}: no private key of the kind Ed25519")
+    return der[-32:]
+
+
+def public_in(certificate: bytes) -> bytes:
+    """Return the public key in a certificate.  Raises ValueError."""
+    at = certificate.index(_PUBLIC) + len(_PUBLIC)
+    return certificate[at : at + 32]
+
+
+def _signing_key(seed: bytes) -> SigningKey:
+    """Return the key of `seed`.  Raises KeysError."""
+    try:
+        from nacl.signing import SigningKey
+    except ModuleNotFoundError as error:
+        raise KeysError("keys need PyNaCl: pip install 'comitia[pbft]'") from error
+    return SigningKey(seed)
+
+
+def _certificate(name: str, seed: bytes) -> bytes:
+    """Return a self-signed certificate (RFC 5280) of `name` for the key of `seed`."""
+    key = _signing_key(seed)
+    whom = _der(0x30, _der(0x31, _der(0x30, _NAME + _der(0x0C, name.encode()))))
+    public = _PUBLIC + bytes(key.verify_key)
+    version, serial = _der(0xA0, b"\x02\x01\x02"), _der(0x02, b"\x01" + os.urandom(8))
+    body = _der(0x30, version + serial + _ED25519 + whom + _ALWAYS + whom + public)
+    signature = bytes(key.sign(body).signature)
+    return _der(0x30, body + _ED25519 + _der(0x03, b"\0" + signature))
+
+
+def _der(tag: int, content: bytes) -> bytes:
+    """Return one value in the Distinguished Encoding Rules (X.690)."""
+    size = len(content)
+    length = size.to_bytes(max(1, (size.bit_length() + 7) // 8), "big")
+    return bytes([tag, *([] if size < 128 else [0x80 | len(length)])]) + length + content
+
+
+def _pem(label: str, der: bytes) -> str:
+    text = b64encode(der).decode()
+    lines = "\n".join(text[start : start + 64] for start in range(0, len(text), 64))
+    return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
+
+
+def write_whole(path: Path, text: str, mode: int) -> None:
+    """Write a file, complete or not at all, that never gave more access than `mode` allows."""
+    making = path.with_name(f".{path.name}.making")
+    making.unlink(missing_ok=True)
+    with open(os.open(making, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:
+        file.write(text)
+        file.flush()
+        sync(file.fileno())
+    making.rename(path)

@@ -1,0 +1,166 @@
+"""The entrance of an encrypted port: a connection is accepted once both sides have agreed on keys.
+
+A connection has limited time for this, and if many wait, the oldest is closed: so a program that
+can only open connections exhausts neither the files of a node nor its memory.
+
+Agreeing on keys costs a node some milliseconds of work.  If thousands of clients connect at once,
+as after the loss of a node, it begins with only one of them per turn of its loop, so that a leader
+is heard and clients are served meanwhile; and with the latest, because earlier ones may have given
+up by then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Final
+
+from comitia.system.logging import Journal
+
+AGREE_S: Final = 30.0
+"""The time limit for agreeing on keys: if thousands connect at once, some wait for long."""
+WAITING: Final = 64
+"""The default number of connections that may wait at a time."""
+SPEAK_S: Final = 1.0
+"""Where TLS is optional: a client that sends nothing for this long does not speak it."""
+HANDSHAKE: Final = b"\x16"
+"""The first byte of TLS; no Redis client, peer or HTTP request begins with it."""
+AT_ONCE: Final = 100
+"""Connections that are accepted before the loop's other work."""
+PAUSE_S: Final = 0.5
+"""If there are no file descriptors left, no connection is accepted for this long."""
+
+log = Journal("comitia.entrance")
+
+
+class Entrance:
+    """Listens until it is closed, like a server of asyncio."""
+
+    def __init__(
+        self,
+        listen: socket.socket,
+        make: Callable[[], asyncio.Protocol],
+        tls: ssl.SSLContext,
+        optional: bool = False,
+        most: Callable[[], int] = lambda: WAITING,
+    ) -> None:
+        """`make` makes the protocol object for one connection; `most` returns how many may wait at
+        present.
+
+        With `optional`, connections without TLS are accepted as well.
+        """
+        self.sockets = (listen,)
+        self._listen, self._make, self._most = listen, make, most
+        self.tls, self._optional = tls, optional
+        """The TLS settings for new connections."""
+        self._loop = asyncio.get_running_loop()
+        self._waiting: dict[asyncio.Task[None], None] = {}  # in the order of their arrival
+        self._begun: list[asyncio.Future[None]] = []
+        """The connections that have begun to speak TLS, and wait for their turn."""
+        self._again: asyncio.TimerHandle | None = None
+        listen.setblocking(False)
+        listen.listen(1024)
+        self._open()
+
+    @property
+    def waiting(self) -> int:
+        """Return the number of connections that have not agreed on keys yet."""
+        return len(self._waiting)
+
+    def _open(self) -> None:
+        self._loop.add_reader(self._listen.fileno(), self._take)
+
+    def _take(self) -> None:
+        for _ in range(AT_ONCE):
+            try:
+                connection, _ = self._listen.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:  # usually too many open files
+                log.error("nobody comes in", reason=str(error))
+                self._loop.remove_reader(self._listen.fileno())
+                self._again = self._loop.call_later(PAUSE_S, self._open)
+                return
+            if len(self._waiting) >= max(self._most(), 1):
+                oldest = next(iter(self._waiting))
+                del self._waiting[oldest]
+                # Not at once: a task that has not begun yet would never close its connection.
+                self._loop.call_soon(oldest.cancel)
+            task = self._loop.create_task(self._agree(connection))
+            self._waiting[task] = None
+            task.add_done_callback(lambda done: self._waiting.pop(done, None))
+
+    async def _agree(self, connection: socket.socket) -> None:
+        connection.setblocking(False)
+        try:
+            if not await self._encrypts(connection):
+                await self._loop.connect_accepted_socket(self._make, connection)
+                return
+            await self._loop.connect_accepted_socket(
+                self._make, connection, ssl=self.tls, ssl_handshake_timeout=AGREE_S
+            )
+        except (OSError, TimeoutError) as error:  # this includes errors of TLS
+            log.debug("not encrypted", reason=str(error))
+
+    async def _encrypts(self, connection: socket.socket) -> bool:
+        """Wait for the turn of a connection; return whether it uses TLS."""
+        try:
+            async with asyncio.timeout(AGREE_S):
+                if self._optional and not await self._speaks_tls(connection):
+                    return False
+                await self._readable(connection)
+                await self._turn()
+            return True
+        except BaseException:
+            connection.close()
+            raise
+
+    async def _speaks_tls(self, connection: socket.socket) -> bool:
+        """Return whether the connection begins with TLS, whose clients speak first, and at once."""
+        try:
+            async with asyncio.timeout(SPEAK_S):
+                await self._readable(connection)
+        except TimeoutError:
+            return False
+        return connection.recv(1, socket.MSG_PEEK) == HANDSHAKE
+
+    async def _readable(self, connection: socket.socket) -> None:
+        spoken = asyncio.Event()
+        self._loop.add_reader(connection.fileno(), spoken.set)
+        try:
+            await spoken.wait()
+        finally:
+            self._loop.remove_reader(connection.fileno())
+
+    async def _turn(self) -> None:
+        """Wait for a turn of the loop in which no other connection begins."""
+        if not self._begun:
+            self._loop.call_soon(self._next)
+        self._begun.append(self._loop.create_future())
+        await self._begun[-1]
+
+    def _next(self) -> None:
+        while self._begun:
+            if not (last := self._begun.pop()).done():
+                last.set_result(None)
+                break
+        if self._begun:
+            self._loop.call_soon(self._next)
+
+    def close(self) -> None:
+        """Stop listening; accepted connections continue."""
+        if self._listen.fileno() < 0:
+            return
+        self._loop.remove_reader(self._listen.fileno())
+        if self._again is not None:
+            self._again.cancel()
+        for task in self._waiting:
+            task.cancel()
+        self._listen.close()
+
+    async def wait_closed(self) -> None:
+        """Wait until no connection waits any more."""
+        if self._waiting:
+            await asyncio.wait([*self._waiting])

@@ -1,0 +1,187 @@
+"""The address book of the members.  It is stored on disk, and nodes tell each other their entries.
+
+The protocol decides which nodes are *members*; the book only says how to reach them.  Of two
+entries for one node, the one with the later stamp wins, so all books become equal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from pathlib import Path
+
+import msgspec
+
+from comitia.kernel import NodeId
+from comitia.kernel.message import Record, replace
+from comitia.node.storage.io_thread import Beside
+from comitia.system.fsync import sync, sync_directory
+from comitia.system.logging import Journal
+
+
+class Address(Record, order=True):
+    """A host, by name or IP address, and a TCP port."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def everywhere(self) -> bool:
+        """Return whether this means every address: a place to listen, but not to be reached."""
+        return self.host in ("0.0.0.0", "::", "")
+
+    @property
+    def here_only(self) -> bool:
+        """Return whether only programs on the same machine reach it."""
+        return self.host in ("localhost", "::1") or self.host.startswith("127.")
+
+    @property
+    def numeric(self) -> Address:
+        """Return the address in comparable form: this machine has many names for one address."""
+        return Address("127.0.0.1", self.port) if self.host == "localhost" else self
+
+    @classmethod
+    def parse(cls, text: str, host: str = "127.0.0.1") -> Address:
+        """Return the address in `text`: host:port, or a port of `host`.  Raises ValueError."""
+        name, _, port = text.rpartition(":")
+        if not port.isdecimal() or not 0 <= int(port) < 65536 or "/" in name:
+            raise ValueError(f"{text!r} is no address: want host:port")
+        return cls(name.strip("[]") or host, int(port))
+
+
+class Place(Record):
+    """The address of one node."""
+
+    id: NodeId
+    peer: Address
+    http: Address | None = None
+    stamp: int = 0
+    """The time of this entry, in ms since 1970; 0 for an entry from the configuration."""
+    gone: bool = False
+    """The node was removed from the cluster: it is not dialled any more."""
+    listed: NodeId = 0
+    """Its number in configurations, if they have an older one: its disk was lost once."""
+
+
+log = Journal("comitia.links")
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(tuple[Place, ...]).decode
+
+
+class BookError(ValueError):
+    """These bytes are no address book."""
+
+
+class Book:
+    """The addresses that this node knows."""
+
+    def __init__(self, path: Path, configured: Collection[Place]) -> None:
+        """Read the file at `path` and add `configured`.  Raises BookError."""
+        self._path = path
+        self._configured = {place.id: place.peer for place in configured}
+        self._own = {place.id: place for place in configured if place.http is not None}
+        """Facts about this node itself that no other node needs."""
+        self._places: dict[NodeId, Place] = {}
+        self.on_change: Callable[[], None] = lambda: None
+        self.beside = Beside("address book")
+        if path.exists():
+            self._places = {place.id: place for place in decode(path.read_bytes())}
+        for place in configured:
+            known = self._places.get(place.id)
+            if known is None or known.stamp == 0:
+                self._places[place.id] = place
+
+    @property
+    def places(self) -> tuple[Place, ...]:
+        """Return every place, in order of the ids."""
+        return tuple(place for _, place in sorted(self._places.items()))
+
+    def place(self, id: NodeId) -> Place | None:
+        """Return the place of `id`, if it is known and the node is still a member."""
+        place = self._places.get(id)
+        return None if place is None or place.gone else place
+
+    def configures(self, id: NodeId) -> bool:
+        """Return whether the configuration names `id`."""
+        return id in self._configured
+
+    def addresses(self, id: NodeId) -> tuple[Address, ...]:
+        """Return the possible addresses of `id`: the configured one, and its last one.
+
+        Nothing if it is no longer a member.  After all nodes have moved, only the configuration is
+        right; after one has moved, the others' configurations are out of date.
+        """
+        place = self.place(id)
+        if place is None:
+            return ()
+        configured = self._configured.get(place.listed or id, place.peer)
+        return (configured,) if configured == place.peer else (configured, place.peer)
+
+    def note(self, places: Iterable[Place], now_ms: int) -> None:
+        """The time is `now_ms`, and from now on nodes are at `places`.
+
+        This entry is later than all earlier ones, even if one of those came from a clock that was
+        ahead.
+        """
+        known = self._places
+        self.learn(
+            replace(place, stamp=max(now_ms, known[place.id].stamp + 1 if place.id in known else 0))
+            for place in places
+        )
+
+    def learn(self, places: Iterable[Place]) -> None:
+        """Take over the newer entries of `places`; they are on disk when this returns, if the disk
+        works.
+
+        An operator who adds a node only gives its peer address; the node itself announces the rest,
+        at once or when it hears of its entry.
+        """
+        changed = False
+        for place in places:
+            known = self._places.get(place.id)
+            if place.http is None and (own := self._own.get(place.id)) is not None:
+                place = replace(place, http=own.http, listed=own.listed)
+            if known is None:
+                pass
+            elif place.http is None and place.stamp > known.stamp and place.peer == known.peer:
+                place = replace(place, http=known.http, listed=known.listed)
+            elif (place.stamp, place.http is not None) <= (known.stamp, known.http is not None):
+                continue
+            self._places[place.id] = place
+            changed = True
+        if changed:
+            self._save()
+            self.on_change()
+
+    def _save(self) -> None:
+        places = self.places
+        try:
+            self.beside.do(lambda: self._write(places))
+        except OSError as error:  # the others know it, too, and repeat it after a restart
+            log.warning("address book not kept", error=str(error))
+
+    def _write(self, places: tuple[Place, ...]) -> None:
+        self._path.parent.mkdir(parents=True, exist_ok=True)
+        making = self._path.with_suffix(".making")
+        with making.open("wb") as file:
+            file.write(encode(places))
+            file.flush()
+            sync(file.fileno())
+        making.rename(self._path)
+        sync_directory(self._path.parent)
+
+
+def encode(places: tuple[Place, ...]) -> bytes:
+    """Return `places` as bytes, for the wire and the disk."""
+    return _encode(places)
+
+
+def decode(data: bytes) -> tuple[Place, ...]:
+    """Return the places in `data`; raises BookError."""
+    try:
+        return _decode(data)
+    except msgspec.MsgspecError as error:
+        raise BookError(f"no address book: {error}") from error

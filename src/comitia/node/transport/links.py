@@ -1,0 +1,554 @@
+"""Links between nodes: TCP, one connection each way, so that each direction can fail alone.
+
+A node dials every other node and sends on the connection that it dialled; there it only reads the
+other's welcome and the answers to its pings.  By contract, messages may be lost: if a message
+cannot be sent, or would overfill a queue, it is dropped and counted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import random
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from comitia.kernel import NodeId
+from comitia.kernel.admission import Origin
+from comitia.node.storage.identity import Gate
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls.certificates import by_the_clock
+from comitia.node.tls.keyring import Keyring, Ring, name_of
+from comitia.node.tls.listener import Entrance
+from comitia.node.transport import address_book as books
+from comitia.node.transport import frames, handshake
+from comitia.node.transport import peer_status as reports
+from comitia.node.transport.address_book import Address, Book, BookError, Place
+from comitia.node.transport.dialer import Dialler
+from comitia.node.transport.frames import FrameError
+from comitia.node.transport.handshake import Greeting, disk_of
+from comitia.node.transport.peer_connection import GREETING_S, Inbound, Outbound, Sending
+from comitia.node.transport.peer_status import Report, ReportError
+from comitia.system.logging import Journal
+from comitia.system.memory import memory_limit
+from comitia.system.periodic import Regularly
+
+QUEUE_BYTES, QUEUE_PART = 64 << 20, 16
+"""The bytes that may wait to be sent to one peer, but at most one in so many of the process's
+memory; further messages are dropped.
+"""
+PING_S = 1.0
+UNREACHED = 3
+"""A peer that was dialled in vain this many times in a row is down."""
+BACKOFF_S = (0.05, 2.0)
+"""The first and the longest pause before a peer is dialled again; up to half of it is random."""
+ALIVE_S = 2.5
+"""A process heard from this lately runs: a second one with its identity is refused."""
+LATELY_S = 0.25
+"""Longer than TCP takes to repeat lost data, or a peer to say that it continues reading."""
+HELD_UP_S = 5.0
+"""How long a peer may be silent while its loop is held up: it cannot speak during a call into C,
+such as the sorting of a million elements.
+"""
+
+log = Journal("comitia.links")
+
+
+class Receiver(Protocol):
+    """Receives the messages of peers."""
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """`src` has sent `payload`."""
+
+    def on_linked(self, peer: NodeId) -> None:
+        """Messages to `peer` have a connection from now on."""
+
+
+class Links:
+    """Every connection of one node with its peers."""
+
+    def __init__(
+        self,
+        identity: Identity,
+        book: Book,
+        gate: Gate | None = None,
+        keyring: Ring | None = None,
+    ) -> None:
+        """Without a `gate`, every node of the same cluster name and protocol is admitted.
+
+        With a `keyring`, peers prove their identity, and only then may clients connect as well.
+        """
+        self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
+        if isinstance(keyring, Keyring):
+            keyring.on_change = self._forget_keys
+        self.lies = keyring is not None and keyring.lies
+        """Whether peers' statements about others are not to be believed."""
+        self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
+        self.nonce = os.urandom(16)
+        self.strangers: dict[Inbound, None] = {}  # in the order of their arrival
+        self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
+        self.arrivals = 0
+        """How often each peer has connected: it may run other code than before."""
+        self.dropped: Counter[NodeId] = Counter()
+        self.rtt_ms: dict[NodeId, float] = {}
+        self.refusals: dict[NodeId, str] = {}
+        """Peers with which this node does not talk, and the reasons."""
+        self.reports: dict[NodeId, Report] = {}
+        """The latest reports of peers; versions without reports are missing."""
+        self.reporter: Callable[[], Report] = Report
+        """Makes this node's own report."""
+        self.on_report: Callable[[NodeId, Report], None] = lambda peer, report: None
+        """Called with the reports of peers that are not refused."""
+        self.level: Callable[[], int] = lambda: 0
+        """Returns the feature level that peers need: an older version would misread messages."""
+        self.on_keys: Callable[[], None] = lambda: None
+        """Called when there are new or changed keys."""
+        self._writing_s: dict[NodeId, float] = {}
+        """When each peer last said that its disk or its application was busy."""
+        self.revenants: dict[str, float] = {}
+        """Advice about nodes that run on the data from which this cluster was made, and the time of
+        the last message from each.
+        """
+        self._complaints: dict[tuple[str, NodeId], str] = {}
+        self._inbound: dict[NodeId, Inbound] = {}
+        self._outbound: dict[NodeId, Outbound] = {}
+        self._dirty: list[Sending] = []
+        self._dialler = Dialler()
+        self._dialling: dict[NodeId, asyncio.Task[None]] = {}
+        self._nudges: dict[NodeId, asyncio.Event] = {}
+        self._server: asyncio.Server | Entrance | None = None
+        self._unreached: Counter[NodeId] = Counter()
+        """How often in a row each peer was dialled in vain."""
+        self._plain: set[NodeId] = set()
+        """Peers to dial without TLS the next time, where TLS is optional."""
+        self._receiver: Receiver | None = None
+        self._paused = False
+        self._pinging = Regularly(lambda: PING_S, self._ping)
+        self.closed = False
+        """Whether no connection is made or accepted any more."""
+
+    async def start(self, listen: Address | socket.socket | None, receiver: Receiver) -> None:
+        """Listen, and dial all nodes in the book.  Raises OSError if the port is taken.
+
+        A node that is alone need not `listen`.
+        """
+        if isinstance(listen, Address):
+            listen = socket.create_server((listen.host, listen.port))
+        if listen is not None and self.keyring is not None:
+            tls = self.keyring.context(serving=True)
+            self._server = Entrance(listen, lambda: Inbound(self), tls, self.keyring.optional)
+        elif listen is not None:
+            loop = asyncio.get_running_loop()
+            # In two steps, so that `close` finds the server even if this call is cancelled.
+            self._server = server = await loop.create_server(
+                lambda: Inbound(self), sock=listen, start_serving=False
+            )
+            await server.start_serving()
+        self.dial(receiver)
+
+    def dial(self, receiver: Receiver) -> None:
+        """Dial all nodes in the book: a client does nothing else."""
+        self._receiver = receiver
+        self.book.on_change = self._book_changed
+        if self.gate is not None:
+            self.gate.on_change = self.tell
+        self._pinging.start()
+        self._dial_everyone()
+
+    @property
+    def connected(self) -> list[NodeId]:
+        """Return the peers that accept frames at present."""
+        return sorted(peer for peer, outbound in self._outbound.items() if outbound.ready)
+
+    def silence_s(self, peer: NodeId) -> float:
+        """Return how long `peer`, which is connected, has given no sign of life."""
+        return asyncio.get_running_loop().time() - self._outbound[peer].heard_s
+
+    def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
+        """Queue a frame for `to` until `flush`; return False if it was dropped."""
+        sending: Sending | None = (self._outbound if to > 0 else self._inbound).get(to)
+        if sending is None or not sending.ready or sending.queued() > self._queue_bytes:
+            self.dropped[to] += 1
+            return False
+        if not sending.waiting:
+            self._dirty.append(sending)
+        sending.waiting.append(frames.frame(kind, payload))
+        self.sent_frames += 1
+        self.sent_bytes += len(payload)
+        return True
+
+    def flush(self) -> None:
+        """Write the queued frames, once per connection."""
+        for sending in self._dirty:
+            sending.flush()
+        self._dirty.clear()
+
+    def arriving(self, peer: NodeId) -> bool:
+        """Return whether a message of `peer` was still arriving a moment ago."""
+        inbound = self._inbound.get(peer)
+        return inbound is not None and lately(inbound.arriving_s)
+
+    def taking(self, peer: NodeId) -> bool:
+        """Return whether a message to `peer` was still arriving there a moment ago."""
+        outbound = self._outbound.get(peer)
+        return outbound is not None and lately(outbound.taking_s)
+
+    def writing(self, peer: NodeId) -> bool:
+        """Return whether the disk or the application of `peer` is busy, and making progress."""
+        if (said_s := self._writing_s.get(peer)) is None:
+            return False
+        held_up = peer in self._inbound and peer in self.reports and self.reports[peer].held_up
+        return asyncio.get_running_loop().time() - said_s < (HELD_UP_S if held_up else LATELY_S)
+
+    def pause(self, paused: bool) -> None:
+        """Stop or continue reading from peers: the node cannot keep up."""
+        if paused == self._paused:
+            return
+        self._paused = paused
+        for inbound in self._inbound.values():
+            inbound.pause(paused)
+
+    async def close(self) -> None:
+        """Close every connection and stop listening."""
+        self.closed = True
+        self._pinging.stop()
+        tasks = list(self._dialling.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        if self._server is not None:
+            self._server.close()
+        for inbound in [*self._inbound.values(), *self.strangers]:
+            inbound.close()
+        if self.gate is not None:
+            self.gate.close()
+
+    def _dial_everyone(self) -> None:
+        for place in self.book.places:
+            known = place.id in self._dialling or place.id == self.identity.node
+            if not known and not place.gone and not self.closed:
+                self._dialling[place.id] = asyncio.create_task(self._dial(place.id))
+
+    async def _dial(self, peer: NodeId) -> None:
+        pause_s, tries = BACKOFF_S[0], 0
+        while addresses := self.book.addresses(peer):
+            try:
+                usable = await self._dialled(peer, addresses[tries % len(addresses)])
+            except Exception as error:  # noqa: BLE001 - otherwise nobody would dial this peer again
+                log.error("dialling failed", node=peer, error=repr(error))
+                usable = False
+            if usable:
+                pause_s = BACKOFF_S[0]
+            else:
+                tries += 1
+            # A node that dials in can be reached: so the pause is over.
+            nudge = self._nudges[peer] = asyncio.Event()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s * random.uniform(0.5, 1)):
+                    await nudge.wait()
+            if tries % len(addresses) == 0:
+                pause_s = min(2 * pause_s, BACKOFF_S[1])
+        del self._dialling[peer]
+        self.refusals.pop(peer, None)  # it is no longer a member
+
+    async def _dialled(self, peer: NodeId, address: Address) -> bool:
+        """Dial `peer` and stay until the connection is lost; return whether it was ever usable."""
+        outbound = Outbound(self, peer)
+        plain = self.keyring is None or peer in self._plain
+        tls = None if plain or self.keyring is None else self.keyring.context(serving=False)
+        self._plain.discard(peer)
+        keys = () if self.keyring is None else self.keyring.keys_of((peer,))
+        try:
+            async with asyncio.timeout(GREETING_S):
+                await self._dialler.open(lambda: outbound, address.host, address.port, tls)
+        except ssl.SSLError as error:
+            if self._may_be_plain(peer, tls) or self._has_new_key(peer, keys):
+                return False
+            self.refusals[peer] = reason = stranger(peer) if self.lies else unsafe(peer, error)
+            self._complain("peer not safe", peer, reason, address=str(address))
+            return False
+        except (OSError, ValueError) as error:  # ValueError: invalid host name
+            log.debug("peer not reached", node=peer, address=str(address), error=str(error))
+            self._unreached[peer] += 1
+            if self._unreached[peer] >= UNREACHED:
+                self.refusals.pop(peer, None)  # it is down, whatever it last reported
+            self._may_be_plain(peer, tls)
+            return False
+        self._unreached.pop(peer, None)
+        self._outbound[peer] = outbound
+        try:
+            await asyncio.wait([outbound.lost])
+        finally:
+            outbound.close()  # this task may have been cancelled
+            del self._outbound[peer]
+            self.rtt_ms.pop(peer, None)
+        if not outbound.welcomed:
+            self._may_be_plain(peer, tls)
+            if self.identity.node < 0 and outbound.hung_up:
+                self.on_refused(peer, unknown(self.identity.node, peer))
+        return outbound.welcomed
+
+    def _ping(self) -> None:
+        report = self.report() if self._outbound else b""
+        for outbound in self._outbound.values():
+            outbound.ping(report)
+
+    def _has_new_key(self, peer: NodeId, keys: object) -> bool:
+        """Return whether a key of `peer` is known that was not among `keys` when it was dialled."""
+        assert self.keyring is not None
+        self.keyring.renew()
+        return self.keyring.keys_of((peer,)) != keys
+
+    def _may_be_plain(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
+        """`peer` was dialled in vain with `tls`: return whether to try without."""
+        if tls is None or self.keyring is None or not self.keyring.optional:
+            return False
+        self._plain.add(peer)
+        return True
+
+    def _book_changed(self) -> None:
+        self._dial_everyone()
+        for peer in self.connected if self.identity.node > 0 else ():
+            self.send(peer, frames.BOOK, books.encode(self.book.places))
+        self.flush()
+
+    def _learn(self, src: NodeId, places: Iterable[Place]) -> None:
+        """`src` has sent members' addresses."""
+        if self.lies:
+            places = [place for place in places if place.id == src and not place.gone]
+        self.book.learn(places)
+
+    # Events of connections.
+
+    def greet(self, to: NodeId, nonce: bytes) -> bytes:
+        places = self.book.places
+        return handshake.encode(
+            Greeting(handshake.WIRE, self.identity, to, nonce, places, self.reporter(), heeds=True)
+        )
+
+    def report(self) -> bytes:
+        return reports.encode(self.reporter())
+
+    def tell(self) -> None:
+        """Send every peer this node's report at once."""
+        for outbound in self._outbound.values():
+            outbound.tell()
+
+    def unproved(self, said: Greeting, transport: asyncio.Transport) -> str | None:
+        peer = said.identity.node
+        if self.keyring is None:
+            return f"{peer} is not the number of a node" if peer < 1 else None
+        tls = transport.get_extra_info("ssl_object")
+        if tls is None and self.keyring.optional:
+            return None
+        proved = self.keyring.who(tls)
+        if proved == peer or (proved is not None and self._renumbered(proved, said)):
+            return None
+        whose = "nobody known" if proved is None else name_of(proved)
+        return f"{name_of(peer)} has the key of {whose}"
+
+    def _renumbered(self, proved: NodeId, said: Greeting) -> bool:
+        """Return whether the node `proved` got its number in `said` later than its certificate."""
+        peer = said.identity.node
+        return (
+            not self.lies
+            and not self.book.configures(peer)
+            and any(place.id == peer and place.listed == proved for place in said.places)
+        )
+
+    def objection(self, src: NodeId, hello: Greeting) -> str | None:
+        older = self._inbound.get(src)
+        if older is not None and older.nonce != hello.nonce:
+            silent_s = asyncio.get_running_loop().time() - older.heard_s
+            if silent_s < ALIVE_S and (src < 0 or older.disk == disk_of(hello) is not None):
+                # Stop here: otherwise the running process would be taken for the older of the two.
+                return runs_already(src)
+        return self._heard(src, hello.report)
+
+    def _heard(self, src: NodeId, report: Report | None, dialled: bool = False) -> str | None:
+        """Record the report of `src`; return why it is refused, None if it is not."""
+        reason = None
+        if src < 0:  # a client, which stores nothing
+            report = None
+        elif (0 if report is None else report.knows) < self.level():
+            reason = (
+                f"n{src} runs an older version, which does not know what this cluster stores: "
+                "upgrade it"
+            )
+        elif report is not None and self.gate is not None:
+            reason = self.gate.heard(src, report.introduction, dialled)
+        self._unreached.pop(src, None)
+        if reason is not None:
+            self.refusals[src] = reason
+        elif report is None:
+            self.reports.pop(src, None)
+        else:
+            self.reports[src] = report
+            if report.writes:
+                self._writing_s[src] = asyncio.get_running_loop().time()
+            if report.held_up and src in self._outbound:  # it lives, but reads no pings
+                self._outbound[src].heard_s = asyncio.get_running_loop().time()
+            self.on_report(src, report)
+        return reason
+
+    def objection_to_origin(self, hello: Greeting, address: object) -> tuple[str, str] | None:
+        said = None if hello.report is None else hello.report.introduction
+        if self.gate is None or said is None or not said.cluster:
+            return None
+        origins = self.gate.admission.papers.origins
+        origin = next((each for each in origins if each.id == said.cluster), None)
+        if origin is None:
+            return None
+        at = address[0] if isinstance(address, tuple) else address
+        reason = came_back(f"n{hello.identity.node} at {at}", origin, self.identity.cluster)
+        self.revenants[reason] = asyncio.get_running_loop().time()
+        return reason, self.identity.cluster if origin.lost else ""
+
+    def on_successor(self, peer: NodeId, name: str) -> None:
+        if self.gate is not None:
+            self.gate.heard_of_successor(peer, name)
+
+    def on_inbound(self, src: NodeId, inbound: Inbound, hello: Greeting) -> None:
+        older = self._inbound.get(src)
+        if older is not None:
+            older.close()  # a peer dials again when it has given up on its earlier connection
+        self._inbound[src] = inbound
+        self.arrivals += 1
+        inbound.pause(self._paused)
+        log.info("peer connected", node=src)
+        if src in self._nudges:
+            self._nudges[src].set()
+        self._learn(src, hello.places)
+
+    def on_inbound_lost(self, src: NodeId, inbound: Inbound) -> None:
+        if self._inbound.get(src) is inbound:
+            del self._inbound[src]
+            log.info("peer disconnected", node=src)
+            if self.gate is not None:
+                self.gate.note()  # the progress of its log matters when it comes back
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        assert self._receiver is not None
+        self.received_bytes += len(payload)
+        if src < 0 and kind not in (frames.MESSAGE, frames.APPLICATION, frames.REPORT):
+            raise FrameError(f"a frame of kind {kind} from a client")
+        if kind == frames.BOOK:
+            try:
+                self._learn(src, books.decode(payload))
+            except BookError as error:
+                raise FrameError(str(error)) from error
+        elif kind == frames.REPORT:
+            self._on_report(src, payload)
+        else:
+            self._receiver.on_frame(src, kind, payload)
+
+    def _on_report(self, src: NodeId, payload: bytes) -> None:
+        try:
+            reason = self._heard(src, reports.decode(payload))
+        except ReportError as error:
+            raise FrameError(str(error)) from error
+        if reason is not None:  # since the greeting one of the two has learned new facts
+            self._complain("peer refused", src, reason)
+            self._part(src)
+
+    def _forget_keys(self, ids: Iterable[NodeId]) -> None:
+        """These nodes have new keys: if they connected with old ones, they must do so again."""
+        if isinstance(self._server, Entrance) and self.keyring is not None:
+            self._server.tls = self.keyring.context(serving=True)
+        for id in ids:
+            self._part(id)
+        self.on_keys()
+
+    def _part(self, peer: NodeId) -> None:
+        """End both connections with `peer`; it is dialled again, and learns the reason."""
+        for connection in (self._inbound.get(peer), self._outbound.get(peer)):
+            if connection is not None:
+                connection.close()
+
+    def on_welcome(self, peer: NodeId, welcome: Greeting) -> None:
+        assert self._receiver is not None
+        if (reason := self._heard(peer, welcome.report, dialled=True)) is not None:
+            self._complain("peer refused", peer, reason)
+            self._part(peer)
+            return
+        if self.refusals.pop(peer, None) is not None:
+            self._complaints.clear()  # later events are news
+        inbound = self._inbound.get(peer)
+        if inbound is not None and inbound.disk != disk_of(welcome):
+            inbound.close()  # it only claims to be `peer`, which was just met at its own address
+        self._learn(peer, welcome.places)
+        self._receiver.on_linked(peer)
+
+    def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
+        self._complain("greeting refused", src, reason, peer=address)
+
+    def on_refused(self, peer: NodeId, reason: str) -> None:
+        self.refusals[peer] = reason
+        self._complain("refused by peer", peer, reason)
+
+    def _complain(self, event: str, node: NodeId, reason: str, **more: object) -> None:
+        """Log a problem with `node` once, and not at each of its attempts."""
+        if self._complaints.get((event, node)) != reason:
+            self._complaints[event, node] = reason
+            log.warning(event, node=node, reason=reason, **more)
+
+    def on_pong(self, peer: NodeId, rtt_s: float) -> None:
+        smoothed = self.rtt_ms.get(peer, rtt_s * 1000)
+        self.rtt_ms[peer] = smoothed + (rtt_s * 1000 - smoothed) / 4
+
+
+def lately(moment_s: float) -> bool:
+    """Return whether this time, on the loop's clock, is within TCP's time to repeat data."""
+    return asyncio.get_running_loop().time() - moment_s < LATELY_S
+
+
+def runs_already(id: NodeId) -> str:
+    """Return why a second process that claims to be `id` is refused."""
+    return f"{name_of(id)} runs already, in another process: stop one of the two"
+
+
+def came_back(node: str, origin: Origin, successor: str) -> str:
+    """Return why `node` is refused, from whose cluster's data `successor` was made."""
+    if origin.lost:
+        return (
+            f"{node} holds data of the cluster {origin.name}, which was given up and went on as "
+            f"{successor}: stop it; it may join {successor} with an empty data folder"
+        )
+    return (
+        f"{node} belongs to the cluster {origin.name}, and {successor} was made of a backup of it: "
+        "both run, and clients that know the addresses of both see the data of either: stop one"
+    )
+
+
+def stranger(peer: NodeId) -> str:
+    """Return why this node does not talk to `peer`, which must prove itself by its own key."""
+    return (
+        f"n{peer} has a key that is not in members.pem here: generate the keys of newcomers beside "
+        "those that there are, and copy members.pem to every machine"
+    )
+
+
+def unknown(client: NodeId, peer: NodeId) -> str:
+    """Return why `peer` closes the connection of `client` without a message: in TLS 1.3 the
+    dialling side has finished before the other side checks its certificate.
+    """
+    return (
+        f"n{peer} hangs up on {name_of(client)} without a word, so its members.pem seems to lack "
+        "this key: copy members.pem to every machine"
+    )
+
+
+def unsafe(peer: NodeId, error: ssl.SSLError) -> str:
+    """Return why a connection with `peer` cannot be encrypted, with advice."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return (
+            f"n{peer} shows a certificate that is not accepted ({error.verify_message}): "
+            f"{by_the_clock(error)}make a new one of the same authority: comitia tls init"
+        )
+    if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+        return f"n{peer} does not encrypt, and this node does: start it with --tls"
+    return f"n{peer}: no encrypted connection: {error.reason or error}"

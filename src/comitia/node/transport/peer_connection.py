@@ -1,0 +1,322 @@
+"""One TCP connection with a peer: the greeting, then frames.  Any bytes from the other side lead to
+a frame or a closed connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from typing import Protocol, cast
+
+from comitia.kernel import NodeId
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.transport import frames, handshake
+from comitia.node.transport.frames import FrameError, FrameReader
+from comitia.node.transport.handshake import Greeting, GreetingError
+from comitia.system.logging import Journal
+
+GREETING_S = 5.0
+"""How long the other side may take to identify itself."""
+STRANGERS = 64
+"""The most connections whose other side is still unidentified."""
+SILENCE_S = 5.0
+"""A peer that gives no sign of life for this long is dialled again."""
+SIGN_S = 0.1
+"""How often a peer gives a sign of life while a large message delays its answers to pings."""
+
+log = Journal("comitia.links")
+
+
+class Switchboard(Protocol):
+    """The owner of the connections."""
+
+    identity: Identity
+    nonce: bytes
+    strangers: dict[Inbound, None]
+    bad_bytes: int
+    closed: bool
+
+    def greet(self, to: NodeId, nonce: bytes) -> bytes:
+        """Return a greeting for `to`."""
+
+    def objection(self, src: NodeId, hello: Greeting) -> str | None:
+        """Return why `src`, which dialled in, is refused; None if it is not."""
+
+    def objection_to_origin(self, hello: Greeting, address: object) -> tuple[str, str] | None:
+        """Return why a node that dialled in is refused if this cluster was made from the data of
+        its own, and the successor to name to it, if there is one.
+        """
+
+    def on_successor(self, peer: NodeId, name: str) -> None:
+        """`peer` was replaced by a member of the cluster `name`, which continues with the data."""
+
+    def unproved(self, said: Greeting, transport: asyncio.Transport) -> str | None:
+        """Return why the other end has not proved the identity that it claims; None if it has."""
+
+    def on_inbound(self, src: NodeId, inbound: Inbound, hello: Greeting) -> None:
+        """`src` has dialled in."""
+
+    def on_inbound_lost(self, src: NodeId, inbound: Inbound) -> None:
+        """A connection of `src` is gone."""
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """`src` has sent this frame."""
+
+    def on_welcome(self, peer: NodeId, welcome: Greeting) -> None:
+        """`peer` accepts frames from now on."""
+
+    def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
+        """A node that claims to be `src` was refused."""
+
+    def on_refused(self, peer: NodeId, reason: str) -> None:
+        """`peer` has refused this node."""
+
+    def on_pong(self, peer: NodeId, rtt_s: float) -> None:
+        """The answer to a ping has arrived."""
+
+    def report(self) -> bytes:
+        """Return this node's report for its peers."""
+
+
+class Sending(asyncio.Protocol):
+    """A connection on which frames are sent, once per turn."""
+
+    def __init__(self) -> None:
+        self.transport: asyncio.Transport | None = None
+        self.ready = False
+        """Whether the other side accepts frames."""
+        self.waiting: list[bytes] = []
+        self._loop = asyncio.get_running_loop()
+
+    def queued(self) -> int:
+        """Return the bytes that the peer has not received yet, without those of this turn."""
+        return 0 if self.transport is None else self.transport.get_write_buffer_size()
+
+    def flush(self) -> None:
+        """Write the waiting frames: one write per turn."""
+        assert self.transport is not None
+        data = self.waiting[0] if len(self.waiting) == 1 else b"".join(self.waiting)
+        self.waiting.clear()
+        if not self.transport.is_closing():
+            self.transport.write(data)
+
+    def close(self) -> None:
+        """Close at once, whatever is waiting."""
+        if self.transport is not None:
+            self.transport.abort()
+
+
+class Inbound(Sending):
+    """A connection that a peer dialled: greeting first, then its frames.
+
+    Answers to a client use the same connection, because nodes do not dial clients.
+    """
+
+    def __init__(self, links: Switchboard) -> None:
+        super().__init__()
+        self._links = links
+        self._reader = FrameReader()
+        self.src: NodeId | None = None
+        self._deadline: asyncio.TimerHandle | None = None
+        self.nonce = b""
+        self.disk: bytes | None = None
+        """The disk of the process that dialled in; a version without papers names none."""
+        self.heard_s = self.arriving_s = self._signed_s = 0.0
+        """When data arrived last; and when, with that, part of a frame was here."""
+        self._pong = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports do not inherit from asyncio's.
+        self.transport = transport = cast(asyncio.Transport, transport)
+        if self._links.closed:  # the loop accepted it just before
+            transport.abort()
+            return
+        no_delay(transport)
+        strangers = self._links.strangers
+        if len(strangers) >= STRANGERS:  # peers speak at once: the longest silent one goes
+            oldest = next(iter(strangers))
+            del strangers[oldest]
+            oldest.close()
+        strangers[self] = None
+        self._deadline = self._loop.call_later(GREETING_S, transport.abort)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._links.strangers.pop(self, None)
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self.src is not None:
+            self._links.on_inbound_lost(self.src, self)
+
+    def data_received(self, data: bytes) -> None:
+        assert self.transport is not None
+        self.heard_s = self._loop.time()
+        try:
+            for kind, payload in self._reader.feed(data):
+                if self.transport.is_closing():
+                    return
+                if self.src is None:
+                    self._greeted(kind, payload)
+                elif kind == frames.PING:
+                    self._pong = frames.frame(frames.PONG, payload[:8])
+                    self.transport.write(self._pong)
+                else:
+                    self._links.on_frame(self.src, kind, payload)
+            self._show_life()
+        except (FrameError, GreetingError) as error:
+            self._links.bad_bytes += 1
+            peer = self.transport.get_extra_info("peername")
+            log.warning("connection closed", peer=peer, node=self.src, reason=str(error))
+            self.transport.abort()
+
+    def _show_life(self) -> None:
+        """While a frame arrives piece by piece, repeat the last pong."""
+        assert self.transport is not None
+        if not self._reader.unfinished:
+            self._signed_s = self.heard_s
+            return
+        self.arriving_s = self.heard_s
+        if self.heard_s - self._signed_s > SIGN_S and not self.transport.is_closing():
+            self._signed_s = self.heard_s
+            self.transport.write(self._pong)
+
+    def pause(self, paused: bool) -> None:
+        """Stop or continue reading."""
+        assert self.transport is not None
+        if paused and self.transport.is_reading():
+            self.transport.pause_reading()
+        elif not paused and not self.transport.is_closing():
+            self.transport.resume_reading()
+
+    def _greeted(self, kind: int, payload: bytes) -> None:
+        assert self.transport is not None
+        if kind != frames.HELLO:
+            raise FrameError(f"a frame of kind {kind} before any greeting")
+        hello = handshake.decode(payload)
+        address = self.transport.get_extra_info("peername")
+        origin = self._links.objection_to_origin(hello, address)
+        if origin is not None and origin[1] and hello.heeds:
+            self.transport.write(frames.frame(frames.SUCCESSOR, origin[1].encode()))
+        reason = origin[0] if origin else handshake.objection(hello, self._links.identity)
+        reason = reason or self._links.unproved(hello, self.transport)
+        reason = reason or self._links.objection(hello.identity.node, hello)
+        if reason is not None:
+            self._links.on_refusing(hello.identity.node, address, reason)
+            self.transport.write(frames.frame(frames.REFUSED, reason.encode()))
+            self.transport.close()
+            return
+        self.src, self.nonce = hello.identity.node, hello.nonce
+        self.disk = handshake.disk_of(hello)
+        self._reader.limit = frames.LIMIT
+        self._links.strangers.pop(self, None)
+        if self._deadline is not None:
+            self._deadline.cancel()
+        welcome = self._links.greet(self.src, hello.nonce)
+        self.transport.write(frames.frame(frames.WELCOME, welcome))
+        self.ready = self.src < 0
+        self._links.on_inbound(self.src, self, hello)
+
+
+class Outbound(Sending):
+    """A connection that this node dialled, on which it sends to one peer."""
+
+    def __init__(self, links: Switchboard, peer: NodeId) -> None:
+        super().__init__()
+        self._links, self._peer = links, peer
+        self._reader = FrameReader()
+        self.welcomed = self.answered = False
+        """Whether the peer accepts this node's identity; whether it has said anything at all."""
+        self.reports = False
+        """Whether the peer understands reports."""
+        self.lost: asyncio.Future[None] = self._loop.create_future()
+        self.heard_s = self._pinged_s = self._loop.time()
+        self.taking_s = 0.0
+        """When the peer last said that a large message was still arriving."""
+        self._pong = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports do not inherit from asyncio's.
+        self.transport = transport = cast(asyncio.Transport, transport)
+        no_delay(transport)
+        transport.write(
+            frames.frame(frames.HELLO, self._links.greet(self._peer, self._links.nonce))
+        )
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self.ready = False
+        if not self.lost.done():
+            self.lost.set_result(None)
+
+    def data_received(self, data: bytes) -> None:
+        assert self.transport is not None
+        self.heard_s = self._loop.time()
+        try:
+            for kind, payload in self._reader.feed(data):
+                self._answered(kind, payload)
+        except (FrameError, GreetingError) as error:
+            self._links.bad_bytes += 1
+            log.warning("connection closed", node=self._peer, reason=str(error))
+            self.transport.abort()
+
+    def _answered(self, kind: int, payload: bytes) -> None:
+        self.answered = True
+        if kind == frames.PONG and len(payload) == 8:
+            pinged_s = int.from_bytes(payload, "big") / 1e6
+            if payload == self._pong:
+                self.taking_s = self.heard_s
+            elif self.taking_s < pinged_s:  # otherwise the ping has waited behind a large message
+                self._links.on_pong(self._peer, self.heard_s - pinged_s)
+            self._pong = payload
+        elif kind == frames.WELCOME and not self.ready:
+            welcome = handshake.decode(payload)
+            if welcome.identity.node != self._peer or welcome.nonce != self._links.nonce:
+                raise GreetingError(f"n{welcome.identity.node} answered in place of n{self._peer}")
+            assert self.transport is not None
+            if (reason := self._links.unproved(welcome, self.transport)) is not None:
+                raise GreetingError(reason)
+            self.ready = self.welcomed = True
+            self.reports = welcome.report is not None
+            self._reader.limit = frames.LIMIT
+            # Before all answers that it may owe while the message arrives.
+            self.ping(self._links.report())
+            self._links.on_welcome(self._peer, welcome)
+        elif kind == frames.REFUSED:
+            reason = payload[:500].decode(errors="replace")
+            self._links.on_refused(self._peer, reason)
+        elif kind == frames.SUCCESSOR:
+            self._links.on_successor(self._peer, payload[:100].decode(errors="replace"))
+        elif kind == frames.APPLICATION and self.ready and self._links.identity.node < 0:
+            self._links.on_frame(self._peer, kind, payload)
+        else:
+            raise FrameError(f"an answer of kind {kind}")
+
+    @property
+    def hung_up(self) -> bool:
+        """Return whether the peer, after agreeing on keys, hung up without a message."""
+        silent_s = self._loop.time() - self.heard_s
+        return self.lost.done() and not self.answered and silent_s < SILENCE_S
+
+    def ping(self, report: bytes) -> None:
+        """Ask for a sign of life, with `report`; give up on a peer that has given none for long."""
+        assert self.transport is not None
+        now_s = self._loop.time()
+        if now_s - self._pinged_s > SILENCE_S / 2:  # this node was held up, and has not asked
+            self.heard_s = now_s
+        self._pinged_s = now_s
+        if now_s - self.heard_s > SILENCE_S:
+            self.transport.abort()
+        elif self.ready:
+            ping = frames.frame(frames.PING, int(now_s * 1e6).to_bytes(8, "big"))
+            told = frames.frame(frames.REPORT, report) if self.reports else b""
+            self.transport.write(ping + told)  # together they wake the peer once
+
+    def tell(self) -> None:
+        """Send the peer this node's report, if it understands that."""
+        if self.ready and self.reports and self.transport is not None:
+            self.transport.write(frames.frame(frames.REPORT, self._links.report()))
+
+
+def no_delay(transport: asyncio.Transport) -> None:
+    """Send small frames at once, and detect a peer whose machine has vanished."""
+    sock = transport.get_extra_info("socket")
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -1,0 +1,472 @@
+"""Sends snapshots to peers that are too far behind: in pieces, resumed where they stopped.
+
+sender                              receiver
+  OFFER(which, message)       ->
+                              <-      PROGRESS(which, bytes that are here)
+  CHUNK(which, offset, data)  ->      ... and a PROGRESS for each
+                                      all here: checked, synced, renamed, handed over
+
+A receiver that has come as far by itself says so at once, even in the middle of a snapshot, and the
+sender continues from there.  It receives one snapshot at a time.
+
+Where members may lie, each piece has a proof (`net.disk.pieces`).  A false piece does no harm: true
+pieces stay, and the next member that offers the same snapshot continues from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import msgspec
+
+from comitia.kernel import NodeId, Slot
+from comitia.kernel.message import Record
+from comitia.node.storage.io_thread import CLOSING_S, Beside
+from comitia.node.storage.merkle import PIECE_BYTES, Tree, belongs
+from comitia.node.storage.snapshots import (
+    Identification,
+    SnapshotError,
+    identify,
+    read_chunks,
+    snapshot_path,
+    to_sync,
+)
+from comitia.node.transport import frames
+from comitia.node.transport.frames import FrameError
+from comitia.node.transport.links import Links
+from comitia.system.fsync import sync, sync_directory
+from comitia.system.logging import Journal
+
+WINDOW_BYTES = 1 << 20
+"""The most bytes under way to one peer, so that messages never wait long behind a snapshot."""
+STALLED_S = 1.0
+"""After this time without progress, a repeated offer asks where to continue."""
+
+log = Journal("comitia.snapshots")
+
+
+class Offer(Record):
+    which: Identification
+    message: bytes
+
+
+class Chunk(Record):
+    which: Identification
+    offset: int
+    data: bytes
+    path: tuple[bytes, ...] = ()
+    """The proof that it belongs to the snapshot, where members may lie."""
+
+
+class Progress(Record):
+    which: Identification
+    here: int
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_offer = msgspec.msgpack.Decoder(Offer).decode
+_chunk = msgspec.msgpack.Decoder(Chunk).decode
+_progress = msgspec.msgpack.Decoder(Progress).decode
+
+
+class Sending:
+    """One snapshot under way to one peer."""
+
+    def __init__(self, which: Identification, message: bytes, fd: int, now_s: float) -> None:
+        self.which, self.message, self.fd = which, message, fd
+        self.tree: Tree | None = None
+        """The proofs of the pieces, where members may lie."""
+        self.sent = self.acknowledged = 0
+        self.asked = True
+        self.progress_s = now_s
+        self.newest = which.slot
+        """The slot of the newest available snapshot."""
+
+
+class Receiving:
+    """One snapshot under way from one peer."""
+
+    def __init__(self, offer: Offer, path: Path, digest: bytes, now_s: float) -> None:
+        """Where members may lie, the digest is known beforehand."""
+        self.progress_s = now_s
+        self.offer, self.path, self.digest = offer, path, digest
+        self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
+        self.here = 0
+        self.checking = self.stopped = False
+        self.error: OSError | None = None
+        """The error that prevented a part from becoming durable; the disk reports it only once."""
+
+    def accepts(self, chunk: Chunk) -> bool:
+        """Return whether this is the next piece, and true."""
+        which, here = self.offer.which, self.here
+        if chunk.offset != here or here + len(chunk.data) > which.size:
+            return False
+        return not self.digest or belongs(chunk.data, here, which.size, chunk.path, self.digest)
+
+
+class Transfers:
+    """All snapshots under way to and from this node."""
+
+    def __init__(
+        self,
+        links: Links,
+        directory: Path,
+        arrived: Callable[[NodeId, bytes, Slot, bytes], None],
+        expected: Callable[[NodeId, bytes], bytes | None] = lambda src, message: b"",
+        here: Callable[[], Slot] = lambda: 0,
+        needless: Callable[[NodeId, bytes], None] = lambda src, message: None,
+        describes: Callable[[bytes, Slot], bool] = lambda message, slot: True,
+    ) -> None:
+        """`arrived(src, message, slot, digest)` is called when the snapshot of `slot` is complete
+        here; it is used once it is accepted.  `expected(src, message)` returns the digest that it
+        must have, or b"" where no member lies; None if it is useless, and so not received.
+        `here()` is the slot up to which this node has everything; `needless(src, message)` is
+        called, where no member lies, with the message of a snapshot that is not received for that
+        reason.  `describes(message, slot)` tells whether the message is about that slot.
+        """
+        self._describes = describes
+        self._links, self._directory, self._arrived = links, directory, arrived
+        self._expected, self._here, self._needless = expected, here, needless
+        self._sending: dict[NodeId, Sending] = {}
+        self._receiving: dict[NodeId, Receiving] = {}
+        self._done: dict[NodeId, tuple[Identification, bytes]] = {}  # with their digests
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.files = Beside("pieces of snapshots")
+        self.checking = Beside("whole snapshots")
+
+    @property
+    def receiving(self) -> bool:
+        """Return whether a snapshot is arriving."""
+        return bool(self._receiving)
+
+    def send(self, to: NodeId, message: bytes, slot: Slot) -> None:
+        """Send the snapshot of `slot` with `message` to `to`; resume it if it is under way.
+
+        Raises SnapshotError, OSError.
+        """
+        now_s = asyncio.get_running_loop().time()
+        sending = self._sending.get(to)
+        if sending is not None:
+            sending.newest = slot
+            if sending.which.slot == slot and sending.message != message:
+                sending.message = message  # the same snapshot, but the message of a later leader
+            elif now_s - sending.progress_s < STALLED_S:
+                return
+            if sending.which.slot == slot or not self._is_unwanted(sending):
+                self._ask(to, sending)
+                return
+            self._close(sending.fd)
+            del self._sending[to]
+        path = snapshot_path(self._directory, slot)
+        which, fd = self.files.do(
+            lambda: (identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        )
+        sending = self._sending[to] = Sending(which, message, fd, now_s)
+        log.info("sending snapshot", node=to, slot=slot, bytes=which.size)
+        if self._links.lies:
+            self._begin(self._prove(to, sending, os.fdopen(os.dup(fd), "rb")))
+        self._ask(to, sending)
+
+    def _is_unwanted(self, sending: Sending) -> bool:
+        """Return whether this offer was in vain.  An absent peer does not answer, nor does one that
+        receives another; and where members may lie, no peer answers an offer without a proof.
+        """
+        in_vain = self._links.lies or not sending.acknowledged
+        return in_vain and self._is_begun(sending) and sending.asked
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _prove(self, to: NodeId, sending: Sending, file: BinaryIO) -> None:
+        """Read the snapshot once, to prepare the proof of each piece."""
+        try:
+            sending.tree = await self.checking.finished(partial(_tree_of, file))
+        except OSError as error:
+            log.error("cannot send a snapshot", node=to, error=str(error))
+            self._close(sending.fd)
+            del self._sending[to]  # a later `send` tries again
+        else:
+            self._ask(to, sending)
+            self._links.flush()
+
+    def on_linked(self, peer: NodeId) -> None:
+        """The connection is new: messages on the old one may be lost."""
+        if (sending := self._sending.get(peer)) is not None:
+            self._ask(peer, sending)
+
+    def _is_begun(self, sending: Sending) -> bool:
+        """Return whether its pieces can be proved already, if they must be."""
+        return sending.tree is not None or not self._links.lies
+
+    def _ask(self, to: NodeId, sending: Sending) -> None:
+        if not self._is_begun(sending):
+            return  # soon they can
+        sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
+        self._links.send(to, frames.OFFER, _encode(Offer(sending.which, sending.message)))
+
+    def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
+        """Handle an OFFER, CHUNK or PROGRESS.  Raises FrameError."""
+        try:
+            if kind == frames.OFFER:
+                self._on_offer(src, _offer(payload))
+            elif kind == frames.CHUNK:
+                self._on_chunk(src, _chunk(payload))
+            else:
+                assert kind == frames.PROGRESS
+                self._on_progress(src, _progress(payload))
+        except msgspec.MsgspecError as error:
+            raise FrameError(f"no frame of a snapshot: {error}") from error
+
+    def _on_progress(self, src: NodeId, progress: Progress) -> None:
+        sending = self._sending.get(src)
+        if sending is None or sending.which != progress.which or not self._is_begun(sending):
+            return
+        if sending.asked:
+            sending.asked, sending.sent = False, min(progress.here, sending.which.size)
+        sending.acknowledged = max(0, min(progress.here, sending.sent))
+        sending.progress_s = asyncio.get_running_loop().time()
+        if progress.here > sending.which.size:  # the receiver has given it to its node
+            needed = sending.acknowledged == sending.which.size
+            self._end(src, sending)
+            told = "snapshot sent" if needed else "snapshot not needed"
+            log.info(told, node=src, slot=sending.which.slot)
+            return
+        if not progress.here and sending.newest > sending.which.slot:
+            self._end(src, sending)  # the next `send` begins with the newest
+            return
+        while sending.sent < min(sending.acknowledged + WINDOW_BYTES, sending.which.size):
+            try:
+                data = self.files.do(partial(os.pread, sending.fd, PIECE_BYTES, sending.sent))
+            except OSError as error:
+                log.error("cannot send a snapshot", node=src, error=str(error))
+                return  # a later offer asks where to continue
+            path = () if sending.tree is None else sending.tree.path(sending.sent)
+            chunk = Chunk(sending.which, sending.sent, data, path)
+            if not data or not self._links.send(src, frames.CHUNK, _encode(chunk)):
+                return
+            sending.sent += len(data)
+
+    def _end(self, to: NodeId, sending: Sending) -> None:
+        self._close(sending.fd)
+        del self._sending[to]
+
+    def _decline(self, src: NodeId, offer: Offer) -> None:
+        """This node already knows everything that `src` offers, including its node's message."""
+        receiving = self._receiving.get(src)
+        if receiving is not None and not receiving.checking:
+            self._give_up(src, receiving)
+        self._tell(src, offer.which, offer.which.size + 1)
+        if not self._links.lies:
+            self._needless(src, offer.message)
+
+    def _is_busy(self, src: NodeId) -> bool:
+        """Return whether another member than `src` is sending a useful snapshot."""
+        now_s = asyncio.get_running_loop().time()
+        return any(
+            peer != src
+            and (other.checking or now_s - other.progress_s < 2 * STALLED_S)
+            and self._expected(peer, other.offer.message) is not None
+            for peer, other in self._receiving.items()
+        )
+
+    def _on_offer(self, src: NodeId, offer: Offer) -> None:
+        which = offer.which
+        if which.slot <= self._here():
+            self._decline(src, offer)
+            return
+        if not self._describes(offer.message, which.slot):
+            return
+        receiving = self._receiving.get(src)
+        if receiving is not None and receiving.offer.which == which:
+            receiving.offer = offer
+            self._tell(src, which, receiving.here)
+            return
+        done, content = self._done.get(src, (None, b""))
+        here = self._received(src, which.slot), snapshot_path(self._directory, which.slot)
+        if done == which and any(path.exists() for path in here):
+            self._hand_over(src, offer, content)
+            return
+        digest = self._expected(src, offer.message)
+        if digest is None and not self._links.lies:
+            self._decline(src, offer)
+            return
+        if digest is None or (receiving is not None and receiving.checking):
+            return
+        if not self._links.lies and self._is_busy(src):
+            return  # it will offer it again
+        if digest:
+            for peer, begun in self._receiving.items():
+                if begun.digest == digest:
+                    self._go_on(src, offer, peer, begun)
+                    return
+        if not self._has_room(which, src):
+            return
+        if receiving is not None:
+            self._give_up(src, receiving)
+        if done is not None:
+            del self._done[src]
+            old = self._received(src, done.slot)
+            self.files.begin(lambda: old.unlink(missing_ok=True))
+        path = self._received(src, which.slot).with_suffix(".receiving")
+        now_s = asyncio.get_running_loop().time()
+        try:
+            self._receiving[src] = self.files.do(lambda: Receiving(offer, path, digest, now_s))
+        except OSError as error:
+            log.error("cannot receive a snapshot", node=src, error=str(error))
+            return
+        log.info("receiving snapshot", node=src, slot=which.slot, bytes=which.size)
+        self._tell(src, which, 0)
+
+    def _go_on(self, src: NodeId, offer: Offer, peer: NodeId, begun: Receiving) -> None:
+        """`src` sends the rest of the snapshot that `peer` began to send, unless all is here."""
+        if begun.checking:
+            return
+        del self._receiving[peer]
+        if (other := self._receiving.get(src)) is not None:
+            self._give_up(src, other)
+        begun.offer, self._receiving[src] = offer, begun
+        self._tell(src, offer.which, begun.here)
+
+    def _has_room(self, which: Identification, src: NodeId) -> bool:
+        """Where members may lie, return whether the disk keeps enough room for true data."""
+        if not self._links.lies:
+            return True
+        free = self.files.do(lambda: shutil.disk_usage(self._directory.parent).free)
+        for peer, other in self._receiving.items():
+            if peer != src:
+                free -= other.offer.which.size - other.here
+        if which.size <= free // 2:
+            return True
+        log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size)
+        return False
+
+    def _tell(self, src: NodeId, which: Identification, here: int) -> None:
+        self._links.send(src, frames.PROGRESS, _encode(Progress(which, here)))
+
+    def _on_chunk(self, src: NodeId, chunk: Chunk) -> None:
+        receiving = self._receiving.get(src)
+        if receiving is None or receiving.offer.which != chunk.which or receiving.checking:
+            return
+        if chunk.which.slot <= self._here():
+            self._decline(src, receiving.offer)
+            return
+        receiving.progress_s = asyncio.get_running_loop().time()
+        if not receiving.accepts(chunk):
+            self._tell(src, chunk.which, receiving.here)
+            return
+        try:
+            receiving.here += self.files.do(
+                lambda: os.pwrite(receiving.fd, chunk.data, chunk.offset)
+            )
+            if to_sync(chunk.offset, receiving.here - chunk.offset):
+                self.checking.begin(partial(_sync, receiving, os.dup(receiving.fd)))
+        except OSError as error:
+            log.error("cannot receive a snapshot", node=src, error=str(error))
+            self._give_up(src, receiving)
+            return
+        self._tell(src, chunk.which, receiving.here)
+        if receiving.here == chunk.which.size:
+            receiving.checking = True
+            self._begin(self._complete(src, receiving))
+
+    async def _complete(self, src: NodeId, receiving: Receiving) -> None:
+        which = receiving.offer.which
+        path = self._received(src, which.slot)
+        try:
+            await self.checking.finished(lambda: _finish(receiving, path))
+        except (OSError, SnapshotError) as error:
+            log.error("snapshot dropped", node=src, slot=which.slot, error=str(error))
+            self._give_up(src, receiving)
+            return
+        self._close(receiving.fd)
+        del self._receiving[src]
+        self._done[src] = which, receiving.digest
+        log.info("snapshot received", node=src, slot=which.slot, bytes=which.size)
+        self._hand_over(src, receiving.offer, receiving.digest)
+
+    def _hand_over(self, src: NodeId, offer: Offer, digest: bytes) -> None:
+        self._arrived(src, offer.message, offer.which.slot, digest)
+        self._tell(src, offer.which, offer.which.size + 1)
+        self._links.flush()
+
+    def _received(self, src: NodeId, slot: Slot) -> Path:
+        return self._directory / f"{slot:016x}-from-{src}.received"
+
+    def holds(self, src: NodeId, slot: Slot) -> bool:
+        """Return whether the snapshot that arrived is still here: the next offer replaces it."""
+        return src in self._done and self._done[src][0].slot == slot
+
+    def accept(self, src: NodeId, slot: Slot) -> None:
+        """The node takes over the snapshot that arrived from `src`: from here on it is its own.
+
+        Not earlier: a false snapshot would replace the true one.  Raises OSError.
+        """
+        path = self._received(src, slot)
+
+        def move() -> None:
+            if path.exists():
+                path.rename(snapshot_path(self._directory, slot))
+                sync_directory(self._directory)
+
+        self.files.do(move)
+
+    def _give_up(self, src: NodeId, receiving: Receiving) -> None:
+        self._close(receiving.fd)
+        self.files.begin(lambda: receiving.path.unlink(missing_ok=True))
+        del self._receiving[src]
+
+    def _close(self, fd: int) -> None:
+        """Close a file after all work on it: its number may soon belong to another file."""
+        self.files.begin(partial(os.close, fd))
+
+    async def close(self) -> None:
+        """Stop everything."""
+        for receiving in self._receiving.values():
+            receiving.stopped = True
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=2 * CLOSING_S)
+        transfers: list[Any] = [*self._sending.values(), *self._receiving.values()]
+        for transfer in transfers:
+            self._close(transfer.fd)
+        self._sending.clear()
+        self._receiving.clear()
+        self.files.end()
+
+
+def _tree_of(file: BinaryIO) -> Tree:
+    tree = Tree()
+    with file:
+        while data := file.read(PIECE_BYTES):
+            tree.add(data)
+    tree.finish()
+    return tree
+
+
+def _sync(receiving: Receiving, fd: int) -> None:
+    """Make the received bytes durable; `fd` belongs to this call, as the file may be given up."""
+    try:
+        sync(fd)
+    except OSError as error:
+        receiving.error = error
+    finally:
+        os.close(fd)
+
+
+def _finish(receiving: Receiving, path: Path) -> None:
+    sync(receiving.fd)
+    if receiving.error is not None:
+        raise receiving.error
+    for _ in read_chunks(receiving.path):  # checks the whole file
+        if receiving.stopped:
+            raise SnapshotError("this node stops")
+    receiving.path.rename(path)

@@ -1,0 +1,103 @@
+"""One turn of a node: its outputs are held back until their state is on disk.
+
+Messages leave first: the peers' work begins while this node still applies the decided values.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot
+from comitia.kernel.node import T
+from comitia.kernel.node_contract import must_be_options
+from comitia.node.clocks import ELAPSED
+from comitia.node.effect_queue import Effect
+
+if TYPE_CHECKING:
+    from comitia.node.delivery import Delivery
+
+
+class Turn(Out):
+    """The outputs of a node between two syncs of the disk, in order."""
+
+    __slots__ = ("_held", "_host", "_messages", "_now", "offered")
+
+    def __init__(self, host: Delivery) -> None:
+        self._host = host
+        self._messages: list[Effect] = []
+        self._held: list[Effect] = []
+        self._now: Micros = 0
+        self.offered: tuple[NodeId, Slot] | None = None
+        """The sender and the slot of the snapshot that came with the present message."""
+
+    def step(self) -> None:
+        """Begin a step, which reads the clock at most once."""
+        self._now = 0
+
+    @property
+    def now(self) -> Micros:
+        if not self._now:
+            self._now = time.clock_gettime_ns(ELAPSED) // 1000
+        return self._now
+
+    def send(self, to: NodeId, message: Message) -> None:
+        self._messages.append((self._host.post, (to, message)))
+
+    def send_early(self, to: NodeId, message: Message) -> None:
+        if to == self._host.id:
+            self.send(to, message)
+        else:
+            self._host.post(to, message)
+
+    def send_snapshot(self, to: NodeId, message: Message) -> None:
+        slot = self._host.snapshot_slot
+        self._messages.append((self._host.post_snapshot, (to, message, slot)))
+
+    def install(self, slot: Slot) -> None:
+        assert self.offered is not None and self.offered[1] == slot, (self.offered, slot)
+        self._host.transfers.accept(*self.offered)
+        self._held.append((self._host.install, (slot,)))
+
+    def set_timer(self, timer: str, after: tuple[int, int]) -> None:
+        self._host.timers.set(timer, after)
+
+    def cancel_timer(self, timer: str) -> None:
+        self._host.timers.cancel(timer)
+
+    def choose(self, options: Sequence[T]) -> T:
+        must_be_options(options)
+        return secrets.choice(options)  # other nodes must not foresee it
+
+    def keep(self, slot: Slot) -> None:
+        self._held.append((self._host.compaction.keep, (slot,)))
+
+    def deliver(self, slot: Slot, value: bytes) -> None:
+        self._held.append((self._host.apply, (slot, value)))
+
+    def foresee(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+        self._held.append((self._host.foresee, (slot, value, vote)))
+
+    def recant(self) -> None:
+        self._held.append((self._host.recant, ()))
+
+    def answer(self, request: Request, result: object) -> None:
+        self._held.append((self._host.answered, (request, result)))
+
+    def refuse(self, request: Request, reason: str) -> None:
+        self._held.append((self._host.refused, (request, reason)))
+
+    def release(self) -> None:
+        """The disk has the whole state: release the outputs."""
+        for act, arguments in self._messages:
+            act(*arguments)
+        if self._held:
+            if self._messages:
+                self._host.links.flush()
+            self._host.backlog.add(self._held)
+
+    def hold(self, act: Callable[..., None], *arguments: Any) -> None:
+        """Call `act` when the state is on disk, after the earlier outputs."""
+        self._held.append((act, arguments))

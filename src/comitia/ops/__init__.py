@@ -1,0 +1,1 @@
+"""Operations on whole clusters, as libraries: bootstrap, membership, backup, rescue, migration."""

@@ -1,0 +1,274 @@
+"""Judges a cluster by the reports of its nodes, for both `comitia status` and `comitia doctor`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from comitia.kernel.cluster_time import AGREE_MS, agreement
+from comitia.node.admin.fault_tolerance import silent, spare
+from comitia.node.admin.service_summary import Service, services
+from comitia.node.admin.status import Status
+
+SLOW_MS = 50.0
+"""A disk is slow if at least one in ten syncs takes longer."""
+NEARLY = 0.8
+"""Operators are warned when this part of a limit is used."""
+
+
+@dataclass(frozen=True)
+class Outlook:
+    """The condition of a cluster, as seen by its leader or, without one, by a member."""
+
+    lookout: Status
+    """The status of the node by which the cluster is judged."""
+    members: list[int]
+    troubles: dict[int, str]
+    """Members that could not replace another one that fails, with the reasons."""
+    tolerates: int
+    """How many more members may fail; negative if too many have."""
+    serves: bool
+    revenants: list[str]
+    """Advice about nodes that run beside this cluster on the data from which it was made."""
+    notes: list[str]
+    """One line for each node that needs attention."""
+    services: list[Service] = field(default_factory=list)
+
+    @property
+    def alarms(self) -> set[str]:
+        """Return the names of the alarms of all services."""
+        return {name for service in self.services for name in service.alarms}
+
+    @property
+    def verdict(self) -> str:
+        """Return the verdict in capitals; HEALTHY only if one more member may fail."""
+        if not self.serves:
+            return "NOT SERVING"
+        if self.troubles or self.alarms:
+            return "DEGRADED"
+        return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
+
+    @property
+    def fine(self) -> bool:
+        """Return whether the cluster serves, every member is up, admitted, caught up and has room,
+        and no other cluster serves the same data.
+        """
+        return self.serves and not self.troubles and not self.revenants
+
+
+def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
+    """Return the condition of the cluster whose nodes `found`, at least one, have answered;
+    `failed` has the reasons of the others.
+    """
+    lookout = _lookout(found)
+    members = sorted({*lookout.voters, *lookout.learners})
+    troubles = _troubles(lookout, members, found, failed)
+    tolerates = spare(lookout.voters, troubles, lookout.quorum)
+    if lookout.tolerates is not None:
+        tolerates = min(tolerates, lookout.tolerates)
+    revenants = sorted({each for status in found.values() for each in status.revenants})
+    served = services(found, lookout)
+    notes = [
+        *_alarms(served),
+        *(_line(id, reason) for id, reason in sorted(troubles.items())),
+        *_strangers(members, troubles, found),
+        *_warnings(lookout, troubles, found),
+        *_budgets(found),
+        *revenants,
+        *different_versions(found),
+        *different_levels(found, members),
+        *slow_disks(lookout.syncs),
+        *wrong_clocks(lookout.clocks, lookout.voters),
+        *_unreached(members, troubles, failed),
+    ]
+    serves = _serves(lookout, found)
+    return Outlook(lookout, members, troubles, tolerates, serves, revenants, notes, served)
+
+
+def _alarms(served: Iterable[Service]) -> Iterator[str]:
+    """Yield the alarms of the services, and the quotas that will soon raise one."""
+    for service in served:
+        for name, advice in service.alarms.items():
+            yield f"{service.name} has the alarm {name}: {advice}"
+        size, quota = (service.figures.get(name, 0) for name in ("size_bytes", "quota_bytes"))
+        if not service.alarms and 0 < NEARLY * quota < size:
+            yield f"{service.name} uses {size / quota:.0%} of its quota: delete data, or raise it"
+        if size > (safe := service.figures.get("safe_bytes", size)):
+            yield (
+                f"{service.name} holds {size >> 20:,} MiB, and the members' memory is safe for "
+                f"{safe >> 20:,} MiB: add memory, or delete data and set {service.name}_quota_bytes"
+            )
+
+
+def _serves(lookout: Status, found: Mapping[int, Status]) -> bool:
+    """Return whether enough voters are up, including the leader."""
+    up = {
+        *(id for id, status in found.items() if status.outside is None),
+        *(peer.node for peer in lookout.peers if peer.connected and not peer.refused),
+    }
+    led = not lookout.led or lookout.leader in up
+    return led and spare(lookout.voters, set(lookout.voters) - up, lookout.quorum) >= 0
+
+
+def _unreached(
+    members: Collection[int], troubles: Collection[int], failed: Mapping[int, str]
+) -> Iterator[str]:
+    """Yield the members that serve, but do not answer here."""
+    for id, reason in sorted(failed.items()):
+        if id in members and id not in troubles:
+            yield f"n{id}: is in the cluster, but cannot be reached from this machine: {reason}"
+
+
+def _lookout(found: Mapping[int, Status]) -> Status:
+    """Return the node by which the cluster is judged: the leader that most nodes follow.
+
+    A node that is cut off from it knows no leader, or an earlier one.
+    """
+    inside = [status for status in found.values() if status.outside is None]
+    following = Counter((status.epoch, status.leader) for status in inside if status.leader)
+    if following:
+        _, leader = max(following, key=lambda led: (following[led], led))
+        inside = [status for status in inside if status.leader == leader]
+    newest = max(inside or found.values(), key=lambda status: status.epoch)
+    return found.get(newest.leader or 0, newest)  # no node has number 0
+
+
+def _lie(id: int, found: Mapping[int, Status], members: int) -> str | None:
+    """Return the lie in which f + 1 members have caught this one, so that one is correct."""
+    told = Counter(status.troubles.get(f"n{id}") for status in found.values())
+    lies = (reason for reason in told if reason and reason.startswith(f"n{id} lies: "))
+    return next((reason for reason in lies if told[reason] > (members - 1) // 3), None)
+
+
+def _troubles(
+    lookout: Status, members: Iterable[int], found: Mapping[int, Status], failed: Mapping[int, str]
+) -> dict[int, str]:
+    troubles: dict[int, str] = {}
+    for id in members:
+        status = found.get(id)
+        reason = lookout.troubles.get(f"n{id}") or _lie(id, found, len(lookout.voters))
+        if reason is None and status is not None:
+            reason = status.troubles.get(f"n{id}") or status.outside or status.disk
+        if reason is None and status is None and lookout.tolerates is None:
+            reason = failed.get(id, "not reachable")  # an earlier version gives no judgement
+        if reason == silent(id) and status is not None:  # it answers here: why not the others?
+            refused = [peer.refused for peer in status.peers if peer.node == lookout.node]
+            apart = f"n{id} and n{lookout.node} do not reach each other"
+            reason = next(filter(None, refused), apart)
+        if reason is not None:
+            troubles[id] = reason
+    for status in found.values():
+        if status.instead_of in troubles:
+            troubles[status.instead_of] = (
+                f"n{status.node} is to take its place: comitia members replace n{status.instead_of}"
+            )
+    return troubles
+
+
+def _strangers(
+    members: Collection[int], troubles: Collection[int], found: Mapping[int, Status]
+) -> Iterator[str]:
+    """Yield the nodes that take no part."""
+    for id, status in sorted(found.items()):
+        if status.outside is not None and id not in troubles:
+            yield _line(id, status.outside)
+        elif id not in members:
+            yield f"n{id} is not a member, and serves nobody: comitia members add n{id}"
+
+
+def _warnings(
+    lookout: Status, troubles: Collection[int], found: Mapping[int, Status]
+) -> Iterator[str]:
+    """Yield problems with certificates and passwords of members that are otherwise fine."""
+    certificates = {peer.node: peer.certificate for peer in lookout.peers}
+    certificates |= {id: status.certificate for id, status in found.items()}
+    for id, certificate in sorted(certificates.items()):
+        if certificate is not None and id not in troubles:
+            yield _line(id, certificate)
+    for peer in lookout.peers:
+        if peer.passwords is not None and peer.node not in troubles:
+            yield peer.passwords
+
+
+def _budgets(found: Mapping[int, Status]) -> Iterator[str]:
+    """Yield the resources of which clients hold nearly as much as they may."""
+    for id, status in sorted(found.items()):
+        for name, usage in status.budget.items():
+            if usage.used > NEARLY * usage.limit:
+                what = name.removesuffix("_bytes").replace("_", " ")
+                yield f"n{id}: clients use {usage.used / usage.limit:.0%} of its budget for {what}"
+
+
+def extensions(found: Mapping[int, Status]) -> list[str]:
+    """Return which nodes use the extension in C, and why the others do not."""
+    nodes: dict[str, list[str]] = {}
+    for id, status in sorted(found.items()):
+        if status.extension:
+            nodes.setdefault(status.extension, []).append(f"n{id}")
+    return [f"on {', '.join(names)} the extension in C is {how}" for how, names in nodes.items()]
+
+
+def different_versions(found: Mapping[int, Status]) -> list[str]:
+    """Report the nodes' versions if they differ: during an upgrade, or after half of one."""
+    running: dict[str, list[str]] = {}
+    for id, status in sorted(found.items()):
+        running.setdefault(status.version, []).append(f"n{id}")
+    if len(running) < 2:
+        return []
+    who = "; ".join(f"{', '.join(ids)}: {version}" for version, ids in running.items())
+    return [f"versions differ ({who}): upgrade all to the newest, one after the other"]
+
+
+def different_levels(found: Mapping[int, Status], members: Collection[int]) -> list[str]:
+    """Report the members with a lower feature level: their versions may have the same name."""
+    # A member of an earlier version tells only its peers.
+    levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}
+    levels |= {id: status.level for id, status in found.items() if status.level is not None}
+    highest = max(levels.values(), default=0)
+    lower = [f"n{id}: {levels[id]}" for id in members if levels.get(id, highest) < highest]
+    if not lower:
+        return []
+    return [
+        f"some members are below feature level {highest} ({', '.join(lower)}): "
+        "new features wait until they are upgraded"
+    ]
+
+
+def slow_disks(syncs: Mapping[str, float]) -> list[str]:
+    """Report slow disks; `syncs` has the sync time in ms, by member."""
+    return [
+        f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: does another "
+        "program use it? `comitia doctor` there measures it"
+        for name, sync_ms in sorted(syncs.items())
+        if sync_ms > SLOW_MS
+    ]
+
+
+def wrong_clocks(errors: Mapping[str, int], voters: Collection[int]) -> list[str]:
+    """Report the wrong clocks or, if those of a majority agree with each other, a wrong cluster
+    time.
+
+    `errors` has the ms by which each clock is ahead of cluster time.
+    """
+    notes = []
+    shown = [errors[name] for id in voters if (name := f"n{id}") in errors]
+    shared = agreement(shown, len(voters) // 2 + 1) or 0
+    if abs(shared) > AGREE_MS:
+        late = "late" if shared > 0 else "early"
+        notes.append(
+            f"EXPIREAT ends keys {abs(shared) / 1000:,.1f} s {late}: cluster time is not that of "
+            "the clocks; see Clocks in docs/operations.md"
+        )
+    else:
+        shared = 0
+    for name, error_ms in errors.items():
+        wrong_ms = error_ms - shared
+        if abs(wrong_ms) > AGREE_MS:
+            how = "ahead" if wrong_ms > 0 else "behind"
+            notes.append(f"{name}: its clock is {abs(wrong_ms) / 1000:,.1f} s {how}: set it")
+    return notes
+
+
+def _line(id: int, reason: str) -> str:
+    return reason if reason.startswith(f"n{id} ") else f"n{id}: {reason}"

@@ -1,0 +1,92 @@
+"""Collects the statuses of all nodes of a cluster, starting from any of them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
+
+from comitia.clients.admin import PATIENCE_S, status_of
+from comitia.node.admin.status import Peer, Status
+
+OLD_S = 2.0
+"""A node asked this long ago is asked again: by now it knows why another does not answer."""
+AT_ONCE = 16
+"""The number of nodes asked at the same time: one that hangs delays none of the others."""
+
+
+class Survey(NamedTuple):
+    """The nodes by their numbers."""
+
+    found: dict[int, Status]
+    """The status of each node that answered."""
+    failed: dict[int, str]
+    """The reasons why others did not answer."""
+    where: dict[int, str]
+    """The HTTP address at which each was asked."""
+
+
+def survey(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> Survey:
+    """Ask the first of `nodes` that takes part for the others, and then ask them.
+
+    Raises ConnectionError, with the reasons, if none of `nodes` answers.
+    """
+    found: dict[int, Status] = {}
+    failed: dict[int, str] = {}
+    where: dict[int, str] = {}
+    errors = []
+    for at in nodes:
+        try:
+            first = status_of(at, patience_s)
+        except (OSError, ValueError) as error:
+            errors.append(f"{at}: {error}")
+            continue
+        found[first.node], where[first.node] = first, at
+        if first.outside is None:
+            break  # a node that takes no part does not know the others either
+    if not found:
+        raise ConnectionError("; ".join(errors))
+    chosen = next(reversed(found.values()))
+    cluster = chosen.cluster
+    for id in [id for id, status in found.items() if status.cluster != cluster]:
+        failed[id] = f"{where.pop(id)} is a node of another cluster, {found.pop(id).cluster}"
+    peers = [peer for peer in chosen.peers if peer.node not in found]
+    if not peers:
+        return Survey(found, failed, where)
+    asked_s = time.monotonic()
+    with ThreadPoolExecutor(min(AT_ONCE, len(peers))) as threads:
+        answers = list(threads.map(lambda peer: _asked(peer, patience_s), peers))
+    for peer, answer in zip(peers, answers, strict=True):
+        if isinstance(answer, str):
+            failed[peer.node] = answer
+            continue
+        assert peer.http is not None
+        if answer.cluster != cluster:
+            failed[peer.node] = f"a node of another cluster, {answer.cluster}, is at its address"
+            continue
+        if answer.node != peer.node:  # for instance one that has another number by now
+            failed[peer.node] = f"n{answer.node} answers where n{peer.node} was"
+        found[answer.node], where[answer.node] = answer, peer.http
+    if time.monotonic() - asked_s > OLD_S:
+        with ThreadPoolExecutor(min(AT_ONCE, len(where))) as threads:
+            newer = list(threads.map(lambda at: _said(at, patience_s), where.values()))
+        found |= {status.node: status for status in newer if isinstance(status, Status)}
+    return Survey(found, failed, where)
+
+
+def _asked(peer: Peer, patience_s: float) -> Status | str:
+    """Return the status of `peer`, or the reason why it does not answer."""
+    if peer.http is None:
+        return (
+            "where its HTTP port is, is not known; if it listens for its own machine only, "
+            "set http in its configuration"
+        )
+    return _said(peer.http, patience_s)
+
+
+def _said(at: str, patience_s: float) -> Status | str:
+    try:
+        return status_of(at, patience_s)
+    except (OSError, ValueError) as error:
+        return str(error)

@@ -1,0 +1,307 @@
+"""A cluster on this machine, with one process per node: for `comitia up`, benchmarks and tests."""
+
+from __future__ import annotations
+
+import functools
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from comitia.clients.admin import entry, status_of
+from comitia.node.admin.status import Status
+from comitia.node.transport.address_book import Address
+from comitia.system.ports import free_ports
+
+OUTDATED = 3
+"""The exit code of `comitia serve` on an older copy of its disk: it must not be restarted."""
+COMITIA = ("-P", "-m", "comitia")
+"""The arguments of Python; with -P, no file in the current folder replaces a module."""
+START_S = 60.0
+STOP_S = 10.0
+
+
+class NodeFailed(Exception):
+    """A node ended or does not start; the text shows the end of its log."""
+
+
+class Ports(NamedTuple):
+    """The ports of one node, on 127.0.0.1."""
+
+    redis: int
+    peer: int
+    http: int
+
+    @classmethod
+    def free(cls, count: int) -> dict[int, Ports]:
+        """Return unused ports for nodes 1 to `count`."""
+        found = iter(free_ports(3 * count))
+        return {id: cls(next(found), next(found), next(found)) for id in range(1, count + 1)}
+
+
+class LocalCluster:
+    """The processes of one cluster; they end with this one, even if it is killed (Linux only)."""
+
+    def __init__(
+        self, data: Path, ports: Mapping[int, Ports], settings: Mapping[str, str] | None = None
+    ) -> None:
+        """`settings` are those of `comitia serve`, the same for all; `tls` has a folder for
+        each.
+        """
+        self.data, self.ports, self.settings = data, dict(ports), dict(settings or {})
+        self.ids = tuple(self.ports)
+        """The founding members; a node that gets its ports later waits to be added."""
+        self.doors: dict[str, int] = {}
+        """The first node's port for each further front door; those of the other nodes follow it."""
+        self.relayed: dict[int, int] = {}
+        """The ports of a relay between the nodes, if they do not use their own."""
+        self.programs: dict[int, tuple[str, ...]] = {}
+        """Programs that run in place of `python -m comitia`, for nodes that are to misbehave."""
+        self.gateway: LocalGateway | None = None
+        """The gateway that serves clients where members may lie."""
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.started_s: dict[int, float] = {}
+
+    def start(self, id: int) -> None:
+        """Start node `id` with its existing data."""
+        ports = self.ports[id]
+        reached = {i: at.peer for i, at in self.ports.items()} | self.relayed
+        directory = self.data / f"n{id}"
+        directory.mkdir(parents=True, exist_ok=True)
+        settings = self.settings | {
+            "node": str(id),
+            "data": str(directory),
+            "members": ",".join(f"{i}=127.0.0.1:{reached[i]}" for i in self.ids),
+            "advertise": f"127.0.0.1:{reached[id]}",
+        }
+        if "tls" in settings:
+            settings["tls"] = str(Path(settings["tls"]) / f"n{id}")
+        settings |= {door: f"127.0.0.1:{port}" for door, port in ports._asdict().items()}
+        if self.doors:
+            doors = {name: self.door(name, id) for name in self.doors}
+            settings["doors"] = ",".join(f"{name}=127.0.0.1:{at}" for name, at in doors.items())
+        self.processes[id] = _started(
+            "serve", settings, self.log(id), self.programs.get(id, COMITIA)
+        )
+        self.started_s[id] = time.monotonic()
+
+    def start_all(self) -> None:
+        """Start every node."""
+        for id in self.ids:
+            self.start(id)
+
+    def addresses(self, ids: Iterable[int]) -> list[Address]:
+        """Return the addresses for clients of these nodes: the gateway's, if there is one."""
+        if self.gateway is not None:
+            return [Address("127.0.0.1", self.gateway.port)]
+        return [Address("127.0.0.1", self.ports[id].redis) for id in ids]
+
+    def door(self, name: str, id: int) -> int:
+        """Return the port of node `id` at a further front door."""
+        return self.doors[name] + sorted(self.ports).index(id)
+
+    def log(self, id: int) -> Path:
+        """Return the file that node `id` writes its log to."""
+        return self.data / f"n{id}" / "log"
+
+    def tail(self, id: int, lines: int = 8) -> str:
+        """Return the end of the log of node `id`."""
+        return "\n".join(self.log(id).read_text(errors="replace").splitlines()[-lines:])
+
+    def http(self, id: int) -> str:
+        """Return the address of the HTTP port of node `id`."""
+        return f"127.0.0.1:{self.ports[id].http}"
+
+    def status(self, id: int) -> Status | None:
+        """Return the status of node `id`; None if it does not answer."""
+        try:
+            return status_of(self.http(id))
+        except OSError:
+            return None
+
+    def serving(self, id: int) -> Status | None:
+        """Return the status of node `id` once it serves clients.  Raises NodeFailed."""
+        if (code := self.processes[id].poll()) is not None:
+            raise self._failed(f"n{id} ended with code {code}", id)
+        status = self.status(id)
+        ready = status is not None and (status.leader or not status.led) and self._answers(id)
+        return status if ready else None
+
+    def _answers(self, id: int) -> bool:
+        """Return whether node `id` answers clients: its ports open before its state is restored."""
+        return _answers(self.ports[id].redis)
+
+    def wait_until_served(self, within_s: float = START_S) -> Iterator[Status]:
+        """Yield the status of each started node, as soon as it serves.
+
+        Raises NodeFailed.
+        """
+        deadline_s = time.monotonic() + within_s
+        missing = list(self.processes)
+        while missing:
+            for id in list(missing):
+                if (status := self.serving(id)) is not None:
+                    missing.remove(id)
+                    yield status
+            if missing and time.monotonic() > deadline_s:
+                late = ", ".join(f"n{id}" for id in missing)
+                raise self._failed(f"{late} did not come up in {within_s:.0f} s", missing[0])
+            time.sleep(0.05)
+
+    def leader(self, within_s: float = START_S) -> int | None:
+        """Wait until a majority follows a running leader; return None for a protocol without one.
+
+        Raises NodeFailed.
+        """
+        deadline_s = time.monotonic() + within_s
+        while time.monotonic() < deadline_s:
+            found = [s for id in self.processes if (s := self.status(id)) is not None]
+            if found and not found[0].led:
+                return None
+            for status in found:
+                followers = sum(other.leader == status.node for other in found)
+                if status.leader == status.node and followers > len(self.ids) // 2:
+                    return status.node
+            time.sleep(0.02)
+        raise self._failed(f"no leader in {within_s:.0f} s", self.ids[0])
+
+    def _failed(self, reason: str, id: int) -> NodeFailed:
+        lines = self.tail(id).replace("\n", "\n    ")
+        return NodeFailed(f"{reason}; the end of {self.log(id)}:\n    {lines}")
+
+    def kill(self, id: int) -> None:
+        """End node `id` at once, like kill -9; it is gone when this returns."""
+        process = self.processes.pop(id)
+        process.kill()
+        process.wait()
+
+    def stop(self) -> bool:
+        """Stop every node, and the gateway; return False if one had to be killed."""
+        if self.gateway is not None:
+            self.gateway.stop()
+        for process in self.processes.values():
+            process.terminate()
+            process.send_signal(signal.SIGCONT)  # a paused process could not end
+        deadline_s = time.monotonic() + STOP_S
+        clean = True
+        for process in self.processes.values():
+            try:
+                process.wait(max(0.1, deadline_s - time.monotonic()))
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+                clean = False
+        return clean
+
+
+class LocalGateway:
+    """The process through which clients use a cluster whose members may lie: `comitia gateway`."""
+
+    def __init__(self, cluster: LocalCluster, port: int) -> None:
+        """The gateway serves clients at `port`."""
+        self.port, self._cluster = port, cluster
+        cluster.gateway = self
+        self.log = cluster.data / "gateway.log"
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        """Start the gateway, once the nodes have made the cluster's keys.  Raises NodeFailed."""
+        cluster = self._cluster
+        keys = Path(cluster.settings.get("keys", str(cluster.data / "keys")))
+        deadline_s = time.monotonic() + START_S
+        while not (keys / "members.pem").exists():
+            if time.monotonic() > deadline_s:
+                raise NodeFailed(f"{keys} has no keys: comitia keys generate {keys}")
+            time.sleep(0.05)
+        reached = {id: at.peer for id, at in cluster.ports.items()} | cluster.relayed
+        settings = {
+            "members": ",".join(f"{id}=127.0.0.1:{reached[id]}" for id in cluster.ids),
+            "keys": str(keys),
+            "redis": f"127.0.0.1:{self.port}",
+            "cluster": cluster.settings.get("cluster", "comitia"),
+        }
+        if "tls" in cluster.settings:
+            settings["tls"] = str(Path(cluster.settings["tls"]) / "c1")
+        for name in ("password_file", "timeout_ms"):
+            settings[name] = cluster.settings.get(name, "")
+        self.process = _started("gateway", settings, self.log)
+
+    def wait_until_served(self, within_s: float = START_S) -> None:
+        """Wait until the gateway answers.  Raises NodeFailed."""
+        deadline_s = time.monotonic() + within_s
+        while not _answers(self.port):
+            ended = self.process is None or self.process.poll() is not None
+            if ended or time.monotonic() > deadline_s:
+                raise NodeFailed(f"the gateway does not come up; see {self.log}")
+            time.sleep(0.05)
+
+    def stop(self) -> None:
+        """Stop the gateway; it may take a moment to answer its clients."""
+        if self.process is not None:
+            self.process.terminate()
+            try:
+                self.process.wait(STOP_S)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+                self.process.wait()
+
+
+def _answers(port: int) -> bool:
+    """Return whether Redis clients get answers at `port`."""
+    try:
+        with entry.connect(Address("127.0.0.1", port), 5) as client:
+            client.sendall(b"PING\r\n")
+            return client.recv(100).startswith(b"+PONG")
+    except OSError:
+        return False
+
+
+def _started(
+    verb: str, settings: Mapping[str, str], log: Path, program: tuple[str, ...] = COMITIA
+) -> subprocess.Popen[bytes]:
+    words = [*program, verb]
+    for name, value in settings.items():
+        if value:  # otherwise variables such as COMITIA_OPTIONS would still count
+            words += (f"--{name.replace('_', '-')}", value)
+    with log.open("ab") as file:
+        return _starter(os.getpid()).submit(_run, words, file).result()
+
+
+@functools.cache
+def _starter(process: int) -> ThreadPoolExecutor:
+    """Return the thread that starts nodes, which lives as long as this `process`.
+
+    Linux ends a node with the *thread* that started it, and the caller's thread may end soon.
+    """
+    return ThreadPoolExecutor(1, "starts nodes")
+
+
+def _run(words: list[str], log: BinaryIO) -> subprocess.Popen[bytes]:
+    node = [sys.executable, *words]
+    if sys.platform == "linux":
+        node = [sys.executable, "-ISc", _END_WITH_PARENT, str(os.getpid()), *node]
+    return subprocess.Popen(
+        node,
+        stdin=subprocess.DEVNULL,
+        stdout=log,
+        stderr=log,
+        start_new_session=True,  # Ctrl-C is for this process, which stops the nodes
+    )
+
+
+_END_WITH_PARENT = """
+import ctypes, os, signal, sys
+set_parent_death_signal = 1
+ctypes.CDLL(None).prctl(set_parent_death_signal, signal.SIGTERM)
+if os.getppid() == int(sys.argv[1]):
+    os.execv(sys.argv[2], sys.argv[2:])
+"""
+"""Becomes the node, which the system terminates when the process that started it is gone.
+
+`preexec_fn`, which could do the same, may hang in a process with threads.
+"""

@@ -1,0 +1,1 @@
+"""Migration from and to etcd, through its snapshot files."""

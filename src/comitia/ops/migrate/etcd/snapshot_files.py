@@ -1,0 +1,94 @@
+"""Snapshot files of etcd, as `etcdctl snapshot save` writes and `snapshot restore` reads them.
+
+`comitia.wire.etcd.snapshot_file` describes their format.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import mmap
+import os
+import struct
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from comitia.cli.support.migration_report import Stopped
+from comitia.system.fsync import sync, sync_directory
+from comitia.wire.etcd import bolt, snapshot_file
+from comitia.wire.etcd.protobuf import Malformed
+from comitia.wire.etcd.snapshot_file import COMPACTED, KEY_VALUE, LEASE, REVISION
+
+HASH_BYTES: Final = 32
+
+
+@dataclass
+class Snapshot:
+    """The state of a store at one revision."""
+
+    revision: int = 1
+    records: dict[bytes, bytes] = field(default_factory=dict)
+    """The encoded KeyValue of each key."""
+    leases: dict[int, int] = field(default_factory=dict)
+    """The time to live of each lease, in seconds."""
+    accounts: list[str] = field(default_factory=list)
+    """The users and roles, which do not move: each as "user NAME" or "role NAME"."""
+    authenticates: bool = False
+
+
+def read(path: Path) -> tuple[Snapshot, bytes]:
+    """Return the content of a file, and its hash.  Raises Stopped, OSError."""
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        try:
+            database = bolt.Reader(content)
+            return _snapshot(database, path), _verified(content)
+        except (bolt.Damaged, Malformed, struct.error) as error:
+            raise Stopped(f"{path} is damaged: {error}; save the snapshot again") from error
+
+
+def _verified(content: mmap.mmap) -> bytes:
+    """Return the hash of the database.  A copy of a member's own file has none to compare with."""
+    size = len(content) - (HASH_BYTES if len(content) % 512 else 0)
+    with memoryview(content) as view:
+        digest = hashlib.sha256(view[:size]).digest()
+    if content[size:] not in (digest, b""):
+        raise bolt.Damaged("its content does not match its SHA-256")
+    return digest
+
+
+def _snapshot(database: bolt.Reader, path: Path) -> Snapshot:
+    if b"key" not in database or b"meta" not in database:
+        raise Stopped(f"{path} is a database of bbolt, but not that of etcd 3")
+    snapshot = Snapshot()
+    for revision, record in database.items(b"key"):
+        snapshot.revision = REVISION.unpack_from(revision)[0]
+        key = KEY_VALUE.decode(record).get("key", b"")
+        if len(revision) > REVISION.size:
+            snapshot.records.pop(key, None)
+        else:
+            snapshot.records[key] = record
+    for name, value in database.items(b"meta"):
+        if name in COMPACTED:  # a compaction removes the last revision too, if that was a deletion
+            snapshot.revision = max(snapshot.revision, REVISION.unpack_from(value)[0])
+    for _, value in database.items(b"lease"):
+        lease = LEASE.decode(value)
+        snapshot.leases[lease.get("ID", 0)] = lease.get("TTL", 0)
+    snapshot.authenticates = (b"authEnabled", b"\1") in database.items(b"auth")
+    for kind, bucket in (("user", b"authUsers"), ("role", b"authRoles")):
+        names = (name.decode(errors="replace") for name, _ in database.items(bucket))
+        snapshot.accounts += [f"{kind} {name}" for name in names]
+    return snapshot
+
+
+def write(path: Path, snapshot: Snapshot) -> None:
+    """Write a file that is compacted at its revision; it appears whole or not at all."""
+    part = path.with_name(f".{path.name}.{os.getpid()}.part")
+    try:
+        with part.open("w+b") as file:
+            snapshot_file.write(file, snapshot.revision, snapshot.records.values(), snapshot.leases)
+            file.flush()
+            sync(file.fileno())
+        part.rename(path)
+        sync_directory(path.absolute().parent)
+    finally:
+        part.unlink(missing_ok=True)

@@ -1,0 +1,247 @@
+"""Loads a snapshot into the etcd front door, and takes one from it, through the JSON gateway."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import time
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.clients.admin import connected, entry
+from comitia.machines.etcd import errors
+from comitia.machines.etcd.bulk_import import NOT_EMPTY
+from comitia.machines.etcd.leases import SHORTEST_S
+from comitia.ops.migrate.differences import Differences, key_name, listing
+from comitia.ops.migrate.etcd.snapshot_files import Snapshot
+from comitia.wire.etcd.messages import METHODS
+from comitia.wire.etcd.protobuf import Malformed, Values
+from comitia.wire.etcd.snapshot_file import KEY_VALUE
+
+PART_BYTES: Final = 256 << 10
+"""Roughly this many bytes are sent or fetched at a time."""
+LEASES: Final = 5000
+"""This many leases are sent at a time."""
+ANSWER_S: Final = 20.0
+AGAIN: Final = (4, 14)
+"""The codes of gRPC for a timeout and for a cluster without a leader."""
+EXPIRED_TOKEN: Final = 16
+SURE_BYTES: Final = 1 << 10
+"""Every cluster takes a request of this size."""
+TOO_LARGE: Final = ("too large", "larger than max", "the request exceeds")
+"""Parts of the errors for a request beyond a limit."""
+ADVICE: Final = {
+    errors.NO_SPACE.text: (
+        "the cluster is out of space: raise etcd_quota_bytes on all members or make room on their "
+        "disks, and then run `etcdctl alarm disarm`"
+    ),
+    "etcdserver: user name is empty": (
+        "the cluster wants to know its client: give the password with --password-file, or the "
+        "folder of a client's certificate with --tls"
+    ),
+}
+ACCOUNTS: Final = "users and roles do not move; create it again with etcdctl"
+
+
+class Store:
+    """The etcd ports of a cluster.  Every request of this module may be repeated."""
+
+    def __init__(self, targets: Sequence[str]) -> None:
+        self._targets = list(targets)
+        self._token = ""
+        self._reached = False
+
+    def call(self, name: str, **request: Any) -> Values:
+        """Return the answer of any member.  Raises Stopped."""
+        deadline_s, reasons = time.monotonic() + PATIENCE_S, {}
+        while True:
+            at = self._targets[0]
+            try:
+                if entry.password and not self._token:
+                    self._token = self._log_in(at)
+                return self._post(at, name, request)
+            except (OSError, http.client.HTTPException) as error:
+                reasons[at] = f"{at}: {error or type(error).__name__}"
+            nobody = not self._reached and len(reasons) == len(set(self._targets))
+            if nobody or time.monotonic() > deadline_s:
+                raise Stopped("no node answers as etcd does:\n  " + "\n  ".join(reasons.values()))
+            self._targets.append(self._targets.pop(0))
+            time.sleep(0.1)
+
+    def _log_in(self, at: str) -> str:
+        name = "root" if entry.user == "default" else entry.user
+        answer = self._post(at, "Authenticate", {"name": name, "password": entry.password})
+        return str(answer["token"])
+
+    def _post(self, at: str, name: str, request: Values) -> Values:
+        """Raise OSError if another attempt may succeed, and Stopped otherwise."""
+        method, connection = METHODS[name], connected(at, ANSWER_S)
+        headers = {"authorization": self._token} if self._token else {}
+        try:
+            body = json.dumps(method.request.to_json(request))
+            connection.request("POST", f"/v3/{method.json_paths[0]}", body, headers)
+            response = connection.getresponse()
+            text = response.read()
+        finally:
+            connection.close()
+        if response.status == 404 and name in ("Load", "Range") and b'"code"' not in text:
+            raise Stopped(f"{at} takes no import: it is not the etcd port of a Comitia cluster")
+        try:
+            answer = json.loads(text)
+            if response.status == 200:
+                self._reached = True
+                return method.response.from_json(answer)
+            code, message = answer["code"], answer["message"]
+        except (ValueError, Malformed, LookupError, TypeError) as error:
+            raise ConnectionError(f"it answers {response.status} {text[:60]!r}") from error
+        self._reached = True
+        if code == EXPIRED_TOKEN and self._token:
+            self._token = ""
+        elif code not in AGAIN:
+            raise Stopped(f"{message}; {ADVICE[message]}" if message in ADVICE else message)
+        raise ConnectionError(message)
+
+
+def load(
+    store: Store, snapshot: Snapshot, digest: bytes, tally: Tally, tell: Callable[[], None]
+) -> None:
+    """Make `snapshot` the content of an empty store.  Raises Stopped.
+
+    The hash of the file names the import, so the store recognises a repetition.
+    """
+    id, count = int.from_bytes(digest[:7]) + 1, len(snapshot.records)
+    for account in snapshot.accounts:
+        tally.leave_out(account, ACCOUNTS)
+    large = _too_large(store, snapshot)
+    tally.warnings |= large
+    repeated = False
+    try:
+        for part in _parts(snapshot, tally):
+            store.call("Load", ID=id, **part)
+            tally.add({"copied": len(part.get("kvs", ()))})
+            tell()
+    except Stopped as error:
+        if str(error) != NOT_EMPTY.text:
+            tally.counts["copied"] = 0  # clients see nothing of an unfinished import
+            if large and any(part in str(error) for part in TOO_LARGE):
+                raise Stopped("\n".join(listing("keys too large to import", large))) from error
+            raise
+        tally.counts.update(copied=-tally.counts["copied"], there_already=count)
+        repeated = True
+    try:
+        store.call("Load", ID=id, revision=snapshot.revision, count=count)
+    except Stopped as error:
+        if str(error) != NOT_EMPTY.text:
+            raise
+        raise Stopped(
+            "the cluster has revisions of its own, which a snapshot cannot keep beside its own: "
+            "import it into a new cluster, before any etcd client writes"
+        ) from error
+    tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
+    if repeated:  # otherwise the store has just checked that it has every key, and no other
+        tally.differences = compare(store, snapshot, tell)
+
+
+def _too_large(store: Store, snapshot: Snapshot) -> dict[str, str]:
+    """Return the keys that no client could write again, each with advice."""
+
+    def refused(size: int) -> bool:
+        try:
+            store.call("Range", key=bytes(size), count_only=True)
+        except Stopped as error:
+            if any(part in str(error) for part in TOO_LARGE):
+                return True
+            raise
+        return False
+
+    sizes = sorted({len(each) for each in snapshot.records.values() if len(each) > SURE_BYTES})
+    if not sizes or not refused(sizes[-1]):
+        return {}
+    least = sizes[bisect_left(sizes, True, hi=len(sizes) - 1, key=refused)]
+    return {
+        key_name(key): f"it has {len(record):,} bytes, which no client can write here: raise "
+        "etcd_max_request_bytes"
+        for key, record in snapshot.records.items()
+        if len(record) >= least
+    }
+
+
+def compare(store: Store, source: Snapshot, tell: Callable[[], None]) -> Differences:
+    """Return how a store differs from a snapshot.  Raises Stopped."""
+    target, found = take(store, Tally("keys"), tell), Differences()
+    for key, record in source.records.items():
+        ours, theirs = KEY_VALUE.decode(target.records.pop(key, b"")), KEY_VALUE.decode(record)
+        if not ours:
+            ended = theirs.get("lease") and theirs["lease"] not in target.leases
+            found.missing[key_name(key)] = "its lease has ended" if ended else ""
+        elif fields := [name for name in ours | theirs if ours.get(name) != theirs.get(name)]:
+            found.different[key_name(key)] = ", ".join(fields)
+        else:
+            found.equal += 1
+    found.extra = dict.fromkeys(map(key_name, target.records), "")
+    for id, ttl_s in source.leases.items():
+        if id not in target.leases:
+            found.missing[f"lease {id:x}"] = ""
+        elif target.leases[id] != max(ttl_s, SHORTEST_S):
+            found.different[f"lease {id:x}"] = "its time to live"
+    found.extra |= {f"lease {id:x}": "" for id in target.leases if id not in source.leases}
+    found.missing |= {name: ACCOUNTS for name in source.accounts if name not in target.accounts}
+    found.extra |= {name: "" for name in target.accounts if name not in source.accounts}
+    if source.authenticates and not store.call("AuthStatus").get("enabled"):
+        found.different["authentication"] = "it is off: run `etcdctl auth enable`"
+    if target.revision < source.revision:
+        found.different["the revision"] = f"it is {target.revision:,}, not {source.revision:,}"
+    return found
+
+
+def _parts(snapshot: Snapshot, tally: Tally) -> Iterator[Values]:
+    leases = [{"ID": id, "TTL": ttl_s} for id, ttl_s in snapshot.leases.items()]
+    for first in range(0, max(len(leases), 1), LEASES):
+        yield {"leases": leases[first : first + LEASES]}
+    kvs: list[Values] = []
+    size = 0
+    for key, record in snapshot.records.items():
+        kv = KEY_VALUE.decode(record)
+        if kv.get("lease") and kv["lease"] not in snapshot.leases:
+            name = f"the lease of the key {key.decode(errors='replace')}"
+            tally.leave_out(
+                name, f"the file lacks lease {kv.pop('lease'):x}; the key stays for good"
+            )
+        if kvs and size + len(record) > PART_BYTES:
+            yield {"kvs": kvs}
+            kvs, size = [], 0
+        kvs.append(kv)
+        size += len(record)
+    yield {"kvs": kvs}
+
+
+def take(store: Store, tally: Tally, tell: Callable[[], None]) -> Snapshot:
+    """Return the content of a store at its present revision.  Raises Stopped."""
+    snapshot, attached = Snapshot(revision=0), set()
+    start, limit = b"\0", 8
+    while True:
+        page = store.call(
+            "Range", key=start, range_end=b"\0", limit=limit, revision=snapshot.revision
+        )
+        snapshot.revision = snapshot.revision or page["header"]["revision"]
+        kvs = page.get("kvs", [])
+        records = {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}
+        snapshot.records |= records
+        attached |= {kv["lease"] for kv in kvs if kv.get("lease")}
+        tally.add({"copied": len(kvs)})
+        tell()
+        if not page.get("more"):
+            break
+        start = kvs[-1]["key"] + b"\0"
+        limit = min(2 * limit, 1 + 4 * PART_BYTES * len(kvs) // sum(map(len, records.values())))
+    for id in attached | {lease["ID"] for lease in store.call("LeaseLeases").get("leases", ())}:
+        # A lease that has ended since that revision gets one second, so that its keys end too.
+        snapshot.leases[id] = store.call("LeaseTimeToLive", ID=id).get("grantedTTL", 1)
+    for kind in ("user", "role"):
+        for name in store.call(f"{kind.title()}List").get(f"{kind}s", ()):
+            snapshot.accounts.append(f"{kind} {name}")
+    tally.left_out |= dict.fromkeys(snapshot.accounts, ACCOUNTS)
+    tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
+    return snapshot

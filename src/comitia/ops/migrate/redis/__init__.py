@@ -1,0 +1,1 @@
+"""Migration from Redis and Valkey, through their saved and append-only files."""

@@ -1,0 +1,169 @@
+"""Commands that Redis 8 and Valkey 9 write into append-only files, as commands of Redis 7.
+
+Each function takes the database before the command, which it does not change, and returns the
+commands with the same effect.  It raises Foreign if the key gets a value that has no counterpart
+here, Refusal if the key has a wrong type, and ValueError or LookupError for an unknown form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from comitia.machines.redis.arguments import is_integer
+from comitia.machines.redis.keyspace import Keyspace
+from comitia.machines.redis.rdb.values import EXPIRING_FIELDS, Foreign
+from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.stream_index import id_of
+from comitia.machines.redis.types.streams import Stream
+
+Args = Sequence[bytes]
+Rewrite = Callable[[Keyspace, Args], Sequence[Args]]
+
+_DEADLINES: Final = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
+_POLICIES: Final = frozenset((b"KEEPREF", b"DELREF", b"ACKED"))
+"""The ways in which the removal of a stream's entry treats the groups that refer to it."""
+
+
+def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
+    return ()
+
+
+def _foreign(what: str) -> Rewrite:
+    def rewrite(db: Keyspace, args: Args) -> Sequence[Args]:
+        raise Foreign(what)
+
+    return rewrite
+
+
+def _counted(args: Args, at: int, word: bytes, each: int = 1) -> tuple[Args, set[bytes]]:
+    """Return the list that `word` and a count announce, and the other arguments from `at` on."""
+    begin = next((n for n in range(at, len(args)) if args[n].upper() == word), len(args))
+    end = begin + 2 + each * int(args[begin + 1])
+    if not begin + 2 < end <= len(args):
+        raise ValueError("a wrong count")
+    return args[begin + 2 : end], {option.upper() for option in (*args[at:begin], *args[end:])}
+
+
+# -- strings and keys --
+
+
+def _set(db: Keyspace, args: Args) -> Sequence[Args]:
+    for at in range(3, len(args) - 1):
+        condition = args[at].upper()
+        if condition in (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"):
+            by_value = condition in (b"IFEQ", b"IFNE")  # digests: the server logs only a success
+            if by_value and (db.get(args[1]) == args[at + 1]) != (condition == b"IFEQ"):
+                return ()
+            return [[*args[:at], *args[at + 2 :]]]
+    return [args]
+
+
+def _msetex(db: Keyspace, args: Args) -> Sequence[Args]:
+    end = 2 + 2 * int(args[1])
+    options = [option.upper() for option in args[end:]]
+    pairs = [*zip(args[2:end:2], args[3:end:2], strict=True)]
+    there = [db.value(key) is not None for key, _ in pairs]
+    if (b"NX" in options and any(there)) or (b"XX" in options and not all(there)):
+        return ()
+    lifetime = [option for option in options if option not in (b"NX", b"XX")]
+    return [[b"SET", key, value, *lifetime] for key, value in pairs]
+
+
+def _expire(db: Keyspace, args: Args) -> Sequence[Args]:
+    """In a file that people wrote, a time to live that is over at once deletes the key."""
+    over = len(args) == 3 and is_integer(args[2]) and int(args[2]) <= 0
+    return [[b"DEL", args[1]] if over else args]
+
+
+# -- hashes --
+
+
+def _hsetex(db: Keyspace, args: Args) -> Sequence[Args]:
+    pairs, options = _counted(args, 2, b"FIELDS", 2)
+    if options & _DEADLINES:
+        raise Foreign(EXPIRING_FIELDS)
+    if not options <= {b"KEEPTTL", b"FNX", b"FXX", b"NX", b"XX"}:
+        raise ValueError("an unknown option")
+    fields = db.look(args[1], Hash)
+    there = [fields is not None and fields.get(name) is not None for name in pairs[::2]]
+    unmet = {b"FNX": any(there), b"FXX": not all(there), b"NX": bool(fields), b"XX": not fields}
+    return () if any(map(unmet.get, options)) else [[b"HSET", args[1], *pairs]]
+
+
+def _hgetdel(db: Keyspace, args: Args) -> Sequence[Args]:
+    return [[b"HDEL", args[1], *_counted(args, 2, b"FIELDS")[0]]]
+
+
+# -- streams --
+
+
+def _trimming(db: Keyspace, args: Args) -> Sequence[Args]:
+    """XADD and XTRIM, without the names of producers and the default policy."""
+    kept, at, idempotent = [*args[:2]], 2, False
+    while at < len(args):
+        option = args[at].upper()
+        if option in (b"MAXLEN", b"MINID", b"LIMIT", b"NOMKSTREAM"):
+            size = 1 if option == b"NOMKSTREAM" else 2 + (args[at + 1] in (b"~", b"="))
+            kept += args[at : at + size]
+        elif option in (b"IDMP", b"IDMPAUTO"):
+            size, idempotent = 3 if option == b"IDMP" else 2, True
+        elif option in _POLICIES:
+            stream, size = db.look(args[1], Stream), 1
+            if option != b"KEEPREF" and stream is not None and stream.groups:
+                raise Foreign(f"a stream that is trimmed with {option.decode()}")
+        else:
+            break
+        at += size
+    if idempotent and args[at] == b"*":  # the server logs the ID of each entry that it has added
+        if db.look(args[1], Stream) is None:
+            raise Foreign("a stream that detects repeated entries")
+        return ()
+    return [[*kept, *args[at:]]]
+
+
+def _removal(db: Keyspace, args: Args) -> Sequence[Args]:
+    """XDELEX, and XACKDEL, which first acknowledges the entries for one group."""
+    key, acknowledges = args[1], args[0].upper() == b"XACKDEL"
+    ids, policy = _counted(args, 2 + acknowledges, b"IDS")
+    if not policy <= _POLICIES:
+        raise ValueError("an unknown option")
+    if (stream := db.look(key, Stream)) is None:
+        return ()
+    commands: list[Args] = []
+    own = stream.groups[args[2]] if acknowledges else None
+    for text in ids:
+        id = id_of(text)
+        if own is not None:
+            if id not in own.pending:
+                continue
+            commands.append([b"XACK", key, args[2], text])
+        if b"ACKED" in policy and any(
+            id > group.last or (group is not own and id in group.pending)
+            for group in stream.groups.values()
+        ):
+            continue
+        if b"DELREF" in policy:
+            commands += [[b"XACK", key, name, text] for name in stream.groups]
+        commands.append([b"XDEL", key, text])
+    return commands
+
+
+def _each(names: bytes, rewrite: Rewrite) -> dict[bytes, Rewrite]:
+    return dict.fromkeys(names.split(), rewrite)
+
+
+REWRITES: Final[dict[bytes, Rewrite]] = {
+    b"SET": _set,
+    b"MSETEX": _msetex,
+    b"RESTORE-ASKING": lambda db, args: [[b"RESTORE", *args[1:]]],
+    b"HSETEX": _hsetex,
+    b"HGETDEL": _hgetdel,
+    b"XNACK": _foreign("a stream whose entries were released with XNACK"),
+    **_each(b"EXPIRE PEXPIRE", _expire),
+    **_each(b"XADD XTRIM", _trimming),
+    **_each(b"XDELEX XACKDEL", _removal),
+    **_each(b"HPERSIST XCFGSET XIDMPRECORD", _without_effect),
+    **_each(b"HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT", _foreign(EXPIRING_FIELDS)),
+}
+"""By the name of the command."""

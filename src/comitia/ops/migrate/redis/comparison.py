@@ -1,0 +1,277 @@
+"""Compares the items of a Redis file with a cluster, by commands that only read.
+
+Each value becomes a series of *probes*: commands with the replies that an equal value gives.  A
+large value is read in pages, so that no probe holds the cluster up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from hashlib import sha1
+from typing import Any, Final, NamedTuple, TypeVar
+
+import hiredis
+
+from comitia.cli.support.migration_report import PATIENCE_S, Stopped
+from comitia.clients.redis import PortClient
+from comitia.machines.redis.databases import COUNT
+from comitia.machines.redis.rdb.reader import Entry, Library, Script
+from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.lists import List
+from comitia.machines.redis.types.sets import Set
+from comitia.machines.redis.types.sorted_sets import SortedSet
+from comitia.machines.redis.types.stream_index import written
+from comitia.machines.redis.types.streams import Stream
+from comitia.node.transport.address_book import Address
+from comitia.ops.migrate.differences import Differences, key_name
+from comitia.ops.migrate.redis.aof_replay import Item
+from comitia.ops.migrate.redis.importer import (
+    AGAIN_S,
+    ANSWER_S,
+    BUILDING,
+    TOGETHER,
+    Again,
+    Command,
+    check,
+    cluster_time_ms,
+    name_of,
+    refused,
+)
+
+T = TypeVar("T")
+
+PAGE: Final = 1000
+"""The most elements that one command reads."""
+NO_KEY, NO_DEADLINE = -2, -1
+"""Replies to PEXPIRETIME."""
+_DEADLINE: Final = "its time to live"
+
+
+class Probe(NamedTuple):
+    """A command, and the reply that an equal value gives."""
+
+    aspect: str
+    """The property of the key that differs if the reply does."""
+    command: Command
+    expected: Any
+    size: int = 0
+    """The approximate bytes of the reply."""
+    view: Callable[[Any], Any] = lambda reply: reply
+    """Returns the part of the reply that counts."""
+
+
+class Comparison:
+    """One comparison with the cluster that has the Redis ports `targets`."""
+
+    def __init__(self, targets: Sequence[Address]) -> None:
+        self._targets = [*targets]
+        self._client: PortClient | None = None
+        self._keys: defaultdict[int, set[bytes]] = defaultdict(set)  # of the source, by database
+        self._libraries: set[str] = set()
+        self.found = Differences()
+        self.unlisted = ""
+        """Why the keys that only the cluster has are not known: registers cannot be listed."""
+
+    async def run(self, items: Iterable[Item | None], tell: Callable[[], None]) -> Differences:
+        """Compare all `items`; `tell` is called at times.  Raises Stopped, errors of `items`."""
+        try:
+            batch: list[tuple[Entry, Probe]] = []
+            size = 0
+            for item in items:
+                if isinstance(item, Entry):
+                    for probe in self._probes(item):
+                        if batch and (size > TOGETHER or batch[0][0].database != item.database):
+                            await self._probe(batch)
+                            batch, size = [], 0
+                            tell()
+                        batch.append((item, probe))
+                        size += probe.size + len(item.key) + 50
+                elif item is None:
+                    tell()
+                else:
+                    await self._text(item)
+            if batch:
+                await self._probe(batch)
+            await self._find_extra()
+        finally:
+            if self._client is not None:
+                self._client.close()
+        return self.found
+
+    def _probes(self, entry: Entry) -> Iterator[Probe]:
+        self._keys[entry.database].add(entry.key)
+        if (why := refused(entry)) is not None:
+            self.found.missing[name_of(entry)] = why
+            return
+        self.found.equal += 1  # until a probe fails
+        deadline_ms = NO_DEADLINE if entry.deadline_ms is None else entry.deadline_ms
+        yield Probe(_DEADLINE, [b"PEXPIRETIME", entry.key], deadline_ms)
+        yield from _of_value(entry.key, entry.value)
+
+    async def _probe(self, batch: list[tuple[Entry, Probe]]) -> None:
+        commands = [probe.command for _, probe in batch]
+        *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
+        found, now_ms = self.found, cluster_time_ms(now)
+        for (entry, probe), reply in zip(batch, replies, strict=True):
+            failed, of_deadline = isinstance(reply, hiredis.ReplyError), probe.aspect == _DEADLINE
+            if failed and of_deadline and probe.expected == NO_DEADLINE:
+                continue  # registers of ABD know no deadlines
+            if not failed and probe.view(reply) == probe.expected:
+                continue
+            name, keys = name_of(entry), self._keys[entry.database]
+            if name in found.missing or name in found.different or entry.key not in keys:
+                continue
+            found.equal -= 1
+            if entry.deadline_ms is not None and entry.deadline_ms <= now_ms:
+                keys.discard(entry.key)  # the source no longer has it
+            elif of_deadline and reply == NO_KEY:
+                found.missing[name] = ""
+            else:
+                found.different[name] = "its value" if failed else probe.aspect
+
+    async def _text(self, item: Library | Script) -> None:
+        if isinstance(item, Script):
+            digest = sha1(item.text, usedforsecurity=False).hexdigest().encode()
+            if await self._ask(0, [b"SCRIPT", b"EXISTS", digest]) != [[1]]:
+                self.found.missing[name_of(item)] = ""
+            return
+        name = name_of(item)
+        self._libraries.add(name)
+        if (text := (await self._library_texts()).get(name)) is None:
+            self.found.missing[name] = ""
+        elif text != item.text:
+            self.found.different[name] = "its code"
+
+    async def _library_texts(self) -> dict[str, bytes]:
+        (listed,) = await self._ask(0, [b"FUNCTION", b"LIST", b"WITHCODE"])
+        if isinstance(listed, hiredis.ReplyError):  # a cluster without scripts
+            return {}
+        texts = [_fields(each)[b"library_code"] for each in listed]
+        return {name_of(Library(text)): text for text in texts}
+
+    async def _find_extra(self) -> None:
+        for name in await self._library_texts():
+            if name not in self._libraries:
+                self.found.extra[name] = ""
+        for database in range(COUNT):
+            known, cursor = self._keys[database], b""
+            while cursor != b"0":
+                scan = [b"SCAN", cursor or b"0", b"COUNT", b"%d" % PAGE]
+                (reply,) = await self._ask(database, scan)
+                if isinstance(reply, hiredis.ReplyError):
+                    self.unlisted = str(reply)
+                    return
+                cursor, keys = reply
+                for key in keys:
+                    if key not in known and not key.startswith(BUILDING):
+                        self.found.extra[key_name(key, database)] = ""
+
+    async def _ask(self, database: int, *commands: Command) -> list[Any]:
+        """Return the replies of any member.  Raises Stopped."""
+        deadline_s = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                self._client = self._client or await PortClient.open(self._targets[0], ANSWER_S)
+                selected, *replies = await self._client.ask(
+                    [b"SELECT", b"%d" % database], *commands
+                )
+                for reply in (selected, *replies):
+                    check(reply)
+            except (OSError, Again) as error:
+                if time.monotonic() > deadline_s:
+                    raise Stopped(f"no answer for {PATIENCE_S:.0f} s: {error}") from error
+                if self._client is not None:
+                    self._client.close()
+                self._client = None
+                self._targets.append(self._targets.pop(0))
+                await asyncio.sleep(AGAIN_S)
+            else:
+                if isinstance(selected, hiredis.ReplyError):
+                    raise Stopped(f"database {database}: {selected}")
+                return replies
+
+
+def _pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[list[T], int]]:
+    """Yield `elements` in lists, each with its approximate bytes."""
+    page: list[T] = []
+    size = 0
+    for element in elements:
+        page.append(element)
+        size += size_of(element) + 10
+        if len(page) == PAGE or size > TOGETHER:
+            yield page, size
+            page, size = [], 0
+    if page:
+        yield page, size
+
+
+def _fields(flat: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _scores(reply: list[bytes | None]) -> list[float | None]:
+    return [None if score is None else float(score) for score in reply]
+
+
+def _of_value(key: bytes, value: object) -> Iterator[Probe]:
+    aspect = "its value"
+    match value:
+        case bytes():
+            yield Probe(aspect, [b"GET", key], value, len(value))
+        case List():
+            yield Probe(aspect, [b"LLEN", key], len(value))
+            first = 0
+            for page, size in _pages(value, len):
+                ends = b"%d" % first, b"%d" % (first + len(page) - 1)
+                yield Probe(aspect, [b"LRANGE", key, *ends], page, size)
+                first += len(page)
+        case Set():
+            yield Probe(aspect, [b"SCARD", key], len(value))
+            for page, size in _pages(value.names(), len):
+                yield Probe(aspect, [b"SMISMEMBER", key, *page], [1] * len(page), size)
+        case Hash():
+            yield Probe(aspect, [b"HLEN", key], len(value))
+            for pairs, size in _pages(value.items(), lambda pair: len(pair[0]) + len(pair[1])):
+                fields = dict(pairs)
+                yield Probe(aspect, [b"HMGET", key, *fields], [*fields.values()], size)
+        case SortedSet():
+            yield Probe(aspect, [b"ZCARD", key], len(value))
+            for scored, size in _pages(value.items(), lambda pair: len(pair[0])):
+                scores = dict(scored)
+                yield Probe(aspect, [b"ZMSCORE", key, *scores], [*scores.values()], size, _scores)
+        case Stream():
+            yield from _of_stream(key, value)
+        case _:
+            raise AssertionError(f"no probes for {type(value)}")
+
+
+def _of_stream(key: bytes, stream: Stream) -> Iterator[Probe]:
+    """Times are not compared: a replay notes those at which it runs."""
+
+    def ends(reply: list[Any]) -> tuple[int, bytes]:
+        return _fields(reply)[b"length"], _fields(reply)[b"last-generated-id"]
+
+    def progress(reply: list[Any]) -> dict[bytes, tuple[bytes, int]]:
+        groups = map(_fields, reply)
+        return {each[b"name"]: (each[b"last-delivered-id"], each[b"pending"]) for each in groups}
+
+    def deliveries(reply: list[Any]) -> list[tuple[bytes, bytes, int]]:
+        return [(id, consumer, times) for id, consumer, _, times in reply]
+
+    yield Probe(
+        "its value", [b"XINFO", b"STREAM", key], (len(stream), written(stream.last)), 0, ends
+    )
+    for page, size in _pages(stream.between(0), lambda entry: sum(map(len, entry[1]))):
+        entries = [[written(id), [*fields]] for id, fields in page]
+        span = written(page[0][0]), written(page[-1][0]), b"COUNT", b"%d" % len(page)
+        yield Probe("its value", [b"XRANGE", key, *span], entries, size)
+    groups = {name: (written(each.last), len(each.pending)) for name, each in stream.groups.items()}
+    yield Probe("its groups", [b"XINFO", b"GROUPS", key], groups, 0, progress)
+    for name, group in sorted(stream.groups.items()):
+        for some, size in _pages(group.pending.between(0), lambda _: 50):
+            pending = [(written(id), consumer, times) for id, (consumer, _, times) in some]
+            command = [b"XPENDING", key, name, pending[0][0], pending[-1][0], b"%d" % len(some)]
+            yield Probe("its groups", command, pending, size, deliveries)

@@ -1,0 +1,232 @@
+"""The files of a Redis or Valkey server: a saved file (RDB), or an append-only one (AOF).
+
+An append-only file is a list of commands, so the data are known only at its end.  Its commands are
+executed in memory, and the result is moved into the cluster: so the move can be repeated.
+"""
+
+from __future__ import annotations
+
+import mmap
+import re
+import shlex
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from comitia.cli.support.migration_report import Stopped
+from comitia.machines.redis.commands import DATA
+from comitia.machines.redis.rdb.encoding import Content
+from comitia.machines.redis.rdb.reader import Damaged, Newer, Saved, is_saved
+from comitia.ops.migrate.redis.aof_replay import Item, Replay
+from comitia.ops.migrate.redis.aof_rewrites import REWRITES
+from comitia.wire.redis.parser import ProtocolError, split_inline
+
+_goes_on = re.compile(rb"\xfa\x0caof-preamble\xc0\x01|\xfa\x08aof-base\xc0\x01").search
+_FACTS: Final = 1 << 10
+"""Within this many bytes, a saved file says whether commands follow it."""
+
+
+class Unreadable(Stopped):
+    """These are not files of Redis; the text gives the reason, and advice."""
+
+
+class Source:
+    """The data to be moved into a cluster."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises Unreadable, OSError."""
+        self.files = _files(path)
+        self.size = sum(file.stat().st_size for file in self.files)
+        """The size of all files, in bytes."""
+        self.read = 0
+        """The number of bytes read so far."""
+        self.damage = ""
+        """The place where the files became unreadable, and the reason."""
+        self.failed: Counter[str] = Counter()
+        """Commands of an append-only file without effect here: how often each, and the reason."""
+        self._replay: Replay | None = None
+        self._open = ExitStack()
+
+    def close(self) -> None:
+        """Close the files."""
+        self._open.close()
+
+    def _mapped(self, file: Path) -> Content:
+        if not file.stat().st_size:
+            return b""
+        with file.open("rb") as opened:
+            return self._open.enter_context(mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ))
+
+    def items(self) -> Iterator[Item | None]:
+        """Yield all items, and None now and then while none is ready.  Raises OSError.
+
+        Append-only files are executed only at the first call.
+        """
+        if self._replay is not None:
+            yield from self._replay.items()
+            return
+        first = self._mapped(self.files[0])
+        if len(self.files) == 1 and is_saved(first) and not _goes_on(first[:_FACTS]):
+            saved = Saved(first)
+            try:
+                for item in saved:
+                    self.read = saved.at
+                    yield item
+            except Damaged as damaged:
+                self._damaged(self.files[0], damaged)
+            return
+        replay, before = Replay(time.time_ns() // 1_000_000), 0
+        for file in self.files:
+            try:
+                for at in _replayed(self._mapped(file), replay):
+                    self.read = before + at
+                    yield None
+            except Damaged as damaged:
+                self._damaged(file, damaged)
+                self.damage += "\nlater commands were not executed, so any key may be outdated"
+                break
+            before += file.stat().st_size
+        self._replay, self.failed = replay, replay.failed
+        yield from replay.items()
+
+    def _damaged(self, file: Path, damaged: Damaged) -> None:
+        if not damaged.at and file == self.files[0]:
+            raise Unreadable(f"{file} is not a file of Redis: {damaged}")
+        if isinstance(damaged, Newer):
+            self.damage = (
+                f"{file} is intact, but cannot be read beyond byte {damaged.at:,}: {damaged}; "
+                "delete such keys at the source, and save the file again"
+            )
+        else:
+            self.damage = f"{file} is damaged or cut off at byte {damaged.at:,}: {damaged}"
+
+
+def _files(path: Path) -> list[Path]:
+    """Return the files that belong to `path`, in their order."""
+    if path.is_dir():
+        manifests = [*path.glob("*.manifest")]
+        if len(manifests) != 1:
+            raise Unreadable(
+                f"{path} has {'several' if manifests else 'no'} *.manifest: name a file, or the "
+                "folder in which Redis keeps its append-only files (appendonlydir)"
+            )
+        return _listed(manifests[0])
+    if path.name.endswith(".manifest"):
+        return _listed(path)
+    for manifest in path.absolute().parent.glob("*.manifest"):
+        if path.name in {file.name for file in _listed(manifest)}:
+            return _listed(manifest)  # a single one of its files does not hold all data
+    return [path]
+
+
+def _listed(manifest: Path) -> list[Path]:
+    """Return the files listed in a manifest, without replaced ones."""
+    found = []
+    for line in manifest.read_text("utf-8", "surrogateescape").splitlines():
+        words = shlex.split(line, comments=True)
+        facts = dict(zip(words[::2], words[1::2], strict=False))
+        if "file" in facts and facts.get("type") in ("b", "i"):
+            found.append(manifest.parent / facts["file"])
+    if not found:
+        raise Unreadable(f"{manifest} lists no files")
+    return found
+
+
+def _replayed(content: Content, replay: Replay) -> Iterator[int]:
+    """Execute one file; yield the progress now and then.  Raises Damaged."""
+    at = 0
+    commands = None
+    if is_saved(content):
+        saved = Saved(content)
+        for number, item in enumerate(saved):
+            replay.keep(item)
+            if number % 1000 == 0:
+                yield saved.at
+        at = saved.at
+    elif _is_typed(content):
+        commands = _typed(content)
+    elif content[:1] not in (b"*", b"#", b""):
+        raise Damaged(0, "it begins neither as a saved file nor as an append-only one")
+    queued: list[Sequence[bytes]] | None = None  # since MULTI
+    done = at
+    for number, (command, end) in enumerate(commands or _commands(content, at)):
+        name = command[0].upper()
+        if name == b"MULTI":
+            queued = []
+        elif name in (b"EXEC", b"DISCARD"):
+            for each in queued if queued and name == b"EXEC" else ():
+                replay.execute(each)
+            queued = None
+        elif queued is not None:
+            queued.append(command)
+        else:
+            replay.execute(command)
+        if queued is None:
+            done = end
+        if number % 1000 == 0:
+            yield end
+    if queued is not None:
+        raise Damaged(done, "a transaction has no end; it is left out, as Redis does")
+
+
+def _commands(content: Content, at: int) -> Iterator[tuple[list[bytes], int]]:
+    """Yield the commands from `at` on, each with its end.  Raises Damaged."""
+    size = len(content)
+    begin = at
+    while begin < size:
+        try:
+            count, at = _number(content, begin, b"*")
+            args = []
+            for _ in range(count):
+                length, at = _number(content, at, b"$")
+                args.append(content[at : at + length])
+                at += length + 2
+            if at > size or not args:
+                raise ValueError("the last command is not whole")
+        except ValueError as error:
+            if content[begin : begin + 1] == b"#" and (end := _line_end(content, begin)) > 0:
+                begin = end  # a timestamp
+                continue
+            raise Damaged(begin, str(error)) from error
+        yield args, at
+        begin = at
+
+
+def _is_typed(content: Content) -> bool:
+    """Return whether `content` begins with a command as people type it, for `redis-cli --pipe`."""
+    name = b"".join(content[:64].split()[:1]).upper()
+    return name in (b"SELECT", b"MULTI", *REWRITES) or DATA.get(name) is not None
+
+
+def _typed(content: Content) -> Iterator[tuple[list[bytes], int]]:
+    """Yield commands that stand on one line each, with their ends.  Raises Damaged."""
+    begin, size = 0, len(content)
+    while begin < size:
+        end = begin
+        while end < size and b"\n" not in (piece := content[end : end + _FACTS]):
+            end += len(piece)
+        end = end + piece.find(b"\n") + 1 if end < size else size
+        try:
+            words = split_inline(content[begin:end].rstrip(b"\r\n"))
+        except ProtocolError as error:
+            raise Damaged(begin, str(error)) from error
+        if words:
+            yield words, end
+        begin = end
+
+
+def _line_end(content: Content, at: int) -> int:
+    """Return the end of the line at `at`, or 0 if it is incomplete."""
+    return (content[at : at + _FACTS].find(b"\n") + 1 or -at) + at
+
+
+def _number(content: Content, at: int, kind: bytes) -> tuple[int, int]:
+    """Return the number in the line at `at`, and the start of the next line."""
+    line = content[at : at + 24]
+    end = line.find(b"\r\n")
+    if end < 0 or line[:1] != kind or not line[1:end].isdigit():
+        raise ValueError("the last command is not whole" if len(line) < 24 else "no command")
+    return int(line[1:end]), at + end + 2

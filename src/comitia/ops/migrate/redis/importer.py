@@ -1,0 +1,294 @@
+"""Moves keys into a cluster: each appears as a whole, so an interrupted move may be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from hashlib import sha1
+from itertools import chain, islice
+from typing import Any, Final
+
+import hiredis
+
+from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.clients.redis import PortClient
+from comitia.machines.redis.arguments import MAX_STRING
+from comitia.machines.redis.databases import COUNT
+from comitia.machines.redis.large_values import counting, last_step, steps
+from comitia.machines.redis.rdb.encoding import sealed
+from comitia.machines.redis.rdb.reader import Entry, Library, Script
+from comitia.machines.redis.rdb.values import Foreign, dumped, version_of
+from comitia.machines.redis.types.container import Container
+from comitia.node.transport.address_book import Address
+from comitia.ops.migrate.differences import key_name
+from comitia.ops.migrate.redis.aof_replay import Item
+
+TOGETHER: Final = 128 << 10
+"""Roughly this many bytes are sent at a time."""
+LARGE: Final = 1 << 20
+"""A container with more bytes is built step by step."""
+STEPS: Final = 4
+"""This many steps are sent at a time."""
+CLIENTS: Final = 4
+ANSWER_S: Final = 20.0
+AGAIN_S: Final = 0.3
+AGAIN: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MASTERDOWN")
+"""Temporary errors."""
+FATAL: Final = ("OOM", "NOAUTH", "NOPERM", "WRONGPASS")
+"""Errors that would affect every other key as well."""
+BUILDING: Final = b"comitia:import:"
+"""Begins the name of a large container while it is built."""
+
+Command = Sequence[bytes]
+
+
+class Again(Exception):
+    """The cluster could not do it at this moment; the text is its answer."""
+
+
+class Moving:
+    """Moves items into the cluster with the Redis ports `targets`."""
+
+    def __init__(self, targets: Sequence[Address], replace: bool, tally: Tally) -> None:
+        """Existing keys stay as they are, unless they are to be replaced."""
+        self._targets, self._replace = targets, replace
+        self._now_ms = 0  # by a member's clock: that of this machine may be wrong
+        self._tally = tally
+        tally.add({"there_already": 0, "expired": 0})
+        self._progress_s = time.monotonic()
+
+    async def run(self, items: Iterator[Item | None], tell: Callable[[], None]) -> None:
+        """Move all `items`; `tell` is called at times.  Raises Stopped, and errors of `items`."""
+        self._now_ms = await reach(self._targets)
+        batches = self._batches(items)
+        try:
+            async with asyncio.TaskGroup() as group:
+                for number in range(CLIENTS):
+                    group.create_task(self._client(number, batches, tell))
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
+
+    def _batches(self, items: Iterator[Item | None]) -> Iterator[list[Item]]:
+        """Yield the items to send together: those for one database, or a single large one.
+
+        While nothing is ready, an empty list is yielded now and then.
+        """
+        batch: list[Item] = []
+        size, database = 0, 0
+        for item in items:
+            if item is None:
+                yield []
+                continue
+            if isinstance(item, Entry):
+                if (why := refused(item)) is not None:
+                    self._tally.leave_out(name_of(item), why)
+                    continue
+                if item.deadline_ms is not None and item.deadline_ms <= self._now_ms:
+                    self._tally.counts["expired"] += 1
+                    continue
+                if item.database != database and batch:
+                    yield batch
+                    batch, size = [], 0
+                database = item.database
+                if _is_large(item):
+                    yield [item]
+                    continue
+                size += _size(item)
+            batch.append(item)
+            size += 50
+            if size > TOGETHER:
+                yield batch
+                batch, size = [], 0
+        if batch:
+            yield batch
+
+    # -- one connection --
+
+    async def _client(
+        self, number: int, batches: Iterator[list[Item]], tell: Callable[[], None]
+    ) -> None:
+        client: PortClient | None = None
+        try:
+            for left in batches:
+                first = True
+                while left:
+                    try:
+                        if client is None:
+                            at = self._targets[number % len(self._targets)]
+                            client = await PortClient.open(at, ANSWER_S)
+                        left = await self._send(client, left, first)
+                    except (OSError, Again) as error:  # a TimeoutError is an OSError, too
+                        await self._rest(str(error) or type(error).__name__)
+                        if client is not None:
+                            client.close()
+                            client = None
+                        number += 1
+                    first = False
+                tell()
+                await asyncio.sleep(0)
+        finally:
+            if client is not None:
+                client.close()
+
+    async def _rest(self, why: str) -> None:
+        """Wait before the next attempt.  Raises Stopped when nothing has succeeded for long."""
+        if time.monotonic() - self._progress_s > PATIENCE_S:
+            raise Stopped(f"the cluster has taken nothing for {PATIENCE_S:.0f} s: {why}")
+        await asyncio.sleep(AGAIN_S)
+
+    async def _send(self, client: PortClient, items: list[Item], first: bool) -> list[Item]:
+        """Send `items` together; return those to repeat.  Raises Again, Stopped, OSError."""
+        database = next((item.database for item in items if isinstance(item, Entry)), 0)
+        select = [b"SELECT", b"%d" % database]
+        if _is_large(items[0]):
+            (selected,) = await client.ask(select)
+            check(selected)
+            replies = [await self._build(client, items[0])]
+        else:
+            selected, *replies = await client.ask(select, *map(self._command, items))
+            check(selected)
+        left = []
+        for item, reply in zip(items, replies, strict=True):
+            try:
+                self._count(item, reply, first)
+            except Again as again:
+                left.append(item)
+                why = str(again)
+        if left:
+            await self._rest(why)
+        return left
+
+    def _command(self, item: Item) -> Command:
+        """Return the command that moves one item."""
+        if isinstance(item, Library):
+            return [b"FUNCTION", b"LOAD", *([b"REPLACE"] if self._replace else []), item.text]
+        if isinstance(item, Script):
+            return [b"SCRIPT", b"LOAD", item.text]
+        value, deadline_ms = item.value, item.deadline_ms
+        if isinstance(value, bytes):
+            lives = [] if deadline_ms is None else [b"PXAT", b"%d" % deadline_ms]
+            return [b"SET", item.key, value, *lives, *([] if self._replace else [b"NX"])]
+        assert not isinstance(value, Foreign)
+        content = dumped(value)
+        return [
+            b"RESTORE", item.key, b"%d" % (deadline_ms or 0), sealed(content, version_of(content)),
+            b"ABSTTL", *([b"REPLACE"] if self._replace else []),
+        ]  # fmt: skip
+
+    async def _build(self, client: PortClient, entry: Item) -> Any:
+        """Build a large container; return the last reply."""
+        assert isinstance(entry, Entry) and isinstance(entry.value, Container)
+        if not self._replace:
+            (there,) = await client.ask([b"EXISTS", entry.key])
+            if there == 1:
+                return 0
+        name = BUILDING + os.urandom(8).hex().encode()
+        parts = steps(name, entry.value)
+        while some := [*islice(parts, STEPS)]:
+            built = await self._execute(client, some)
+            if isinstance(built, hiredis.ReplyError):
+                return built
+        (count,) = await client.ask(counting(name, entry.value))
+        if count != len(entry.value):
+            raise Stopped("the cluster removes keys to make room: it needs a higher `maxmemory`")
+        last = last_step(name, entry.key, entry.deadline_ms, self._replace)
+        replies = await self._execute(client, [last])
+        return replies if isinstance(replies, hiredis.ReplyError) else replies[1]
+
+    async def _execute(self, client: PortClient, parts: list[list[Command]]) -> Any:
+        """Execute each of `parts` as a transaction; return the last replies, or the first error."""
+        sent = [[[b"MULTI"], *commands, [b"EXEC"]] for commands in parts]
+        replies = iter(await client.ask(*chain.from_iterable(sent)))
+        for commands in sent:
+            *_, done = islice(replies, len(commands))
+            if not isinstance(done, list):
+                return done
+            for reply in done:
+                if isinstance(reply, hiredis.ReplyError):
+                    return reply
+        self._progress_s = time.monotonic()
+        return done
+
+    def _count(self, item: Item, reply: Any, first: bool) -> None:
+        """Count a reply.  Raises Again, Stopped."""
+        there = isinstance(reply, hiredis.ReplyError) and "already exists" in str(reply)
+        if isinstance(reply, hiredis.ReplyError) and not there:
+            check(reply)
+            self._tally.leave_out(name_of(item), str(reply))
+        elif not isinstance(item, Entry):
+            self._tally.counts["others"] += not there
+        elif first and (there or reply in (None, 0)):
+            self._tally.counts["there_already"] += 1
+        else:  # an existing key at a second attempt came from the first
+            self._tally.counts["copied"] += 1
+        self._progress_s = time.monotonic()
+
+
+async def reach(targets: Sequence[Address]) -> int:
+    """Return the time of the first node that answers, in ms; 0 if it does not tell.
+
+    Raises Stopped if no node answers at the start: then waiting is useless.
+    """
+    reasons = []
+    for at in targets:
+        try:
+            client = await PortClient.open(at, ANSWER_S)
+            with closing(client):
+                pong, now = await client.ask([b"PING"], [b"TIME"])
+        except OSError as error:
+            reasons.append(f"{at}: {error or 'no answer'}")
+            continue
+        if not isinstance(pong, hiredis.ReplyError) or str(pong).startswith(AGAIN):
+            return cluster_time_ms(now)
+        reasons.append(f"{at}: {pong}")
+    raise Stopped("no node takes data:\n  " + "\n  ".join(reasons))
+
+
+def cluster_time_ms(reply: Any) -> int:
+    """Return the time in a reply to TIME, or 0 if that is an error."""
+    return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
+
+
+def refused(entry: Entry) -> str | None:
+    """Return why the cluster cannot accept this key, if it cannot."""
+    if isinstance(entry.value, Foreign):
+        return str(entry.value)
+    if entry.database >= COUNT:
+        return f"it is in database {entry.database}, and there are {COUNT}"
+    if isinstance(entry.value, bytes) and len(entry.value) > MAX_STRING:
+        return f"a string of {len(entry.value):,} bytes, and {MAX_STRING:,} are the most"
+    return None
+
+
+def name_of(item: Item) -> str:
+    """Return the name of an item in reports."""
+    if isinstance(item, Entry):
+        return key_name(item.key, item.database)
+    if isinstance(item, Script):
+        return f"script {sha1(item.text, usedforsecurity=False).hexdigest()}"
+    named = re.match(rb"#!.*?\bname=\W?(\w+)", item.text, re.IGNORECASE)
+    return f"library {named[1].decode() if named else 'without a name'}"
+
+
+def _size(item: Entry) -> int:
+    """Return the approximate size of the command that moves the item."""
+    value = item.value
+    return value.size() // 3 if isinstance(value, Container) else len(value)  # type: ignore[arg-type]
+
+
+def _is_large(item: Item) -> bool:
+    """Return whether the item must be built step by step."""
+    return isinstance(item, Entry) and isinstance(item.value, Container) and _size(item) > LARGE
+
+
+def check(reply: Any) -> None:
+    """Raise Again or Stopped if `reply` is an error that concerns more than one key."""
+    if isinstance(reply, hiredis.ReplyError):
+        if str(reply).startswith(AGAIN):
+            raise Again(str(reply))
+        if str(reply).startswith(FATAL):
+            raise Stopped(str(reply))

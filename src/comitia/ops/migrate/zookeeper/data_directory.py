@@ -1,0 +1,137 @@
+"""Reads a data directory of ZooKeeper: the newest sound snapshot, and all transactions since."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from comitia.cli.support.migration_report import Stopped, Tally
+from comitia.machines.zookeeper.bulk_import import Znode
+from comitia.machines.zookeeper.tree import parent_of
+from comitia.wire.zookeeper import snappy
+from comitia.wire.zookeeper.data_files import (
+    GZIP,
+    LOG,
+    SNAPSHOT,
+    UNKNOWN_ACL,
+    Damaged,
+    Database,
+    transactions,
+)
+
+FOLDER: Final = "version-2"
+"""ZooKeeper keeps its files in this folder, below `dataDir` and below `dataLogDir`."""
+_NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]+)(\.gz|\.snappy)?")
+_COUNTER: Final = 0xFFFF_FFFF
+"""The lower half of a zxid counts the transactions of the epoch in its upper half."""
+
+
+def is_of_zookeeper(path: Path) -> bool:
+    """Return whether `path` is a file of ZooKeeper, or a folder with some.  Raises OSError."""
+    if path.is_dir():
+        return path.name == FOLDER or (path / FOLDER).is_dir() or bool(_files(path, "snapshot"))
+    with path.open("rb") as file:
+        head = file.read(len(snappy.MAGIC))
+    named = _NAME.fullmatch(path.name) is not None
+    return head.startswith((SNAPSHOT, LOG, snappy.MAGIC)) or (named and head.startswith(GZIP))
+
+
+def _files(folder: Path, kind: str) -> list[tuple[int, Path]]:
+    """Return the snapshots or logs of a folder, each with the zxid in its name, oldest first."""
+    folder = folder / FOLDER if (folder / FOLDER).is_dir() else folder
+    named = ((_NAME.fullmatch(file.name), file) for file in folder.iterdir())
+    return sorted((int(name[2], 16), file) for name, file in named if name and name[1] == kind)
+
+
+def read(
+    path: Path, log_folder: Path | None, tally: Tally, tell: Callable[[], None]
+) -> dict[bytes, Znode]:
+    """Return the nodes that are not ephemeral, by path.  Raises Stopped, OSError.
+
+    A file stands for its whole data directory, unless it is a snapshot that lies apart from one.
+    """
+    folder = path if path.is_dir() else path.absolute().parent
+    logs = _files(log_folder or folder, "log")
+    if path.is_dir() or folder.name == FOLDER or (logs and _NAME.fullmatch(path.name)):
+        snapshots = _files(folder, "snapshot")
+        if not snapshots:
+            raise Stopped(
+                f"{folder} has no snapshot, without which its logs may be incomplete: name "
+                "ZooKeeper's dataDir, and give its dataLogDir with --log-dir"
+            )
+        if not logs:
+            raise Stopped(
+                f"{log_folder or folder} has no transaction log, and a snapshot lacks the latest "
+                "writes: give ZooKeeper's dataLogDir with --log-dir"
+            )
+    else:
+        name = _NAME.fullmatch(path.name)
+        snapshots = [(int(name[2], 16) if name else -1, path)]
+    database, zxid, damage = _newest(snapshots)
+    if zxid < 0:  # a backup, which the server takes while no transaction runs
+        zxid = database.newest
+    zxid = _replay(database, zxid, logs, tell)
+    if zxid < (needed := max(database.newest, snapshots[-1][0])):
+        raise Stopped(
+            f"{damage}the files are incomplete: the snapshots show traces of transaction "
+            f"{needed:#x}, but the logs end at {zxid:#x}; are they in a --log-dir?"
+        )
+    _check(database)
+    if not database.matches_digest():
+        why = f"its digest differs from the one in transaction {zxid:#x}: a log may be missing"
+        tally.leave_out("some part of the tree", why)
+    tally.add({"ephemeral": len(database.owners), "zxid": zxid})
+    for ephemeral in database.owners:
+        del database.nodes[ephemeral]
+    return database.nodes
+
+
+def _newest(snapshots: list[tuple[int, Path]]) -> tuple[Database, int, str]:
+    """Return the newest sound snapshot, its zxid, and lines about the damage of newer ones."""
+    damage = ""
+    for zxid, file in reversed(snapshots):
+        try:
+            return Database(file.read_bytes()), zxid, damage
+        except Damaged as damaged:  # the server may have stopped while it wrote this one
+            damage += f"{file} is damaged: {damaged}\n"
+    raise Stopped(damage.rstrip())
+
+
+def _replay(
+    database: Database, zxid: int, logs: list[tuple[int, Path]], tell: Callable[[], None]
+) -> int:
+    """Apply all transactions above `zxid`; return the last one's."""
+    first = max((at for at, (begins, _) in enumerate(logs) if begins <= zxid + 1), default=0)
+    for _, file in logs[first:]:
+        tell()
+        try:
+            for transaction in transactions(file.read_bytes()):
+                if transaction.zxid <= zxid:
+                    continue
+                begins_epoch = (
+                    transaction.zxid > zxid | _COUNTER and transaction.zxid & _COUNTER < 2
+                )
+                if transaction.zxid != zxid + 1 and not begins_epoch:
+                    raise Stopped(
+                        f"the files are incomplete: no log has the transactions between {zxid:#x} "
+                        f"and {transaction.zxid:#x}, which is in {file}"
+                    )
+                database.apply(transaction)
+                zxid = transaction.zxid
+        except Damaged as damaged:
+            raise Stopped(f"{file} is damaged: {damaged}; use another server's files") from damaged
+    return zxid
+
+
+def _check(database: Database) -> None:
+    """Raise Stopped if the nodes are no tree, as when a fuzzy snapshot lacks its transactions."""
+    nodes = database.nodes
+    for path, node in nodes.items():
+        if node.acl == UNKNOWN_ACL or parent_of(path) not in nodes:
+            lacking = "ACL" if node.acl == UNKNOWN_ACL else "parent"
+            raise Stopped(
+                f"the files are incomplete: they lack the {lacking} of "
+                f"{path.decode(errors='replace')}; use another server's files"
+            )

@@ -1,0 +1,168 @@
+"""A client for the requests of `comitia.machines.zookeeper.bulk_import`, which no library has."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from comitia.cli.support.migration_report import PATIENCE_S, Stopped
+from comitia.machines.zookeeper import records
+from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
+from comitia.machines.zookeeper.records import INT, RESULT, Refused, string
+from comitia.node.transport.address_book import Address
+
+PART_BYTES: Final = 256 << 10
+"""Roughly this many bytes of nodes are sent at a time."""
+OVERHEAD: Final = 20
+"""The bytes of a request beside its nodes."""
+ANSWER_S: Final = 20.0
+CONNECT_S: Final = 10.0
+"""The time in which some member must give the first session."""
+AGAIN_S: Final = 0.3
+SESSION_MS: Final = 30_000
+_CONNECT: Final = struct.pack(">iqiq", 0, 0, SESSION_MS, 0) + string(bytes(16))
+_REFUSALS: Final = {
+    records.UNIMPLEMENTED: "it is no Comitia cluster, or some of its members need an upgrade",
+    records.AUTH_REQUIRED: "it needs the password of an operator (--password-file)",
+    records.AUTH_FAILED: "it does not accept the identities (--password-file, --digest-file)",
+    records.NO_AUTH: "it needs the password of an operator (--password-file)",
+}
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class Link:
+    """The ZooKeeper ports of a cluster.  Each request is repeated until a member answers it."""
+
+    def __init__(
+        self, targets: Sequence[str], digests: Sequence[str], tls: ssl.SSLContext | None
+    ) -> None:
+        """`digests` are the identities of the client, each as USER:PASSWORD."""
+        self._targets, self._digests, self._tls = [*targets], digests, tls
+        self._socket: socket.socket | None = None
+        self._reached = False
+        self.limit = 0
+        """The bytes of the largest request that the cluster takes; known after `try_out`."""
+        self.zxid = 0
+        """The zxid of the latest reply."""
+
+    def try_out(self) -> None:
+        """Raise Stopped unless the cluster takes an import from this client."""
+        self.ask(LIMIT, b"")
+        self.close()
+
+    def close(self) -> None:
+        """End the session."""
+        if self._socket is not None:
+            with suppress(OSError, Refused):
+                self._exchange(records.CLOSE, b"")
+            self._drop()
+
+    def _drop(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+
+    def fits(self, node: Znode) -> bool:
+        """Return whether a request can carry `node`."""
+        room = self.limit - OVERHEAD
+        size = len(node.path) + len(node.data or b"") + len(node.acl)
+        return size + 100 < room or len(_encode(node)) <= room
+
+    def each(self, operation: int, nodes: Iterable[Znode]) -> Iterator[tuple[list[Znode], bytes]]:
+        """Send `nodes`, each of which `fits`; yield them in parts, with the reply to each part."""
+        part: list[Znode] = []
+        size, room = 0, min(PART_BYTES, self.limit - OVERHEAD)
+        for node in nodes:
+            more = len(node.path) + len(node.data or b"") + len(node.acl) + 100
+            if part and (size + more > room or len(part) == MOST):
+                yield part, self._send(operation, part)
+                part, size = [], 0
+            part.append(node)
+            size += more
+        if part:
+            yield part, self._send(operation, part)
+
+    def _send(self, operation: int, nodes: list[Znode]) -> bytes:
+        try:
+            return self.ask(operation, string(_encode(nodes)))
+        except Refused as refused:
+            if refused.code == records.QUOTA_EXCEEDED:
+                raise Stopped(
+                    "the tree exceeds the cluster's quota: raise zookeeper_quota_bytes on all "
+                    "members, and give them enough memory"
+                ) from refused
+            raise Stopped(f"the cluster answered with error {refused.code}") from refused
+
+    def ask(self, operation: int, request: bytes) -> bytes:
+        """Return the body of the reply.  Raises Refused for its error, and Stopped."""
+        began_s, reasons = time.monotonic(), {}
+        while True:
+            at = self._targets[0]
+            try:
+                if self._socket is None:
+                    self._connect(at)
+                return self._exchange(operation, request)
+            except (OSError, struct.error) as error:
+                reasons[at] = f"{at}: {error or type(error).__name__}"
+                self._drop()
+            except KeyboardInterrupt:
+                self._drop()  # its reply may still come
+                raise
+            late = time.monotonic() - began_s > (PATIENCE_S if self._reached else CONNECT_S)
+            if late and len(reasons) == len(set(self._targets)):
+                raise Stopped(
+                    "no node answers as ZooKeeper does; check the addresses, and whether the ports "
+                    "speak TLS:\n  " + "\n  ".join(reasons.values())
+                )
+            self._targets.append(self._targets.pop(0))
+            time.sleep(AGAIN_S)
+
+    def _connect(self, at: str) -> None:
+        address = Address.parse(at)
+        self._socket = socket.create_connection((address.host, address.port), ANSWER_S)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._tls is not None:
+            self._socket = self._tls.wrap_socket(self._socket, server_hostname=address.host)
+        self._socket.sendall(string(_CONNECT))
+        self._frame(most=1024)
+        self._reached = True
+        try:
+            for digest in self._digests:
+                self._exchange(records.AUTH, bytes(4) + string(b"digest") + string(digest.encode()))
+            (self.limit,) = INT.unpack(self._exchange(LIMIT, b""))
+        except Refused as refused:
+            self._drop()
+            why = _REFUSALS.get(refused.code, f"it answers with error {refused.code}")
+            raise Stopped(f"{at} takes no import: {why}") from refused
+
+    def _exchange(self, operation: int, request: bytes) -> bytes:
+        assert self._socket is not None
+        self._socket.sendall(struct.pack(">iii", 8 + len(request), 1, operation) + request)
+        reply = self._frame()
+        self.zxid, error = RESULT.unpack_from(reply, 4)
+        if error:
+            raise Refused(error)
+        return reply[4 + RESULT.size :]
+
+    def _frame(self, most: int = 1 << 31) -> bytes:
+        size = int.from_bytes(self._take(4))
+        if size > most:
+            raise ConnectionError("it does not speak ZooKeeper's protocol")
+        return self._take(size)
+
+    def _take(self, size: int) -> bytes:
+        assert self._socket is not None
+        taken = bytearray()
+        while len(taken) < size:
+            if not (data := self._socket.recv(min(size - len(taken), 1 << 20))):
+                raise ConnectionResetError("it closed the connection")
+            taken += data
+        return bytes(taken)

@@ -1,0 +1,302 @@
+"""Loads a tree of ZooKeeper into a cluster, and compares the two.
+
+An import finds the differences, stores the nodes that it may store, and compares again.  So it can
+be repeated after an interruption, and it succeeds only if the cluster has the tree in the end.
+
+A parent is *provisional* until its children have arrived: its ACL has one more entry, which lets
+the import create them, and it is neither a container nor has it a time to live.
+"""
+
+from __future__ import annotations
+
+import struct
+import time
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace as replaced
+
+from comitia.cli.support.migration_report import Tally
+from comitia.machines.zookeeper import acl as access
+from comitia.machines.zookeeper import bulk_import, records
+from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERIFY, Znode
+from comitia.machines.zookeeper.records import INT, OWNER, STAT, Refused, read_string, string
+from comitia.machines.zookeeper.tree import CONTAINER, parent_of
+from comitia.ops.migrate.differences import Differences
+from comitia.ops.migrate.zookeeper.import_client import Link
+
+Verdict = tuple[int, int, int, int]
+"""The fields of a `VERDICT`."""
+
+_ASPECTS: Final = {
+    bulk_import.OTHER_DATA: "its data",
+    bulk_import.OTHER_ACL: "its ACL",
+    bulk_import.CLOSED: "its data or its ACL, which this client may not read",
+    bulk_import.OTHER_KIND: "whether it is ephemeral, a container, or has a time to live",
+}
+_ERRORS: Final = {
+    records.INVALID_ACL: "the cluster does not accept its ACL",
+    records.NO_AUTH: "an ACL in the cluster does not let this client store it (--digest-file)",
+    records.BAD_ARGUMENTS: "its path is not allowed, or is that of an ephemeral node",
+    records.EPHEMERAL_PARENT: "its parent in the cluster is ephemeral",
+}
+_LISTED: Final = 10_000
+"""The most nodes that a comparison looks at, among those that only the target has."""
+
+
+def name_of(path: bytes) -> str:
+    """Return the name of a node in reports."""
+    return path.decode(errors="backslashreplace")
+
+
+class Source:
+    """The nodes to be imported: the subtree at `root`, without what ZooKeeper would remove."""
+
+    def __init__(
+        self,
+        nodes: dict[bytes, Znode],
+        root: bytes,
+        knows_kinds: bool,
+        unread: Container[bytes] = (),
+    ) -> None:
+        """Only files tell which nodes are containers or have a time to live: they `know_kinds`."""
+        inside = root.rstrip(b"/") + b"/"
+        self.root, self.knows_kinds = root, knows_kinds
+        self.nodes = {
+            path: nodes[path]
+            for path in sorted(nodes)  # each parent before its children
+            if (path == root or path.startswith(inside))
+            and not (path.startswith(RESERVED) and (path + b"/").startswith(RESERVED + b"/"))
+        }
+        self.children = Counter(parent_of(path) for path in self.nodes if path != root)
+        self.unread = unread
+        """Nodes that the source has, but did not show."""
+
+    def expire(self) -> int:
+        """Drop used containers without children and nodes whose time is over; return how many."""
+        now_ms, count = time.time_ns() // 1_000_000, len(self.nodes)
+        for node in reversed([node for node in self.nodes.values() if node.life]):
+            over = node.counter != 0 if node.life == CONTAINER else node.mtime + node.life < now_ms
+            if over and not self.children[node.path]:
+                del self.nodes[node.path]
+                self.children[parent_of(node.path)] -= 1
+        return count - len(self.nodes)
+
+
+class Import:
+    """One import, or one comparison."""
+
+    def __init__(self, source: Source, link: Link, tally: Tally, tell: Callable[[], None]) -> None:
+        self._source, self._link, self._tally, self._tell = source, link, tally, tell
+        self._key = b""  # the further entry in the ACL of a provisional node
+        self._refused: set[bytes] = set()  # the nodes that are left out, with all below them
+
+    def run(self, digests: Sequence[str], replace: bool) -> Differences:
+        """Store the tree; return the differences that remain.  Raises Stopped.
+
+        The first of `digests`, or else everybody, has all rights for a provisional node.
+        """
+        source, tally = self._source, self._tally
+        owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE
+        self._key = access.encoded([(access.ALL, *owner)])[4:]
+        tally.add({"expired": source.expire()})
+        self._make_ancestors()
+        storing, finishing = self._plan(replace)
+        for count in self._store(map(self._provisional, storing)):
+            tally.add({"copied": count})
+        finishing = [node for node in reversed(finishing) if node.path not in self._refused]
+        for _ in self._store(finishing):
+            pass
+        if max((max(n.mzxid, n.pzxid) for n in source.nodes.values()), default=0) > self._link.zxid:
+            why = "they are higher than the cluster's, so fencing tokens made of them go back"
+            tally.leave_out("the zxids", why)
+        return self.compare()
+
+    def _make_ancestors(self) -> None:
+        path, ancestors = self._source.root, []
+        while (path := parent_of(path)) != b"/":
+            now_ms, zxid = time.time_ns() // 1_000_000, 1 << 62  # the cluster lowers it to its own
+            ancestors.append(
+                Znode(path, b"", access.OPEN, 0, zxid, zxid, now_ms, now_ms, pzxid=zxid)
+            )
+        verdicts = self._verdicts(reversed(ancestors))
+        missing = [node for node, (flags, *_) in verdicts if flags & bulk_import.MISSING]
+        for _ in self._store(missing):
+            pass
+        why = "it lies above the subtree, and was created without data and open to everybody"
+        self._tally.warnings |= {name_of(node.path): why for node in missing}
+
+    def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
+        """Return the nodes to store, and those to finish when their children have arrived."""
+        storing, finishing, other = [], [], []
+        root = STAT.unpack(self._link.ask(records.EXISTS, string(b"/") + b"\0"))
+        unused_root = not (root[records.VERSION] or root[records.AVERSION])
+        for node, (flags, version, counter, _) in self._verdicts(self._fitting(), skipping=True):
+            differs = flags or _behind(node.version, version)
+            if flags & bulk_import.MISSING or (
+                differs and (replace or (node.path == b"/" and unused_root))
+            ):
+                storing.append(node)
+                continue
+            self._tally.add({"there_already": node.path != b"/"})
+            if differs:
+                other.append(self._provisional(node))
+            elif _behind(version, node.version) or _behind(counter, node.counter):
+                finishing.append(node)
+        for node, (flags, version, *_) in self._verdicts(other):
+            if not flags and version == node.version:  # an interrupted import has left it so
+                finishing.append(self._source.nodes[node.path])
+        finishing += [node for node in storing if self._provisional(node) is not node]
+        return storing, sorted(finishing, key=lambda node: node.path)
+
+    def _fitting(self) -> Iterator[Znode]:
+        for node in self._source.nodes.values():
+            if self._refused and parent_of(node.path) in self._refused:
+                self._refused.add(node.path)
+            elif self._link.fits(self._provisional(node)):
+                yield node
+            else:
+                self._refuse(node, self._too_large(node))
+
+    def _too_large(self, node: Znode) -> str:
+        return (
+            f"it has {len(node.data or b''):,} bytes, and the cluster takes requests of "
+            f"{self._link.limit:,}: raise zookeeper_max_request_bytes"
+        )
+
+    def _provisional(self, node: Znode) -> Znode:
+        """Return a node as it is while its children arrive."""
+        if not (node.acl or node.life) or not self._source.children.get(node.path):
+            return node
+        acl = node.acl
+        if acl and self._key not in acl:
+            acl = INT.pack(INT.unpack_from(acl)[0] + 1) + acl[4:] + self._key
+        return replaced(node, acl=acl, life=0)
+
+    def _store(self, nodes: Iterable[Znode]) -> Iterator[int]:
+        """Yield the number of nodes that each request has stored."""
+        for part, reply in self._link.each(LOAD, nodes):
+            errors = struct.unpack(f">{len(part)}i", reply)
+            for node, error in zip(part, errors, strict=True):
+                if error and parent_of(node.path) in self._refused:
+                    self._refused.add(node.path)
+                elif error:
+                    self._refuse(
+                        node, _ERRORS.get(error, f"the cluster answers with error {error}")
+                    )
+            yield errors.count(0)
+            self._tell()
+
+    def _refuse(self, node: Znode, why: str) -> None:
+        self._refused.add(node.path)
+        below = " and all below it" if self._source.children.get(node.path) else ""
+        self._tally.leave_out(name_of(node.path) + below, why)
+
+    # -- the comparison --
+
+    def _verdicts(
+        self, nodes: Iterable[Znode], skipping: bool = False
+    ) -> Iterator[tuple[Znode, Verdict]]:
+        """Yield each node with its verdict, and each parent before its children.
+
+        With `skipping`, the cluster is not asked about a node whose parent is known to be missing.
+        """
+        missing: set[bytes] = set()
+        skipped: list[Znode] = []
+        counting = ~0 if self._source.knows_kinds else ~bulk_import.OTHER_KIND
+
+        def asked() -> Iterator[Znode]:
+            for node in nodes:
+                if skipping and parent_of(node.path) in missing:
+                    missing.add(node.path)
+                    skipped.append(node)
+                else:
+                    yield node
+
+        for part, reply in self._link.each(VERIFY, asked()):
+            for node, verdict in zip(part, VERDICT.iter_unpack(reply), strict=True):
+                if skipping and verdict[0] & bulk_import.MISSING:
+                    missing.add(node.path)
+                yield node, (verdict[0] & counting, *verdict[1:])
+            self._tell()
+        for node in skipped:
+            yield node, (bulk_import.MISSING, 0, 0, 0)
+
+    def compare(self) -> Differences:
+        """Return how the cluster differs from the source.  Raises Stopped."""
+        source, found = self._source, Differences()
+        source.expire()
+        shared = Counter(source.children)  # the children that both have
+        missing: dict[bytes, str] = {}
+        fitting, parents = [], []
+        for node in source.nodes.values():
+            if node.path in self._refused:
+                shared[parent_of(node.path)] -= 1
+            elif self._link.fits(node):
+                fitting.append(node)
+            else:
+                missing[node.path] = self._too_large(node)
+        for node, (flags, version, counter, children) in self._verdicts(fitting):
+            if flags & bulk_import.MISSING:
+                missing[node.path] = ""
+            elif flags or version != node.version or _behind(counter, node.counter):
+                found.different[name_of(node.path)] = _aspects(node, flags, version, counter)
+            else:
+                found.equal += node.path != b"/"
+            if children:
+                parents.append((node.path, children - (node.path == b"/")))  # without /zookeeper
+        shared.subtract(map(parent_of, missing))
+        source.expire()  # the time of a node may have ended meanwhile
+        found.missing = {
+            name_of(path): why for path, why in missing.items() if path in source.nodes
+        }
+        for path, children in parents:
+            if children > shared[path]:
+                self._find_extra(path, children - shared[path], found)
+        return found
+
+    def _find_extra(self, parent: bytes, surplus: int, found: Differences) -> None:
+        """Name the children of a node that only the cluster has, unless they are ephemeral."""
+        try:
+            reply = self._link.ask(records.GET_CHILDREN, string(parent) + b"\0")
+        except Refused as refused:
+            if refused.code != records.NO_NODE:
+                why = "this client may not list them (--digest-file)"
+                found.extra[f"{surplus:,} children of {name_of(parent)}"] = why
+            return
+        source = self._source
+        for name in sorted(_names(reply)):
+            path = parent.rstrip(b"/") + b"/" + name
+            if path in source.nodes or path in source.unread or path == RESERVED:
+                continue
+            if len(found.extra) >= _LISTED:
+                found.extra[name_of(path)] = ""
+                continue
+            try:
+                stat = STAT.unpack(self._link.ask(records.EXISTS, string(path) + b"\0"))
+            except Refused:
+                continue  # a client has deleted it meanwhile
+            if not stat[OWNER]:
+                found.extra[name_of(path)] = "with nodes below it" if stat[records.CHILDREN] else ""
+
+
+def _names(reply: bytes) -> Iterator[bytes]:
+    at = INT.size
+    while at < len(reply):
+        name, at = read_string(reply, at)
+        yield name
+
+
+def _behind(number: int, other: int) -> bool:
+    """Return whether a version or counter is lower than another; both may have wrapped."""
+    return number & 0xFFFF_FFFF < other & 0xFFFF_FFFF
+
+
+def _aspects(node: Znode, flags: int, version: int, counter: int) -> str:
+    aspects = [text for flag, text in _ASPECTS.items() if flags & flag]
+    if version != node.version:
+        aspects.append(f"its version is {version:,}, not {node.version:,}")
+    if _behind(counter, node.counter):
+        aspects.append(f"its sequence counter is {counter:,}, not {node.counter:,}")
+    return "; ".join(aspects)

@@ -1,0 +1,411 @@
+"""Reads a tree from a running ZooKeeper, and copies one to it, with the requests of a client.
+
+No request sets a node's version or the number of its next sequential child, but programs rely on
+both.  The copy therefore raises them step by step, in transactions that leave no other trace.
+
+Every step looks at what the target has already, so an interrupted copy may be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import socket
+import ssl
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from kazoo import exceptions as errors
+from kazoo.client import KazooClient
+from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
+from kazoo.protocol.serialization import SetData
+from kazoo.security import ACL, ANYONE_ID_UNSAFE, Permissions, make_digest_acl
+
+from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.machines.zookeeper import acl as access
+from comitia.machines.zookeeper.bulk_import import Znode, counter_of
+
+T = TypeVar("T")
+
+TOGETHER: Final = 200
+"""This many nodes are under way at a time."""
+STEPS: Final = 500
+"""One transaction raises a number by at most this much."""
+REQUEST_BYTES: Final = 1_000_000
+"""ZooKeeper refuses requests of 1 MiB."""
+ATTEMPTS: Final = 3
+"""A larger request counts as refused if it has cost the connection this often."""
+CONNECT_S: Final = 10.0
+RESERVED: Final = "/zookeeper"
+"""The subtree in which each service describes itself."""
+SCRATCH: Final = "comitia-import"
+"""The child that a transaction creates and deletes again to raise its parent's counter."""
+OPEN: Final = ACL(Permissions.ALL, ANYONE_ID_UNSAFE)
+PASSING: Final = (errors.ConnectionLoss, errors.SessionExpiredError, KazooTimeoutError)
+"""Errors after which a later attempt may succeed."""
+
+
+@dataclass(frozen=True)
+class Service:
+    """The way to a ZooKeeper service."""
+
+    hosts: str
+    """HOST:PORT of its servers, with commas between them."""
+    digests: Sequence[str] = ()
+    """The identities of the client, each as USER:PASSWORD."""
+    tls: ssl.SSLContext | None = None
+
+    @contextlib.contextmanager
+    def client(self) -> Iterator[Any]:
+        """Yield a connected client.  Raises Stopped."""
+        silent = logging.Logger("kazoo")  # its errors reach the caller as exceptions
+        silent.addHandler(logging.NullHandler())
+        client = KazooClient(
+            self.hosts,
+            timeout=30,
+            handler=_Handler(self.tls),
+            auth_data=[("digest", digest) for digest in self.digests],
+            connection_retry={"max_tries": -1, "max_delay": 1},
+            logger=silent,
+        )
+        try:
+            client.start(CONNECT_S)
+        except KazooTimeoutError as error:
+            raise Stopped(
+                f"{self.hosts} gave no ZooKeeper session in {CONNECT_S:.0f} s: check the address, "
+                "the password, and whether the port speaks TLS"
+            ) from error
+        try:
+            yield client
+        finally:
+            client.stop()
+            client.close()
+
+
+class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
+    """Lets kazoo use the TLS settings of this program."""
+
+    def __init__(self, tls: ssl.SSLContext | None) -> None:
+        super().__init__()
+        self._tls = tls
+
+    def create_connection(self, address: tuple[str, int], **options: Any) -> socket.socket:
+        plain: socket.socket = super().create_connection(address, **options)
+        name = options.get("hostname") or address[0]
+        return self._tls.wrap_socket(plain, server_hostname=name) if self._tls else plain
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A persistent node of the source."""
+
+    path: str
+    data: bytes | None
+    acl: list[Any]
+    stat: Any
+
+
+def counter(stat: Any) -> int:
+    """Return the number that a node gives its next sequential child."""
+    return counter_of(stat.cversion, stat.numChildren)
+
+
+def below(path: str, name: str) -> str:
+    """Return the path of a child."""
+    return f"{path.rstrip('/')}/{name}"
+
+
+def _children(path: str, names: list[str]) -> list[str]:
+    return [child for name in names if (child := below(path, name)) != RESERVED]
+
+
+def _znode(node: Node) -> Znode:
+    grants = [(each.perms, each.id.scheme.encode(), each.id.id.encode()) for each in node.acl]
+    acl, stat = access.read_acl(access.encoded(grants), 0)[0], node.stat
+    return Znode(
+        node.path.encode(), node.data, acl, 0, stat.czxid, stat.mzxid, stat.ctime, stat.mtime,
+        stat.version, counter(stat), stat.aversion, stat.pzxid,
+    )  # fmt: skip
+
+
+class Walk:
+    """Reads the tree of a connected client."""
+
+    def __init__(self, source: Any, tally: Tally, tell: Callable[[], None]) -> None:
+        """`tell` is called at times."""
+        self._source, self._tally, self._tell = source, tally, tell
+        self.unread: set[bytes] = set()
+        """The nodes that are left out, with all below them."""
+
+    def nodes(self, root: str) -> dict[bytes, Znode]:
+        """Return the persistent nodes of the subtree at `root`, by path.  Raises Stopped."""
+        self._patiently(self._find, root)
+        found, waiting = {}, [root]
+        while waiting:
+            paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
+            counts, read = self._patiently(self._read, paths)
+            self._tally.add({**counts, "read": len(read)})
+            for node, names in read:
+                found[node.path.encode()] = _znode(node)
+                waiting += _children(node.path, names)
+        return found
+
+    def _find(self, root: str) -> None:
+        _answer(self._source.sync_async(root))
+        if _answer(self._source.exists_async(root)) is None:
+            raise Stopped(f"the source has no node {root}")
+
+    def _patiently(self, step: Callable[[Any], T], argument: Any) -> T:
+        """Repeat `step` until no connection breaks during it.  Raises Stopped."""
+        self._progress_s = time.monotonic()
+        while True:
+            try:
+                done = step(argument)
+            except PASSING as error:
+                if time.monotonic() - self._progress_s > PATIENCE_S:
+                    lost = "target" if self._source.connected else "source"
+                    raise Stopped(f"the {lost} has not answered for {PATIENCE_S:.0f} s") from error
+                time.sleep(0.3)
+            except errors.KazooException as error:
+                raise Stopped(f"a server answered with {type(error).__name__}") from error
+            else:
+                self._tell()
+                return done
+
+    def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[Node, list[str]]]]:
+        """Return counts, and the persistent nodes among `paths` with their children's names."""
+        counts: Counter[str] = Counter()
+        read = []
+        source = self._source
+        asked = [
+            (source.get_async(path), source.get_acls_async(path), source.get_children_async(path))
+            for path in paths
+        ]
+        for path, results in zip(paths, asked, strict=True):
+            try:
+                (data, stat), (acl, _), names = map(_answer, results)
+            except errors.NoNodeError:
+                continue  # a client has deleted it since its parent was read
+            except errors.NoAuthError:
+                self._leave_out(path, "the source does not let this client read it (--digest-file)")
+                continue
+            if stat.ephemeralOwner:
+                counts["ephemeral"] += 1
+            elif any(entry.id.scheme == "digest" and entry.id.id.endswith(":x") for entry in acl):
+                self._leave_out(path, "the source shows its ACL to admins only (--digest-file)")
+            else:
+                read.append((Node(path, data, acl, stat), names))
+        return counts, read
+
+    def _leave_out(self, path: str, why: str) -> None:
+        self.unread.add(path.encode())
+        self._tally.leave_out(f"{path} and all below it", why)
+
+
+class Copy(Walk):
+    """One copy between two connected clients."""
+
+    def __init__(
+        self,
+        source: Any,
+        target: Any,
+        tally: Tally,
+        tell: Callable[[], None],
+        digests: Sequence[str],
+        replace: bool,
+        catch_up: int,
+    ) -> None:
+        """The copy raises no number by more than `catch_up`."""
+        super().__init__(source, tally, tell)
+        self._target, self._replace, self._catch_up = target, replace, catch_up
+        self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
+        """The entry that lets the copy work on a protected node until the node is complete."""
+        self._unfinished: dict[str, Node] = {}
+        """The nodes whose numbers or ACL are still to be set, parents before their children."""
+
+    def run(self, root: str) -> None:
+        """Copy the subtree at `root` to the same path.  Raises Stopped."""
+        self._patiently(self._begin, root)
+        waiting = [root]
+        while waiting:
+            paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
+            waiting += self._patiently(self._create, paths)
+        while self._unfinished:
+            count = min(TOGETHER, len(self._unfinished))
+            self._patiently(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
+
+    def _begin(self, root: str) -> None:
+        """Make sure that the source has `root`, and the target its parent."""
+        self._find(root)
+        _answer(self._target.sync_async("/"))
+        if parent := root.rpartition("/")[0]:
+            _answer(self._target.ensure_path_async(parent))
+
+    # -- first pass, from the root down: nodes and data --
+
+    def _create(self, paths: list[str]) -> list[str]:
+        """Create the nodes at `paths`; return the paths of their children."""
+        counts, read = self._read(paths)
+        read = [(node, names) for node, names in read if self._fits(node)]
+        created = [
+            self._target.create_async(node.path, node.data, self._provisional(node))
+            for node, _ in read
+        ]
+        there, children = [], []
+        for (node, names), result in zip(read, created, strict=True):
+            try:
+                _answer(result)
+                counts["copied"] += 1
+                self._remember(node)
+            except errors.InvalidACLError:
+                schemes = ", ".join(sorted({entry.id.scheme for entry in node.acl}))
+                self._leave_out(node.path, f"the target does not accept its ACL ({schemes})")
+                continue
+            except (errors.NodeExistsError, errors.NoAuthError):
+                if node.path != "/" and not self._may_exist(result, node):
+                    continue
+                there.append((node, names))
+            children += _children(node.path, names)
+        self._compare([node for node, _ in there], counts)
+        self._find_extra(there)
+        self._tally.add(counts)
+        return children
+
+    def _fits(self, node: Node) -> bool:
+        """Return whether the target takes a node.  It answers a larger request by disconnecting."""
+        if (size := len(node.data or b"")) <= REQUEST_BYTES:
+            return True
+        for _ in range(ATTEMPTS):
+            self._patiently(lambda path: _answer(self._target.exists_async(path)), "/")
+            trial = self._target.transaction()  # as large as the creation, and bound to fail
+            trial.create(node.path, node.data, self._provisional(node))
+            trial.check(f"{RESERVED}/{SCRATCH}", 0)
+            with contextlib.suppress(errors.ConnectionLoss):
+                _answer(trial.commit_async())
+                return True
+        self._leave_out(node.path, f"it has {size:,} bytes: raise jute.maxbuffer at the target")
+        return False
+
+    def _find_extra(self, parents: list[tuple[Node, list[str]]]) -> None:
+        """Name the children that only the target has, unless they are ephemeral."""
+        asked = [self._target.get_children_async(node.path) for node, _ in parents]
+        for (node, names), result in zip(parents, asked, strict=True):
+            with contextlib.suppress(errors.NoAuthError):  # `_compare` has named the node
+                for path in _children(node.path, sorted({*_answer(result)} - {*names})):
+                    stat = _answer(self._target.exists_async(path))
+                    if stat is not None and not stat.ephemeralOwner:
+                        self._tally.differences.extra[path] = ""
+
+    def _may_exist(self, result: Any, node: Node) -> bool:
+        """Return whether the target has a node that it refused to create."""
+        if isinstance(result.exception, errors.NodeExistsError):
+            return True
+        if _answer(self._target.exists_async(node.path)) is not None:
+            return True
+        self._leave_out(node.path, "the target does not let this client create it")
+        return False
+
+    def _compare(self, nodes: list[Node], counts: Counter[str]) -> None:
+        """Decide what happens to nodes that the target has already."""
+        target = self._target
+        asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
+        for node, results in zip(nodes, asked, strict=True):
+            try:
+                (data, stat), (acl, _) = map(_answer, results)
+                same_data = (data or b"") == (node.data or b"")
+                unused_root = node.path == "/" and stat.version == stat.aversion == 0
+                if same_data and acl in (node.acl, self._provisional(node)):
+                    counts["there_already"] += node.path != "/"
+                elif self._replace or unused_root:
+                    _answer(target.set_acls_async(node.path, self._provisional(node)))
+                    if not same_data:
+                        _answer(target.set_async(node.path, node.data))
+                    counts["copied"] += 1
+                else:
+                    why = "the target has it with other data or another ACL (--replace overwrites)"
+                    self._tally.leave_out(node.path, why)
+                    continue
+                self._remember(node)
+            except errors.NoAuthError:
+                self._tally.leave_out(node.path, "the target has it, closed to this client")
+
+    def _provisional(self, node: Node) -> list[Any]:
+        """Return the ACL of a node while it is incomplete."""
+        return node.acl if OPEN in node.acl or self._key in node.acl else [*node.acl, self._key]
+
+    def _remember(self, node: Node) -> None:
+        """Keep the node for the second pass, if creating it and its children is not enough."""
+        stat = node.stat
+        if stat.version or counter(stat) or self._provisional(node) != node.acl:
+            self._unfinished[node.path] = Node(node.path, None, node.acl, stat)
+
+    # -- second pass, from the leaves up: numbers and ACLs --
+
+    def _finish(self, nodes: list[Node]) -> None:
+        """Raise the nodes' numbers, then give the nodes their own ACLs."""
+        behind = nodes
+        while behind:
+            asked = [self._target.get_async(node.path) for node in behind]
+            raising = [
+                (node, transaction.commit_async())
+                for node, result in zip(behind, asked, strict=True)
+                if (transaction := self._raising(node, *_answer(result))).operations
+            ]
+            behind = [node for node, result in raising if self._raised(node, _answer(result))]
+            self._progress_s = time.monotonic()
+            self._tell()
+        protected = [node for node in nodes if self._provisional(node) != node.acl]
+        asked = [self._target.get_acls_async(node.path) for node in protected]
+        closing = [
+            self._target.set_acls_async(node.path, node.acl)
+            for node, result in zip(protected, asked, strict=True)
+            if _answer(result)[0] == self._provisional(node)
+        ]
+        for result in closing:
+            _answer(result)
+
+    def _raising(self, node: Node, data: bytes | None, stat: Any) -> Any:
+        """Return a transaction that brings the target's numbers closer to those of the source."""
+        transaction = self._target.transaction()
+        versions = self._gap(node, "version", node.stat.version % (1 << 32), stat.version)
+        children = self._gap(node, "sequence counter", counter(node.stat), counter(stat))
+        room = (REQUEST_BYTES - len(data or b"")) // (2 * len(node.path.encode()) + 120)
+        most = max(1, min(STEPS, room))
+        if versions:
+            last = stat.version + min(versions, most) - 1
+            for version in range(stat.version, last):
+                transaction.set_data(node.path, b"", version)
+            transaction.operations.append(SetData(node.path, data, last))  # data may be None
+        elif children:
+            scratch = below(node.path, SCRATCH)
+            for _ in range(min(children, most)):
+                transaction.create(scratch, acl=[OPEN])
+                transaction.delete(scratch)
+        return transaction
+
+    def _gap(self, node: Node, name: str, wanted: int, reached: int) -> int:
+        """Return by how much the copy has to raise a number."""
+        if wanted - reached > self._catch_up:
+            why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"
+            self._tally.leave_out(f"the {name} of {node.path}", why)
+            return 0
+        return max(0, wanted - reached)
+
+    def _raised(self, node: Node, results: list[Any]) -> bool:
+        """Return whether a transaction succeeded; note the reason if it did not."""
+        harmless = (errors.RolledBackError, errors.RuntimeInconsistency)
+        for result in results:
+            if isinstance(result, Exception) and not isinstance(result, harmless):
+                why = f"the target answered with {type(result).__name__}"
+                self._tally.leave_out(f"the version and sequence counter of {node.path}", why)
+                return False
+        self._tally.add({"transactions": 1})
+        return True
+
+
+def _answer(result: Any) -> Any:
+    """Wait for the answer to a request."""
+    return result.get(timeout=PATIENCE_S)

@@ -1,0 +1,507 @@
+"""Replicas that lie: each is a correct replica whose messages an attack rewrites.
+
+A liar signs with its own key only, and knows the other liars.  Its own state is honest, so it
+always has something plausible to say; its attacks determine what others hear.  A node may not draw
+random numbers, so the choices follow from the seed and a counter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from hashlib import blake2b
+from typing import Final, TypeVar
+
+from comitia.kernel import Message, NodeId, Out, Request, Slot, Timer, replace
+from comitia.protocols.pbft import byzantine_nodes_macs as unsigned
+from comitia.protocols.pbft.keys import Keys
+from comitia.protocols.pbft.membership import operation_of
+from comitia.protocols.pbft.messages import (
+    UNSIGNED,
+    Batch,
+    CatchUp,
+    Checkpoint,
+    ClientRequest,
+    Commit,
+    NewView,
+    Prepare,
+    PrePrepare,
+    Proposal,
+    Saved,
+    Stable,
+    State,
+    Status,
+    ViewChange,
+    Wish,
+    digest,
+)
+from comitia.protocols.pbft.options import Options
+from comitia.protocols.pbft.pbft import PbftReplica
+from comitia.protocols.pbft.requests import LIFE_SHIFT
+from comitia.protocols.pbft.state import LARGEST_BATCH
+
+TWIN: Final = "twin "
+"""The prefix of the timer names of a liar's twin."""
+MEMORY: Final = 40
+"""The number of others' messages that a liar keeps to repeat them."""
+
+Said = Iterable[Message]
+
+
+class Liar(PbftReplica):
+    """A replica that follows the protocol but sends other messages."""
+
+    def __init__(
+        self,
+        id: NodeId,
+        members: tuple[NodeId, ...],
+        keys: Keys,
+        options: Options,
+        liars: frozenset[NodeId],
+        seed: int,
+        attacks: tuple[str, ...],
+    ) -> None:
+        super().__init__(id, members, keys, options)
+        self.liars, self.seed, self.attacks = liars, seed, attacks
+        self.draws = self.words = 0
+        self.heard: tuple[Message, ...] = ()
+        self.held: tuple[tuple[NodeId, Message], ...] = ()
+        self.twin: PbftReplica | None = None
+
+    def fresh(self) -> PbftReplica:
+        """Return a replica with the same key and no memory."""
+        return PbftReplica(self.id, self.founders, self.first_keys, self.options)
+
+    def below(self, n: int) -> int:
+        """Return a number in 0..n-1."""
+        self.draws += 1
+        drawn = blake2b(b"%d/%d/%d" % (self.seed, self.id, self.draws), digest_size=4).digest()
+        return int.from_bytes(drawn, "big") % n
+
+    @property
+    def attack(self) -> str:
+        """The current attack: a liar changes it every hundred messages."""
+        turn = (self.seed + self.words // 100) % len(self.attacks)
+        return self.attacks[turn]
+
+    def is_deceived(self, member: NodeId) -> bool:
+        """Is `member` an honest one that hears the second story?
+
+        The same members do for all liars.
+        """
+        honest = [other for other in self.members if other not in self.liars]
+        return member in honest[: 1 + self.seed % max(1, len(honest) - 1)]
+
+    # All events and messages of a liar pass through here.
+
+    def on_start(self, out: Out) -> None:
+        super().on_start(Mouth(self, out))
+
+    def on_message(self, src: NodeId, message: Message, out: Out) -> None:
+        if src not in self.liars:
+            self.heard = (*self.heard[1 - MEMORY :], message)
+            self.assent(src, message, out)
+        if self.twin is not None:
+            self.twin.on_message(src, message, Whisper(self, out))
+        censored = isinstance(message, ClientRequest) and message.client % 2 == self.seed % 2
+        if censored and self.attack == "censor":
+            return
+        super().on_message(src, message, Mouth(self, out))
+
+    def on_timer(self, timer: Timer, out: Out) -> None:
+        if timer == "lie":
+            held, self.held = self.held, ()
+            for to, message in held:
+                out.send(to, message)
+        elif timer.startswith(TWIN):
+            if self.twin is not None:
+                self.twin.on_timer(timer.removeprefix(TWIN), Whisper(self, out))
+        else:
+            super().on_timer(timer, Mouth(self, out))
+
+    def on_request(self, request: Request, out: Out) -> None:
+        super().on_request(request, Mouth(self, out))
+
+    def on_turn(self, out: Out) -> None:
+        if self.attack == "amnesia" and self.below(20) == 0:
+            vars(self).update(vars(self.fresh()))
+        if self.attack != "twins":
+            self.twin = None
+        elif self.twin is None:
+            self.twin = self.fresh()
+            self.twin.on_start(Whisper(self, out))
+        if self.twin is not None:
+            self.twin.on_turn(Whisper(self, out))
+        super().on_turn(Mouth(self, out))
+
+    def assent(self, src: NodeId, message: Message, out: Out) -> None:
+        """Vote for whatever `src` has accepted, and for what others have told it."""
+        if self.attack not in ("equivocate", "both", "assent"):
+            return
+        vote = message.pre_prepare if isinstance(message, Proposal) else message
+        if isinstance(vote, Prepare | PrePrepare | Commit):
+            place = vote.view, vote.sequence, vote.digest, self.id
+            if self.id != self.primary_of(vote.view):
+                out.send(src, self.signed(Prepare(*place)))
+            out.send(src, self.signed(Commit(*place)))
+
+    def other(self, batch: Batch) -> Batch:
+        """Return a batch that differs from `batch` but has only requests that clients have made."""
+        return batch[:-1] if self.below(2) or len(batch) < 2 else batch[::-1]
+
+    def propose(self, chosen: PrePrepare, batch: Batch) -> Proposal:
+        """Return the same PRE-PREPARE for another batch."""
+        return Proposal(self.signed(replace(chosen, digest=digest(batch))), batch)
+
+
+class Mouth(Out):
+    """The output of a liar's replica: messages pass through its attack, the rest is unchanged."""
+
+    def __init__(self, liar: Liar, out: Out) -> None:
+        self.liar, self.out = liar, out
+
+    @property
+    def now(self) -> int:
+        return self.out.now
+
+    def send(self, to: NodeId, message: Message) -> None:
+        liar = self.liar
+        if to == liar.id:
+            self.out.send(to, message)
+            return
+        liar.words += 1
+        for said in ATTACKS[liar.attack](liar, to, message):
+            self.out.send(to, said)
+        if liar.held:
+            late = liar.options.view_change_timeout_ms * 4 // 5
+            self.out.set_timer("lie", after=(late, late))
+
+    def send_snapshot(self, to: NodeId, message: Message) -> None:
+        for said in ATTACKS[self.liar.attack](self.liar, to, message):
+            self.out.send_snapshot(to, said)
+
+    def install(self, slot: Slot) -> None:
+        self.out.install(slot)
+
+    def keep(self, slot: Slot) -> None:
+        self.out.keep(slot)
+
+    def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
+        self.out.set_timer(timer, after)
+
+    def cancel_timer(self, timer: Timer) -> None:
+        self.out.cancel_timer(timer)
+
+    def deliver(self, slot: Slot, value: bytes) -> None:
+        self.out.deliver(slot, value)
+
+    def answer(self, request: Request, result: object) -> None:
+        self.out.answer(request, result)
+
+    def refuse(self, request: Request, reason: str) -> None:
+        self.out.refuse(request, reason)
+
+
+class Whisper(Mouth):
+    """The output of a liar's twin, which reaches only the deceived members and the twin itself."""
+
+    def send(self, to: NodeId, message: Message) -> None:
+        twin = self.liar.twin
+        if to == self.liar.id:
+            if twin is not None:
+                twin.on_message(to, message, self)
+        elif self.liar.is_deceived(to):
+            self.out.send(to, message)
+
+    def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
+        self.out.set_timer(TWIN + timer, after)
+
+    def cancel_timer(self, timer: Timer) -> None:
+        self.out.cancel_timer(TWIN + timer)
+
+    def send_snapshot(self, to: NodeId, message: Message) -> None:
+        """Do nothing: a twin has no host of its own."""
+
+    def install(self, slot: Slot) -> None:
+        """Do nothing: a twin has no host of its own."""
+
+    def keep(self, slot: Slot) -> None:
+        """Do nothing: a twin has no host of its own."""
+
+    def deliver(self, slot: Slot, value: bytes) -> None:
+        """Do nothing: a twin has no host of its own."""
+
+
+# The attacks: each returns the messages that `to` receives in place of `message`.
+
+
+def equivocate(liar: Liar, to: NodeId, message: Message) -> Said:
+    """a primary gives one part of the members another batch than the rest, and votes for both"""
+    if isinstance(message, Proposal) and liar.is_deceived(to):
+        batch = message.batch[:-1]
+        return (liar.propose(message.pre_prepare, batch),)
+    return (message,)
+
+
+def both(liar: Liar, to: NodeId, message: Message) -> Said:
+    """a primary gives the same member two batches for one sequence number"""
+    if isinstance(message, Proposal):
+        other = liar.propose(message.pre_prepare, message.batch[:-1])
+        return (other, message) if liar.is_deceived(to) else (message, other)
+    return (message,)
+
+
+def assent(liar: Liar, to: NodeId, message: Message) -> Said:
+    """votes for whatever anybody has accepted, also for two batches at one place"""
+    return (message,)
+
+
+def silence(liar: Liar, to: NodeId, message: Message) -> Said:
+    """says nothing at all"""
+    return ()
+
+
+def choosy(liar: Liar, to: NodeId, message: Message) -> Said:
+    """talks to some members only"""
+    return () if liar.is_deceived(to) else (message,)
+
+
+def slow(liar: Liar, to: NodeId, message: Message) -> Said:
+    """says everything just before others lose patience"""
+    liar.held = (*liar.held[-1000:], (to, message))
+    return ()
+
+
+def censor(liar: Liar, to: NodeId, message: Message) -> Said:
+    """orders the requests of some clients only"""
+    return (message,)
+
+
+def wrong_digest(liar: Liar, to: NodeId, message: Message) -> Said:
+    """signs a digest that is not the batch's"""
+    if isinstance(message, Proposal):
+        return (replace(message, batch=liar.other(message.batch)),)
+    return (message,)
+
+
+def forge(liar: Liar, to: NodeId, message: Message) -> Said:
+    """speaks in the name of others, with its own signature"""
+    name = next(other for other in liar.members if other not in (liar.id, to))
+    if isinstance(message, Prepare | Commit | Checkpoint | ViewChange | NewView):
+        return (message, liar.signed(replace(message, replica=name)))
+    if isinstance(message, ClientRequest):
+        return (message, liar.signed(replace(message, client=name)))
+    return (message,)
+
+
+def recast(liar: Liar, to: NodeId, message: Message) -> Said:
+    """sends the PREPAREs of others as their COMMITs, signature and all"""
+    votes = [heard for heard in liar.heard if isinstance(heard, Prepare)]
+    cast = [Commit(v.view, v.sequence, v.digest, v.replica, v.signature) for v in votes[-6:]]
+    return (message, *cast)
+
+
+def replay(liar: Liar, to: NodeId, message: Message) -> Said:
+    """repeats what it has heard of others, of any view"""
+    return (message, liar.heard[liar.below(len(liar.heard))]) if liar.heard else (message,)
+
+
+def oversize(liar: Liar, to: NodeId, message: Message) -> Said:
+    """a primary orders batches so large that a change of view would not fit into its messages"""
+    if isinstance(message, Proposal) and liar.below(20) == 0:
+        large = liar.signed(ClientRequest(liar.id, 1, bytes(LARGEST_BATCH)))
+        return (liar.propose(message.pre_prepare, (*message.batch, large)),)
+    return (message,)
+
+
+def jump(liar: Liar, to: NodeId, message: Message) -> Said:
+    """a primary leaves out sequence numbers, up to the end of the window and beyond"""
+    if isinstance(message, Proposal):
+        chosen = message.pre_prepare
+        far = replace(chosen, sequence=chosen.sequence + liar.below(2 * liar.options.window))
+        return (Proposal(liar.signed(far), message.batch),)
+    return (message,)
+
+
+def hide(liar: Liar, to: NodeId, message: Message) -> Said:
+    """changes views without telling all that has prepared"""
+    if isinstance(message, ViewChange):
+        kept = message.prepared[: liar.below(len(message.prepared) + 1)]
+        return (liar.signed(replace(message, prepared=kept)),)
+    if isinstance(message, NewView):
+        return _new_view(liar, message, message.pre_prepares[:-1])
+    return (unsigned.hiding(liar, message),)
+
+
+def desert(liar: Liar, to: NodeId, message: Message) -> Said:
+    """has a batch prepared at one member alone, if it can, and denies it when views change"""
+    honest = [member for member in liar.members if member not in liar.liars]
+    enough = honest[: liar.quorum - len(liar.liars)]  # with the PREPAREs of the other liars
+    if isinstance(message, Proposal) and to in honest and to not in enough:
+        return ()
+    if isinstance(message, Prepare) and to in honest[1:]:
+        return ()
+    return () if isinstance(message, Commit) else hide(liar, to, message)
+
+
+def fabricate(liar: Liar, to: NodeId, message: Message) -> Said:
+    """changes views with proofs of its own making: too few, repeated, or for another batch"""
+    if isinstance(message, ViewChange) and message.prepared:
+        at = liar.below(len(message.prepared))
+        proof = message.prepared[at]
+        batch = liar.other(proof.batch)
+        chosen = replace(proof.pre_prepare, digest=digest(batch), view=message.view - 1)
+        own = liar.signed(Prepare(chosen.view, chosen.sequence, chosen.digest, liar.id))
+        votes = (own,) * len(proof.prepares) if liar.below(2) else (own,)
+        false = replace(proof, pre_prepare=liar.signed(chosen), batch=batch, prepares=votes)
+        prepared = (*message.prepared[:at], false, *message.prepared[at + 1 :])
+        return (liar.signed(replace(message, prepared=prepared)),)
+    if isinstance(message, NewView):
+        null = tuple(
+            liar.signed(replace(each, digest=digest(()))) if liar.below(2) else each
+            for each in message.pre_prepares
+        )
+        return _new_view(liar, message, null)
+    return (unsigned.fabricated(liar, message),)
+
+
+def outdate(liar: Liar, to: NodeId, message: Message) -> Said:
+    """begins views with the VIEW-CHANGEs of too few, or of older views"""
+    if isinstance(message, NewView):
+        old = tuple(heard for heard in liar.heard if isinstance(heard, ViewChange))
+        fewer = message.view_changes[: liar.faults + 1]
+        told = replace(message, view_changes=(*old[:1], *fewer), pre_prepares=())
+        return (liar.signed(told),)
+    return (unsigned.outdated(liar, message),)
+
+
+def misstate(liar: Liar, to: NodeId, message: Message) -> Said:
+    """tells of checkpoints that nobody has, and sends false batches and states to who lags"""
+    if isinstance(message, Checkpoint):
+        return (liar.signed(replace(message, digest=digest(liar.seed))),)
+    if isinstance(message, Stable) and message.proof:
+        false = [replace(vote, digest=digest(liar.seed)) for vote in message.proof]
+        return (Stable(tuple(map(liar.signed, false))),)
+    if isinstance(message, CatchUp):
+        return (CatchUp(tuple(replace(c, batch=liar.other(c.batch)) for c in message.committed)),)
+    if isinstance(message, Saved):
+        return (liar.signed(replace(message, digest=digest(liar.seed))),)
+    if isinstance(message, State):
+        return (replace(message, executed=replace(message.executed, clients=())),)
+    if isinstance(message, Status):
+        return (replace(message, executed=liar.below(1000), stable=liar.below(1000)),)
+    return (message,)
+
+
+def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Said:
+    """as a client, gives two operations one timestamp"""
+    if isinstance(message, ClientRequest) and liar.is_deceived(to):
+        others = [
+            request.operation
+            for _, request in liar.waiting.values()
+            if request.client == liar.id and request.timestamp != message.timestamp
+        ]
+        if others:
+            return (liar.signed(replace(message, operation=others[0])),)
+    return (message,)
+
+
+def usurp(liar: Liar, to: NodeId, message: Message) -> Said:
+    """asks for a cluster in which liars are the only members"""
+    if isinstance(message, Status):
+        epoch = liar.configuration.epoch
+        wish = operation_of(Wish(epoch, tuple(sorted(liar.liars))))
+        at = (liar.lifetime << LIFE_SHIFT) + (1 << 30) + epoch
+        return (message, liar.signed(ClientRequest(liar.id, at, wish)))
+    return (message,)
+
+
+def amnesia(liar: Liar, to: NodeId, message: Message) -> Said:
+    """forgets all that it has promised, again and again, and goes on in good faith"""
+    return (message,)
+
+
+def twins(liar: Liar, to: NodeId, message: Message) -> Said:
+    """is two replicas with one key, each correct, which talk to different members"""
+    return () if liar.twin is not None and liar.is_deceived(to) else (message,)
+
+
+def mutate(liar: Liar, to: NodeId, message: Message) -> Said:
+    """is one off in a view or a sequence number, says things twice, or not at all"""
+    chance = liar.below(6)
+    if chance < 2:
+        return (message,) * chance * 2
+    by = liar.below(3) - 1
+    if isinstance(message, Proposal):
+        chosen = message.pre_prepare
+        return (replace(message, pre_prepare=liar.signed(_moved(chosen, liar.below(2), by))),)
+    if isinstance(message, Prepare | Commit):
+        return (liar.signed(_moved(message, liar.below(2), by)),)
+    if isinstance(message, ViewChange | NewView):
+        return (liar.signed(replace(message, view=message.view + by)),)
+    if isinstance(message, UNSIGNED):
+        return (replace(message, view=message.view + by),)
+    if isinstance(message, Checkpoint):
+        return (liar.signed(replace(message, sequence=message.sequence + by)),)
+    return (message,)
+
+
+P = TypeVar("P", bound=PrePrepare | Prepare | Commit)
+
+
+def _moved(vote: P, view: int, by: int) -> P:
+    if view:
+        return replace(vote, view=vote.view + by)
+    return replace(vote, sequence=vote.sequence + by)
+
+
+def _new_view(liar: Liar, message: NewView, chosen: tuple[PrePrepare, ...]) -> Said:
+    return (liar.signed(replace(message, pre_prepares=chosen)),)
+
+
+ATTACKS: Final[Mapping[str, Callable[[Liar, NodeId, Message], Said]]] = {
+    attack.__name__.replace("_", "-"): attack
+    for attack in (
+        equivocate,
+        both,
+        assent,
+        silence,
+        choosy,
+        slow,
+        censor,
+        wrong_digest,
+        forge,
+        recast,
+        replay,
+        oversize,
+        jump,
+        hide,
+        desert,
+        fabricate,
+        outdate,
+        misstate,
+        repeat_timestamp,
+        usurp,
+        amnesia,
+        twins,
+        mutate,
+    )
+}
+
+
+def make_liar(
+    id: NodeId,
+    members: tuple[NodeId, ...],
+    keys: Keys,
+    options: Options,
+    liars: frozenset[NodeId],
+    seed: int,
+    attacks: tuple[str, ...],
+) -> Liar:
+    """Return a liar that takes turns with `attacks`; if none is given, the seed chooses.
+
+    Half of these liars take turns with all attacks, the others use only one.
+    """
+    names = tuple(ATTACKS)
+    if not attacks:
+        attacks = names if seed % 2 else (names[seed // 2 % len(names)],)
+    return Liar(id, members, keys, options, liars, seed, attacks)

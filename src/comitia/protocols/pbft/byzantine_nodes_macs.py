@@ -1,0 +1,65 @@
+"""The messages of liars in view changes without signatures; `byzantine_nodes.py` determines
+when."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from comitia.kernel import Message, replace
+from comitia.protocols.pbft.messages import (
+    Prepared,
+    PrePrepare,
+    UnsignedNewView,
+    UnsignedViewChange,
+    ViewChangeAck,
+    digest,
+)
+
+if TYPE_CHECKING:
+    from comitia.protocols.pbft.byzantine_nodes import Liar
+
+
+def hiding(liar: Liar, message: Message) -> Message:
+    """Return `message` without some of the prepared batches, others each time."""
+    if isinstance(message, UnsignedViewChange):
+        kept = message.prepared[: liar.below(len(message.prepared) + 1)]
+        return replace(message, prepared=kept, pre_prepared=())
+    if isinstance(message, UnsignedNewView):
+        return replace(message, pre_prepares=message.pre_prepares[:-1])
+    return message
+
+
+def fabricated(liar: Liar, message: Message) -> Message:
+    """Return `message` with inventions: prepared batches, checkpoints, and messages of others that
+    never existed.
+    """
+    if isinstance(message, UnsignedViewChange):
+        view = message.view - 1
+        prepared = {proof.pre_prepare.sequence: proof for proof in message.prepared}
+        for number, proposal in [*prepared.items(), (message.stable + 1, None)]:
+            batch = liar.other(proposal.batch) if proposal is not None else ()
+            place = PrePrepare(view, number, digest(batch), liar.primary_of(view))
+            prepared[number] = Prepared(place, batch, ())
+        seen = tuple(
+            (number, ((proof.pre_prepare.digest, view),)) for number, proof in prepared.items()
+        )
+        return replace(
+            message,
+            stable=message.stable + liar.below(2) * liar.below(100),
+            prepared=tuple(proof for _, proof in sorted(prepared.items())),
+            pre_prepared=seen,
+        )
+    if isinstance(message, ViewChangeAck):
+        return replace(message, digest=digest(liar.below(2)))
+    if isinstance(message, UnsignedNewView):
+        null = tuple(replace(each, digest=digest(())) for each in message.pre_prepares)
+        return replace(message, pre_prepares=null)
+    return message
+
+
+def outdated(liar: Liar, message: Message) -> Message:
+    """Return NEW-VIEW with too few VIEW-CHANGEs, as if nothing had prepared."""
+    if isinstance(message, UnsignedNewView):
+        fewer = message.view_changes[: liar.faults + 1]
+        return replace(message, view_changes=fewer, pre_prepares=())
+    return message

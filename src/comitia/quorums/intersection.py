@@ -1,0 +1,118 @@
+"""Finds the smallest overlap of two quorums, on which every proof of safety rests.
+
+Byzantine systems (Malkhi and Reiter, "Byzantine quorum systems", 1998): with at most f liars, two
+quorums of a *dissemination* system share a correct member, hence at least f+1 members; of a
+*masking* system, where data is not signed, the correct members they share outnumber the liars,
+hence at least 2f+1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from comitia.quorums.evaluation import Solved
+from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
+
+
+class Overlap(NamedTuple):
+    """Two quorums with the smallest overlap of any two."""
+
+    size: int
+    first: frozenset[int]
+    second: frozenset[int]
+
+
+class TooLittleShared(ValueError):
+    """Two quorums share fewer members than they must."""
+
+    def __init__(self, kinds: tuple[str, str], shared: Overlap, needed: int) -> None:
+        self.kinds = kinds
+        self.shared = shared
+        self.needed = needed
+        members = shared.first | shared.second
+        super().__init__(self.show({member: f"n{member}" for member in members}))
+
+    def show(self, names: Mapping[int, str]) -> str:
+        """Return a text with the two quorums, with each member's name."""
+        first, second = (
+            f"{kind} quorum {{{', '.join(names[member] for member in sorted(quorum))}}}"
+            for kind, quorum in zip(self.kinds, self.shared[1:], strict=True)
+        )
+        return f"{first} and {second}: {self.shared.size} in common, {self.needed} needed"
+
+
+def check_overlap(
+    kinds: tuple[str, str], first: Expression, second: Expression, needed: int
+) -> None:
+    """Raise TooLittleShared unless any two quorums share `needed` members."""
+    shared = least_overlap(first, second)
+    if shared is not None and shared.size < needed:
+        quorums = _needed(first, shared.first), _needed(second, shared.second)
+        raise TooLittleShared(kinds, Overlap(shared.size, *quorums), needed)
+
+
+def _needed(expression: Expression, quorum: frozenset[int]) -> frozenset[int]:
+    """Return `quorum` without members that it does not need."""
+    for member in sorted(quorum):
+        if expression.holds(quorum - {member}):
+            quorum -= {member}
+    return quorum
+
+
+def least_overlap(first: Expression, second: Expression) -> Overlap | None:
+    """Return the pair of quorums with the smallest overlap; None if one side has no quorum.
+
+    Assigns members to the quorums one by one.  The remaining conditions repeat often (any two of
+    these three), so each is solved only once.
+    """
+    solved = Solved[tuple[Expression, Expression], Overlap | None]()
+
+    def solve(f: Expression, g: Expression) -> Overlap | None:
+        if f == NEVER or g == NEVER:
+            return None
+        if f == ALWAYS or g == ALWAYS:
+            return Overlap(0, frozenset(f.members), frozenset(g.members))
+        if (f, g) not in solved:
+            some, others = _counted(f), _counted(g)
+            solved[f, g] = _apart(some, others) if some and others else branch(f, g)
+        return solved[f, g]
+
+    def branch(f: Expression, g: Expression) -> Overlap | None:
+        member = min(f.members[0], g.members[0])
+        one = frozenset((member,))
+        with_f, with_g = f.given(member, True), g.given(member, True)
+        without_f, without_g = f.given(member, False), g.given(member, False)
+        best: Overlap | None = None
+        for found, a, b in (
+            (solve(with_f, without_g), one, frozenset()),
+            (solve(without_f, with_g), frozenset(), one),
+            (solve(with_f, with_g), one, one),
+        ):
+            if found is not None:
+                size = found.size + len(a & b)
+                if best is None or size < best.size:
+                    best = Overlap(size, found.first | a, found.second | b)
+        return best
+
+    return solve(first, second)
+
+
+def _counted(expression: Expression) -> tuple[int, frozenset[int]] | None:
+    """Return (k, members) if the condition is "any k of these members", otherwise None."""
+    if isinstance(expression, Member):
+        return 1, frozenset(expression.members)
+    assert isinstance(expression, Gate)
+    plain = all(isinstance(term, Member) for term in expression.terms)
+    if not plain or expression.total > len(expression.terms):
+        return None
+    return expression.need, frozenset(expression.members)
+
+
+def _apart(some: tuple[int, frozenset[int]], others: tuple[int, frozenset[int]]) -> Overlap:
+    """Return k of some members and n of others, with the smallest overlap."""
+    (k, mine), (n, yours) = some, others
+    common = sorted(mine & yours)
+    first = frozenset([*sorted(mine - yours), *common][:k])
+    second = frozenset([*sorted(yours - mine), *reversed(common)][:n])
+    return Overlap(len(first & second), first, second)

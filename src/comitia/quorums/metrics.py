@@ -1,0 +1,143 @@
+"""Measures of a system: resilience, availability, the cheapest quorum.
+
+Gates whose terms share no member are solved by dynamic programming over the weight reached; a
+member that occurs in several terms is first assumed present and then absent, after which no
+term names it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from fractions import Fraction
+from typing import NamedTuple, TypeAlias
+
+from comitia.quorums.evaluation import Solved, check_sums, decided
+from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
+
+Number: TypeAlias = Fraction | float
+
+
+Chain: TypeAlias = "tuple[Priced, Chain] | None"
+"""The terms chosen so far, as a linked list, the last first."""
+
+
+class Priced(NamedTuple):
+    """A quorum and the total cost of its members."""
+
+    cost: Number
+    quorum: frozenset[int]
+
+
+def cheapest_quorum(expression: Expression, cost: Mapping[int, Number]) -> Priced | None:
+    """Return a quorum with the least total cost, or None if there is no quorum.
+
+    Costs must not be negative.
+    """
+    solved = Solved[Expression, Priced | None]({ALWAYS: Priced(0, frozenset()), NEVER: None})
+
+    def solve(e: Expression) -> Priced | None:
+        if e not in solved:
+            solved[e] = compute(e)
+        return solved[e]
+
+    def compute(e: Expression) -> Priced | None:
+        if isinstance(e, Member):
+            return Priced(cost[e.id], frozenset((e.id,)))
+        if (split := decided(e)) is not None:
+            member, within, without = split[0], solve(split[1]), solve(split[2])
+            if within is not None:
+                within = Priced(within.cost + cost[member], within.quorum | {member})
+            return min((p for p in (without, within) if p is not None), key=_cost, default=None)
+        assert isinstance(e, Gate)
+        terms = [(solve(t), weight) for t, weight in zip(e.terms, e.weights, strict=True)]
+        return _cheapest_terms(e.need, [(p, weight) for p, weight in terms if p is not None])
+
+    return solve(expression)
+
+
+def _cost(priced: Priced) -> Number:
+    return priced.cost
+
+
+def _cheapest_terms(need: int, terms: Sequence[tuple[Priced, int]]) -> Priced | None:
+    """Return the cheapest choice of terms that weigh at least `need`; the terms share no member."""
+    if all(weight == 1 for _, weight in terms):
+        chosen = sorted((priced for priced, _ in terms), key=_cost)[:need]
+        return _together(chosen) if len(chosen) == need else None
+    # (weight, cost, chosen terms), heaviest first, each cheaper than all heavier ones.
+    sums = 0
+    reach: list[tuple[int, Number, Chain]] = [(0, 0, None)]
+    for priced, weight in terms:
+        more = [
+            (min(need, have + weight), paid + priced.cost, (priced, chosen))
+            for have, paid, chosen in reach
+        ]
+        best: list[tuple[int, Number, Chain]] = []
+        for choice in sorted((*reach, *more), key=lambda c: (-c[0], c[1])):
+            if not best or choice[1] < best[-1][1]:
+                best.append(choice)
+        reach = best
+        sums += len(reach)
+        check_sums(sums)
+    weighs, _, chain = reach[0]
+    if weighs < need:
+        return None
+    together = []
+    while chain is not None:
+        one, chain = chain
+        together.append(one)
+    return _together(together)
+
+
+def _together(several: Sequence[Priced]) -> Priced:
+    total: Number = 0
+    for priced in several:
+        total = total + priced.cost
+    return Priced(total, frozenset().union(*(priced.quorum for priced in several)))
+
+
+def resilience(expression: Expression) -> int:
+    """Return the number of arbitrary failures that always leaves a quorum; -1 if
+    there is no quorum.
+    """
+    hitting = expression.dual
+    least = cheapest_quorum(hitting, dict.fromkeys(hitting.members, 1))
+    if least is None:  # no set overlaps every quorum, so the empty set is a quorum
+        return len(expression.members)
+    return len(least.quorum) - 1
+
+
+def availability(expression: Expression, up: Mapping[int, Fraction]) -> Fraction:
+    """Return the probability that the running members satisfy `expression`.
+
+    `up` gives the probability that each member is running, independently of the others.
+    """
+    solved = Solved[Expression, Fraction]({ALWAYS: Fraction(1), NEVER: Fraction(0)})
+
+    def solve(e: Expression) -> Fraction:
+        if e not in solved:
+            solved[e] = compute(e)
+        return solved[e]
+
+    def compute(e: Expression) -> Fraction:
+        if isinstance(e, Member):
+            return up[e.id]
+        if (split := decided(e)) is not None:
+            member, within, without = split
+            return up[member] * solve(within) + (1 - up[member]) * solve(without)
+        assert isinstance(e, Gate)
+        sums = 0
+        reach, whole = {0: 1}, 1  # weight reached: probability, as a multiple of 1 / `whole`
+        for term, weight in zip(e.terms, e.weights, strict=True):
+            yes, of = solve(term).as_integer_ratio()
+            after: dict[int, int] = {}
+            for have, likely in reach.items():
+                weighs = min(e.need, have + weight)
+                after[weighs] = after.get(weighs, 0) + likely * yes
+                after[have] = after.get(have, 0) + likely * (of - yes)
+            reach, whole = after, whole * of
+            sums += len(reach)
+            check_sums(sums)
+        return Fraction(reach.get(e.need, 0), whole)
+
+    return solve(expression)

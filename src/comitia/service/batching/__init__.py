@@ -1,0 +1,1 @@
+"""The rules that decide when a batch of commands is proposed."""

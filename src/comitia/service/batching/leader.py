@@ -1,0 +1,87 @@
+"""Lets the batches of busy members share their messages and syncs.
+
+A round of the protocol costs every member almost the same, whether it decides one batch or three.
+A busy member sends its next batch soon after the last one was decided.  So the leader holds the
+batch of one busy member for a moment, until the others have sent theirs.  They then hear of the
+decision together, and their next batches arrive together again.
+
+The leader never waits for a member with few commands, and such a member's batch never waits.  Other
+batches wait about as long as a round takes at most, and only if the missing ones are due by then:
+clients that send pipelines now and then must not wait out each other's pauses.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass
+
+from comitia.kernel import NodeId
+from comitia.node.flow_control import MANY
+
+ROUNDS, LONGEST_S = 4, 0.01
+"""A busy member takes less than this many rounds from one batch to the next, and less time."""
+WEIGHT = 1 / 4
+"""The weight of the newest value in an average."""
+
+
+@dataclass(slots=True)
+class _Member:
+    commands: float = 0.0
+    """The average size of its batches."""
+    cycle_s: float = LONGEST_S
+    """The average time from the proposal of its batch to the arrival of its next one."""
+    proposed_s: float = -math.inf
+    came_s: float | None = None
+    """The arrival of its oldest batch that the leader still holds."""
+
+
+class Pacing:
+    """The leader's view of the members that send batches; the caller tells the time."""
+
+    def __init__(self) -> None:
+        self._members: defaultdict[NodeId, _Member] = defaultdict(_Member)
+        self._round_s = 0.0  # the average time from a proposal to its decision
+
+    def came(self, origin: NodeId, now_s: float) -> None:
+        """A batch of member `origin` has arrived."""
+        member = self._members[origin]
+        if member.came_s is None:
+            member.came_s = now_s
+            cycle_s = min(now_s - member.proposed_s, 2 * LONGEST_S)
+            member.cycle_s += (cycle_s - member.cycle_s) * WEIGHT
+
+    def proposed(self, now_s: float) -> None:
+        """The batches that have arrived are on their way."""
+        for member in self._members.values():
+            if member.came_s is not None:
+                member.came_s, member.proposed_s = None, now_s
+
+    def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
+        """A batch of member `origin` with this many commands was decided."""
+        if (member := self._members.get(origin)) is not None:
+            counted = min(commands, 4 * MANY)  # a single large batch is soon forgotten
+            member.commands += (counted - member.commands) * WEIGHT
+            round_s = min(now_s - member.proposed_s, LONGEST_S)
+            self._round_s += (round_s - self._round_s) * WEIGHT
+
+    def begins_s(self) -> float:
+        """Return when the batches that have arrived are proposed, unless more arrive before."""
+        latest_s, missing = math.inf, []
+        longest_s = min(ROUNDS * self._round_s, LONGEST_S)
+        for member in self._members.values():
+            busy = member.commands >= MANY and member.cycle_s < longest_s
+            if member.came_s is None:
+                if busy:
+                    missing.append(member)
+            elif busy:
+                latest_s = min(latest_s, member.came_s + min(member.cycle_s, self._round_s))
+            else:
+                return -math.inf
+        if latest_s == math.inf:
+            return -math.inf  # the leader has just proposed the first batches of a round
+        begins_s = -math.inf
+        for member in missing:
+            if member.proposed_s + member.cycle_s <= latest_s:  # it is due in time
+                begins_s = max(begins_s, member.proposed_s + 2 * member.cycle_s)
+        return min(begins_s, latest_s)

@@ -1,0 +1,72 @@
+"""Keeps a leader in office while a long command holds up its event loop, and so its heartbeats.
+
+Some commands must be atomic however much data they touch, such as a deletion of a million keys.
+None of them needs code of its own for that: a timer of the processor time interrupts the process
+with a signal, and the handler tells the peers to wait (`Condition.at_work`).  An idle process gets
+no signal.
+
+Python runs the handler between two bytecodes.  So the handler acts only if it has interrupted a
+state machine or a front end, when the protocol and the links to the peers are at rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from traceback import walk_stack
+from types import FrameType
+
+TICK_S = 0.01
+"""The processor time between two signals."""
+LONG_S = 0.03
+"""The processor time after which one turn of the loop counts as long."""
+HUNG_S = 60.0
+"""After this much processor time in one turn the peers are told no more, and elect a new leader."""
+
+_APPLICATION = ("comitia.machines.", "comitia.frontends.", "comitia.wire.")
+
+
+class Watchdog:
+    """Calls `at_work` again and again during each long turn of the running loop."""
+
+    def __init__(self, at_work: Callable[[], None]) -> None:
+        self._at_work, self._loop = at_work, asyncio.get_running_loop()
+        self._ticked_s = time.thread_time()
+        self._began_s: float | None = None  # of the present turn, once a signal has interrupted it
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Own the signal SIGVTALRM and its timer; only the main thread can."""
+        before = signal.signal(signal.SIGVTALRM, self._tick)
+        signal.siginterrupt(signal.SIGVTALRM, False)
+        signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S, TICK_S)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            # Another thread may still have a signal to take, which by default ends the process.
+            signal.signal(signal.SIGVTALRM, before or signal.SIG_IGN)
+
+    def _tick(self, number: int, frame: FrameType | None) -> None:
+        before_s, self._ticked_s = self._ticked_s, time.thread_time()
+        if frame is None or not _in_application(frame):
+            return
+        if self._began_s is None:
+            self._began_s = before_s  # a long call into C may have delayed this signal
+            self._loop.call_soon(self._turned)
+        if LONG_S <= self._ticked_s - self._began_s < HUNG_S:
+            self._at_work()
+
+    def _turned(self) -> None:
+        self._began_s = None
+
+
+def _in_application(frame: FrameType) -> bool:
+    """Return whether `frame` is in a state machine or a front end, outside a protocol's step."""
+    modules = [each.f_globals.get("__name__", "") for each, _ in walk_stack(frame)]
+    own = [name for name in modules if name.startswith(("comitia.", "asyncio."))]
+    in_step = any(name.startswith("comitia.protocols.") for name in own)
+    return bool(own) and own[0].startswith(_APPLICATION) and not in_step

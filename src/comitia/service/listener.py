@@ -1,0 +1,219 @@
+"""A port for clients: it accepts and limits connections, by TLS or not, and ends them."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from comitia.node.application import Hosting
+from comitia.node.flow_control import Intake
+from comitia.node.service_reports import Reporter, Summary
+from comitia.node.tls.listener import Entrance
+from comitia.service.client_budget import Budget
+from comitia.service.connection import LINGER_S, Connection
+from comitia.system.logging import Journal
+
+C = TypeVar("C", bound=Connection)
+
+QUEUED, AT_ONCE = 1024, 16
+"""The connections that may wait in the kernel, and those that a port accepts in one pass of the
+loop: they take reserved files until the port has counted them.
+"""
+FEW = "this process may open {:,} files, one a client: raise ulimit -n, or LimitNOFILE= of systemd"
+KEEP_ALIVE_S = 300
+"""A client that is silent for this long is tested by keep-alive, as in redis-server."""
+ANSWER_S = 5.0
+"""How long a clean stop waits for the answers to commands under way."""
+
+log = Journal("comitia")
+
+
+class Port(Reporter, Generic[C]):
+    """Accepts clients; each front door derives its own, with connections of its kind."""
+
+    full = b""
+    """The error for clients when there are too many."""
+
+    def __init__(self, intake: Intake, max_clients: int = 10_000) -> None:
+        """Clients are read while `intake` is not full."""
+        self.intake = intake
+        self.max_clients: int = max_clients
+        self.budget = Budget()
+        """The files and memory for clients; a member gives all its ports the same."""
+        self.tls: ssl.SSLContext | None = None
+        """The TLS settings of connections, if they are encrypted."""
+        self.tls_optional = False
+        """Whether clients may also connect without TLS."""
+        self.connections: dict[int, C] = {}
+        self.strangers: dict[int, C] = {}
+        """Clients that have yet to authenticate: they go first when others need the room."""
+        self.accepted = self.rejected = 0
+        self.failures = 0
+        """The number of requests that the cluster could not serve; each front door counts them."""
+        self.port = 0
+        self.since_s = time.monotonic()
+        self._server: asyncio.Server | Entrance | None = None
+        self._closed = False
+        self._last_id = 0
+        intake.on_room(lambda: self.budget.scheduler.wake())
+
+    def connection(self) -> C:
+        """Return the connection object for a newly connected client."""
+        raise NotImplementedError
+
+    def summary(self) -> Summary:
+        totals = {"failures": self.failures, "rejected_clients": self.rejected}
+        return Summary(local={"clients": len(self.connections)}, totals=totals)
+
+    def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
+        """Clients speak TLS from the start; if it is `optional`, they may also connect without."""
+        self.tls, self.tls_optional = tls, optional
+
+    async def wait(self, listen: socket.socket) -> None:
+        """The member does not serve yet: clients on `listen` wait until `open`."""
+
+    def attend(self, host: Hosting) -> None:
+        """The member serves, with or without this port: begin the duties that a leader has."""
+
+    async def open(self, host: Hosting, listen: socket.socket) -> None:
+        """The member serves: so does this port."""
+        await self.start(listen)
+
+    async def start(self, listen: socket.socket) -> None:
+        """Serve the clients of `listen`, a bound socket."""
+        loop = asyncio.get_running_loop()
+        if (possible := self.possible(self.max_clients)) < self.max_clients:
+            self.max_clients = possible
+            files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+            log.warning("few clients", most=possible, reason=FEW.format(files))
+        self.port = listen.getsockname()[1]
+        _keep_alive(listen)
+        if self.tls is None:
+            # In two steps, so that `close` finds the server even if this call is cancelled.
+            self._server = server = await loop.create_server(
+                self.connection, sock=listen, backlog=AT_ONCE, start_serving=False
+            )
+            await server.start_serving()
+            listen.listen(QUEUED)  # asyncio takes `backlog` for both numbers
+        else:
+            self._server = Entrance(
+                listen, self.connection, self.tls, self.tls_optional,
+                lambda: self._room() + self._handshakes,
+            )  # fmt: skip
+
+    @property
+    def _handshakes(self) -> int:
+        return self._server.waiting if isinstance(self._server, Entrance) else 0
+
+    @property
+    def open_files(self) -> int:
+        """Return the number of connections, including those in a TLS handshake."""
+        return len(self.connections) + self._handshakes
+
+    def _room(self) -> int:
+        """Return how many more connections this port may open."""
+        return min(self.max_clients - self.open_files, self.budget.files.room(self))
+
+    def possible(self, clients: int) -> int:
+        """Return how many of this many clients the system allows."""
+        return self.budget.files.request(self, clients)
+
+    async def close(self) -> None:
+        """Accept no new clients or commands, and answer the commands under way.
+
+        Clients repeat the commands that a closed connection has not answered.
+        """
+        if self._server is None:
+            return
+        self._closed = True
+        self._server.close()
+        for connection in list(self.connections.values()):
+            connection.finish()
+        await self._until(lambda each: not each.busy, ANSWER_S)
+        await self._until(lambda each: False, LINGER_S)
+        for connection in list(self.connections.values()):
+            connection.abort()
+        await self._server.wait_closed()
+
+    async def _until(self, done: Callable[[C], bool], within_s: float) -> None:
+        """Wait until every connection is `done` or gone."""
+        deadline_s = time.monotonic() + within_s
+        while time.monotonic() < deadline_s and not all(map(done, self.connections.values())):
+            await asyncio.sleep(0.01)
+
+    def welcome(self, connection: C, transport: asyncio.Transport) -> None:
+        """A client has connected."""
+        if self._closed:  # the loop accepted it just before
+            connection.close()
+            return
+        if not self._makes_room():
+            self.rejected += 1
+            transport.write(self.full)
+            connection.close()
+            return
+        self.accepted += 1
+        self._last_id += 1
+        connection.id = self._last_id
+        connection.since_s = connection.last_s = time.monotonic()
+        connection.address = address_of(transport.get_extra_info("peername"))
+        connection.local_address = address_of(transport.get_extra_info("sockname"))
+        self.connections[connection.id] = connection
+
+    def _makes_room(self) -> bool:
+        """Return whether there is room for a client, if need be in place of a stranger."""
+        own = len(self.connections) >= self.max_clients
+        # A client with TLS has had a file since its handshake, and others have theirs still.
+        if not own and self.budget.files.room(self) + self._handshakes > 0:
+            return True
+        ports = [self] if own else self.budget.files.ports
+        if not (strangers := max((port.strangers for port in ports), key=len)):
+            return False
+        oldest = next(iter(strangers.values()))
+        oldest.port.goodbye(oldest)
+        oldest.abort()
+        return True
+
+    def note_stranger(self, id: int, strange: bool) -> None:
+        """Note whether the client of this number still has to authenticate."""
+        if strange and id in self.connections:
+            self.strangers.setdefault(id, self.connections[id])
+        elif not strange:
+            self.strangers.pop(id, None)
+
+    def goodbye(self, connection: C) -> None:
+        """A client has gone."""
+        self.connections.pop(connection.id, None)
+        self.strangers.pop(connection.id, None)
+
+    def stalled(self, connection: C) -> None:
+        """`connection` has input, and waits for its turn."""
+        self.budget.scheduler.enqueue(connection)
+
+
+def _keep_alive(listen: socket.socket) -> None:
+    """Let the system test silent clients on `listen` by keep-alive.
+
+    Accepted sockets inherit the setting from the listening one.  A system without these options
+    uses its own times.
+    """
+    listen.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", KEEP_ALIVE_S),
+        ("TCP_KEEPINTVL", KEEP_ALIVE_S // 3),
+        ("TCP_KEEPCNT", 3),
+    ):
+        if hasattr(socket, name) and listen.family != socket.AF_UNIX:
+            listen.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def address_of(name: object) -> str:
+    """Return host:port for one end of a socket, as [::1]:7001 with IPv6."""
+    if not isinstance(name, tuple):
+        return str(name or "")
+    host, port = name[:2]
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,0 +1,183 @@
+"""The backend of a front door whose machine shares a log with others."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from enum import IntEnum
+from typing import Protocol
+
+from comitia.extension import USED, native
+from comitia.machines.reply import Reply
+from comitia.machines.state_machine import Command
+from comitia.node import service_reports
+from comitia.node.config import Config
+from comitia.node.flow_control import Intake
+from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
+from comitia.service.quota import Quota
+from comitia.service.replicated import Service
+
+OUTDATED = NotExecuted(
+    Reason.OUTDATED,
+    "some member runs an older version that does not know this yet; `comitia status` tells which: "
+    "upgrade it",
+)
+
+
+class Right(IntEnum):
+    """The rights of a user of the cluster at one service."""
+
+    NONE = 0
+    SERVICE = 1
+    """Use the service, as its own permissions allow."""
+    OPERATOR = 2
+    """Everything, at all services and at the routes for operators."""
+
+
+class Guard(Protocol):
+    """Knows the users of a member: see `comitia.service.server.Front`.
+
+    A front door asks for the `right` of a name first, and `verifies` a password only if there is
+    one: so other names, which may mean something in its own protocol, do not count as guesses.
+    """
+
+    @property
+    def protected(self) -> bool:
+        """Return whether clients need a password."""
+
+    def right(self, service: str, user: str) -> Right:
+        """Return what a user may do at the service of this name, once it has logged in."""
+
+    def verifies(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether the user has this password; raises Guessing."""
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        """Return the keys of the user's passwords: see `comitia.wire.zookeeper.sasl`."""
+
+    def follow_users(self, changed: Callable[[], None]) -> None:
+        """Call `changed` whenever the users have changed, perhaps while a batch is executed."""
+
+
+class Beside:
+    """A `Backend` for one machine of `comitia.machines.multiplexer`."""
+
+    def __init__(
+        self, service: Service, name: bytes, needs: int, guard: Guard, quota: Quota | None = None
+    ) -> None:
+        """The log knows the machine by `name`; only members with the features `needs` have it.
+
+        Until all members have them, as during an upgrade, commands are refused: reads too, because
+        they go through the log when keys of another machine have expired.
+        """
+        self._service, self._name, self._needs = service, name, needs
+        self._known = False  # the log says that all members have the machine
+        self.guard = guard
+        """Decides which clients the front door lets in."""
+        self.quota = quota or Quota(name.decode())
+        """The size of the machine's data, and its limit."""
+        self.when_full: Callable[[Sequence[Command], int, Done], None] = self.write_anyway
+        """Takes all writes while the quota is full: the front door refuses those that need
+        memory, in its own words, and passes the others to `write_anyway`.
+        """
+
+    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Execute `commands` through the log."""
+        if self.quota.full:
+            self.when_full(commands, size, done)
+        elif self._known or self._admits(commands, done):
+            self._service.write(self._named(commands), size, done)
+
+    def write_anyway(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Execute `commands` through the log, even if the quota is full."""
+        if self._known or self._admits(commands, done):
+            self._service.write(self._named(commands), size, done)
+
+    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+        """Execute `commands`, all of which only read."""
+        if self._known or self._admits(commands, done):
+            self._service.read(self._named(commands), size, done)
+
+    def _named(self, commands: Sequence[Command]) -> Sequence[Command]:
+        """Return `commands` behind the name of their machine."""
+        packed = USED and native.pack(self._name, commands)
+        return packed or [[self._name, *each] for each in commands]
+
+    def _admits(self, commands: Sequence[Command], done: Done) -> bool:
+        """Return whether all members have the machine; if not, `commands` are refused."""
+        self._known = self._service.level >= self._needs
+        if self._service.usable >= self._needs:
+            return True
+        asyncio.get_running_loop().call_soon(done, GivenUp([OUTDATED] * len(commands), OUTDATED))
+        return False
+
+    @property
+    def outdated(self) -> bool:
+        """Return whether commands are refused because some member lacks the machine."""
+        return self._service.usable < self._needs
+
+    def report(self, summary: service_reports.Summary, listens: bool) -> None:
+        """Add to `summary` what all such machines have: size, quota, and the wait for an upgrade.
+
+        That wait concerns nobody unless the front door `listens`.
+        """
+        summary.stored["size_bytes"] = self.quota.size
+        if self.quota.limit:
+            summary.stored["quota_bytes"] = self.quota.limit
+        if self.quota.safe:
+            summary.stored["safe_bytes"] = self.quota.safe
+        if listens and self.outdated:
+            summary.alarms[service_reports.OUTDATED] = (
+                "its clients are refused until every member has a version that knows the service"
+            )
+
+    def glance(self, command: Command) -> Reply:
+        """Return the answer of this member's copy to a read, at once, however old it is.
+
+        Do not call this while a batch is executed, and so not from callbacks for replies or
+        changes.
+        """
+        return self._service.glance([self._name, *command])
+
+    def left_ms(self, lease: bytes) -> int | None:
+        """Return how long a lease lives unless it is renewed, as this member times it; None for an
+        unknown name.
+        """
+        leases = self._service.leases
+        return None if leases is None else leases.left_ms(b"%b\0%b" % (self._name, lease))
+
+    @property
+    def settings(self) -> Config:
+        """Return the node's settings; a front door reads them when it opens, or later."""
+        return self._service.settings
+
+    @property
+    def leads(self) -> bool:
+        """Return whether this member leads, and so proposes all commands that are due by time."""
+        return self._service.leads
+
+    def sync(self, done: Done) -> None:
+        """Call `done`, without replies, once reads show all that was decided before this call."""
+        self._service.sync(done)
+
+    @property
+    def level(self) -> int:
+        """Return the feature level that reads may use."""
+        return self._service.level
+
+    @property
+    def usable(self) -> int:
+        """Return the feature level that writes may use."""
+        return self._service.usable
+
+    @property
+    def intake(self) -> Intake:
+        """Return the commands under way of clients at all front doors."""
+        return self._service.intake
+
+    def facts(self) -> Mapping[str, str | int]:
+        """Return important facts about the state of the service, by name."""
+        return self._service.facts()
+
+    def stored(self) -> Mapping[str, str]:
+        """Return how much this member stores, by machine."""
+        return self._service.stored()

@@ -1,0 +1,146 @@
+"""One node as a process: it assembles a host and runs until a signal or a failure."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from comitia import extension
+from comitia.kernel import Protocol as KernelProtocol
+from comitia.node.admin.event_log import Events
+from comitia.node.admin.http_server import Api, HttpServer
+from comitia.node.admin.passwords import Passwords, marks
+from comitia.node.config import Config
+from comitia.node.listen_addresses import listening
+from comitia.service.heartbeat_watchdog import Watchdog
+from comitia.service.member import host_of
+from comitia.service.server import Front
+from comitia.system import gc as collector
+from comitia.system.memory import give_back, share_heap
+from comitia.system.systemd import Telling, notify
+
+TIME_S = 2.0
+"""How long clients wait for a member to learn the time from the first other member it meets."""
+log = structlog.get_logger("comitia")
+
+
+class Member:
+    """The parts of a node, from the sockets to the disk."""
+
+    def __init__(
+        self, config: Config, protocol: KernelProtocol, front: Callable[[], Front]
+    ) -> None:
+        """Raises PortTaken, Locked, BookError, KeysError (and CertificateError), ConfigError."""
+        self.config, self.protocol = config, protocol
+        self.front = front()
+        self.front.application.settings = config
+        doors = config.opened(self.front.doors)
+        self.doors = {name: str(at) for name, at in doors.items()}
+        self.sockets = {name: listening(name, at) for name, at in self.doors.items()}
+        self._peer, self._http_at = listening("peer", config.peer), listening("http", config.http)
+        self.host = host_of(config, protocol, self.front.application)
+        self._passwords = Passwords(config.password_file, self.front.protect)
+        if self.host.certificates is not None:
+            self.front.encrypt(self.host.certificates.clients, config.tls_optional)
+        self.host.restarts = True
+        self.host.served = {name: config.served_at(name) for name in self.doors}
+        self.host.passwords = lambda: marks(self._passwords.found)
+        self._http: HttpServer | None = None
+        self._renewing: list[asyncio.Task[None]] = []
+        self._events = Events(self.host, Path(config.data) / "events")
+
+    async def open(self) -> None:
+        """Restore, join and serve.  Raises the exceptions of `Host.start`."""
+        api = Api(self.host, self.doors, self.front.admits)
+        api.events = self._events
+        certificates = self.host.certificates
+        tls = None if certificates is None else certificates.clients
+        self._http = HttpServer(api, self._http_at, tls, self.config.tls_optional)
+        rings = {id(ring): ring for ring in (self.host.links.keyring, certificates) if ring}
+        renewing = [self._passwords.keep_renewed(), *(r.keep_renewed() for r in rings.values())]
+        self._renewing = [asyncio.create_task(each) for each in renewing]
+        await self.front.wait(self.sockets)
+        await self.host.start(self._peer)
+        self._events.start()
+        with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
+            await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
+        await self.front.open(self.host, self.sockets)
+        log.info("extension in C", node=self.host.id, state=extension.described())
+        log.info("serving", node=self.host.id, http=self.config.http, **self.doors)
+
+    async def close(self) -> None:
+        """Stop cleanly; clients are served until another member leads, and find it at once."""
+        await self.host.handover.leave()
+        for task in self._renewing:
+            task.cancel()
+        self._events.close()
+        await self.front.close()
+        for listen in self.sockets.values():  # a door that never opened has not closed its port
+            listen.close()
+        if self._http is not None:
+            await self._http.close()
+        await self.host.close()
+
+
+def told_to_stop() -> asyncio.Event:
+    """Return an event that is set once this process is to stop."""
+    stopped = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(number) is not signal.SIG_IGN:  # as nohup has it
+            loop.add_signal_handler(number, stopped.set)
+    return stopped
+
+
+async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Front]) -> None:
+    """Serve until a signal says to stop.  Raises the exception that stopped the node otherwise."""
+    stopped = told_to_stop()
+    collector.begin()
+    share_heap()
+    while not stopped.is_set():
+        member = Member(config, protocol, front)
+        member.host.on_settled = collector.put_aside
+        with Watchdog(member.host.at_work).running():
+            await _run(member, stopped)
+        del member
+        if not stopped.is_set():
+            collector.let_go()
+            give_back()
+
+
+async def _run(member: Member, stopped: asyncio.Event) -> None:
+    """Serve until `stopped`, or until the node must start again, perhaps with another number."""
+    gate = member.host.links.gate
+    assert gate is not None
+    waiting: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
+    again = [
+        asyncio.ensure_future(event.wait()) for event in (gate.renumbered, member.host.outgrown)
+    ]
+    opening: asyncio.Future[Any] = asyncio.ensure_future(member.open())
+    ends = {waiting, *again, member.host.failure}
+    telling = Telling(member.host)
+    telling.start()
+    try:
+        await asyncio.wait({opening, *ends}, return_when=asyncio.FIRST_COMPLETED)
+        if opening.done():
+            opening.result()
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        telling.stop()
+    if not any(event.done() for event in again):
+        notify("STOPPING=1")
+    if not member.host.failure.done():
+        log.info("stopping", node=member.host.id)
+        opening.cancel()
+        await asyncio.wait([opening])
+        await member.close()
+    else:
+        member.host.failure.result()
+    for event in (waiting, *again):
+        event.cancel()

@@ -1,0 +1,49 @@
+"""Runs the long reads of all ports in slices, between which the member does its other work."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from contextlib import closing
+from typing import Any, TypeVar
+
+from comitia.machines.sliced_work import Sliced
+
+TURN_S = 0.003
+"""The time that all long reads share in one turn of the event loop."""
+
+T = TypeVar("T")
+
+
+class Slices:
+    """The long reads in flight at one member."""
+
+    def __init__(self) -> None:
+        self._running: deque[tuple[Sliced[Any], asyncio.Future[Any]]] = deque()
+
+    async def run(self, steps: Sliced[T]) -> T:
+        """Return the result of `steps`, which take turns with those of all other long reads."""
+        loop = asyncio.get_running_loop()
+        if not self._running:
+            loop.call_soon(self._work)
+        result: asyncio.Future[T] = loop.create_future()
+        self._running.append((steps, result))
+        with closing(steps):  # a read that is cancelled releases its revision
+            return await result
+
+    def _work(self) -> None:
+        running, until_s = self._running, time.perf_counter() + TURN_S
+        while running:
+            steps, result = running.popleft()
+            try:
+                if not result.cancelled():
+                    next(steps)
+                    running.append((steps, result))
+            except StopIteration as stop:
+                result.set_result(stop.value)
+            except Exception as error:  # noqa: BLE001 - `run` raises it
+                result.set_exception(error)
+            if running and time.perf_counter() >= until_s:
+                asyncio.get_running_loop().call_soon(self._work)
+                return

@@ -1,0 +1,177 @@
+"""Which hosts talk to each other: simulated hosts judge each other's disks by
+`comitia.kernel.admission`.
+
+They use it as `comitia.node` does.  Each host keeps identity papers on its disk, introduces itself
+to each host it dials, and regularly tells connected hosts how far its log has come.  A host writes
+down what it has learned of the others' logs when it loses contact with one of them, and every few
+rounds.  A link carries messages only after its two ends have met without an objection.
+
+Only runs in which disks are lost use this: elsewhere every link is open from the start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from comitia.kernel import NodeId
+from comitia.kernel.admission import Admission, Disk, Introduction, Papers, but_marks
+from comitia.sim.host import Host
+from comitia.sim.rng import Dice
+
+if TYPE_CHECKING:
+    from comitia.sim.simulation import Simulation
+
+DIAL: Final = 50
+"""How often hosts that have not met dial each other, in parts of the cluster's patience / 1,000."""
+TELL: Final = 6
+"""Every this many rounds, hosts tell those they have met how far their logs have come."""
+SAVE: Final = 5
+"""Each time this many such reports were sent, the hosts write down what they heard."""
+
+
+class Meetings:
+    """The papers of all hosts, and which hosts have met."""
+
+    def __init__(self, sim: Simulation, founders: Iterable[NodeId]) -> None:
+        self.sim, self.founders = sim, tuple(founders)
+        self.dice = Dice(sim.seed, "meetings")
+        self.drawn = self.rounds = 0
+        self.papers = {id: self.blank(id) for id in sim.hosts}
+        """The papers on each host's disk."""
+        self.running: dict[NodeId, Admission] = {}
+        self.strange = {(src, to) for src in sim.hosts for to in sim.hosts if src != to}
+        """Pairs of hosts of which the second has not accepted the first, in their present lives."""
+
+    def blank(self, id: NodeId) -> Papers:
+        """Return the papers of an empty disk."""
+        self.drawn += 1
+        return Papers(b"disk %d of n%d" % (self.drawn, id))
+
+    def found(self) -> None:
+        """Found a cluster: all members meet before anything else happens."""
+        for host in self.sim.hosts.values():
+            self.start(host)
+        while self.strange or any(admission.founding for admission in self.running.values()):
+            for src in self.running:
+                for to in self.running:
+                    if src != to:
+                        self.greet(src, to)
+
+    def start(self, host: Host) -> bool:
+        """Begin the process of `host`; return whether its node may start."""
+        self.ended(host)  # a node that waits for its cluster may be started again as well
+        id = host.id
+        founders = self.founders if id in self.founders else ()
+        admission = Admission(id, "sim", self.papers[id], founders)
+        self.drawn += 1  # later processes have greater ids
+        if admission.start(host.mark, self.drawn.to_bytes(8, "big")) is not None:
+            return False
+        self.running[id] = admission
+        self.save(id)
+        return not admission.founding
+
+    def ended(self, host: Host) -> None:
+        """The process of `host` has ended: hosts that it had dialled notice, and save their
+        papers.
+        """
+        if self.running.pop(host.id, None) is not None:
+            for id in self.running:
+                if (host.id, id) not in self.strange and self.awake(id):
+                    self.save(id)
+            for id in self.sim.hosts:
+                if id != host.id:
+                    self.strange |= {(id, host.id), (host.id, id)}
+            self.sim.chaos.link()
+
+    def save(self, id: NodeId) -> None:
+        """Write the knowledge of the process of `id` to its disk."""
+        self.papers[id] = self.running[id].papers
+
+    def awake(self, id: NodeId) -> bool:
+        """Return whether the process of `id` runs and is not paused."""
+        return id in self.running and self.sim.stopped[id] <= self.sim.time
+
+    def round(self, _: None = None) -> None:
+        """Dial the hosts not met yet; now and then report to the others, and write down."""
+        self.rounds += 1
+        for src, to in sorted(self.strange):
+            if self.awake(src) and self.awake(to) and self.reaches(src, to):
+                self.greet(src, to)
+        for id in sorted(self.running):
+            if self.rounds % TELL == 0 and self.awake(id):
+                self.tell(id)
+            if self.rounds % (TELL * SAVE) == 0 and self.awake(id):
+                self.save(id)
+        for id, admission in sorted(self.running.items()):
+            if self.sim.hosts[id].node is None and not admission.founding:
+                self.sim.start(self.sim.hosts[id])  # the host was waiting for that
+        # When no more goes wrong, and all have met, nothing new can be learnt.
+        if self.sim.chaos_on or any({*pair} <= self.running.keys() for pair in self.strange):
+            self.sim.later(DIAL, self.round, None, self.dice)
+
+    def reaches(self, src: NodeId, to: NodeId) -> bool:
+        """Return whether the two can shake hands, which needs both directions."""
+        cut, wires = self.sim.chaos.pairs, self.sim.chaos.wires
+        return (src, to) not in cut and (to, src) not in cut and wires[src] == wires[to]
+
+    def greet(self, src: NodeId, to: NodeId) -> None:
+        """`src` dials `to`: first `to` hears `src`, then `src` hears `to`."""
+        if self.heard(to, src, self.says(src)) and self.heard(src, to, self.says(to), True):
+            self.strange.discard((src, to))
+            self.sim.chaos.link()
+            if src in self.sim.strangers:
+                self.sim.let_in(self.sim.hosts[src], to)
+
+    def says(self, id: NodeId) -> Introduction:
+        """Return how `id` introduces itself at this moment."""
+        host, admission = self.sim.hosts[id], self.running[id]
+        admission.mark = host.mark
+        if host.node is not None:
+            view = self.sim.view(host.node)
+            admission.members = frozenset((*view.voters, *view.learners))
+        return admission.introduction()
+
+    def tell(self, src: NodeId) -> None:
+        """`src` tells the hosts it has met how far its log is; the report takes time to arrive."""
+        intro = self.says(src)
+        for to in sorted(self.running):
+            if to != src and (src, to) not in self.strange:
+                word = src, to, self.running[src], self.running[to], intro
+                self.sim.later(20, self.told, word, self.dice)
+
+    def told(self, word: tuple[NodeId, NodeId, Admission, Admission, Introduction]) -> None:
+        """Such a report arrives, if the connection is still the same."""
+        src, to, sender, receiver, intro = word
+        same = self.running.get(src) is sender and self.running.get(to) is receiver
+        if not same or (src, to) in self.strange or not self.reaches(src, to):
+            return
+        if self.awake(to) and not self.heard(to, src, intro):
+            self.strange |= {(src, to), (to, src)}
+            self.sim.chaos.link()
+
+    def heard(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
+        """`peer` introduces itself to `id`; return whether they talk (`net.disk.papers`)."""
+        admission = self.running.get(id)
+        if admission is None:
+            return False  # it has learned from this greeting that it must stop
+        refusal = admission.refusal(peer, intro, dialled)
+        if refusal is None:
+            before = but_marks(admission.papers)
+            admission.met(peer, intro, dialled)
+            if but_marks(admission.papers) != before:
+                self.save(id)
+            return True
+        if refusal.outdated == id:
+            admission.outdated(intro)
+            self.save(id)
+            self.sim.note("note", id, refusal.reason)
+            self.sim.chaos.stop(self.sim.hosts[id])
+        return False
+
+    # Facts that only the simulation knows.
+
+    def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
+        """Return the entry on the disk of `id` about that `disk` of n`of`."""
+        found = dict(self.papers[id].known).get(of)
+        return found if found is not None and found.id == disk else None

@@ -1,0 +1,107 @@
+"""Checks that a seed gives one run.  A failing run is repeated before its failure is reported.
+
+Simulation relies on nodes whose steps depend on nothing but their attributes and their input.  A
+node that changes a list in place, draws random numbers of its own or reads the time breaks every
+other invariant sooner or later, and then the invariant is not to blame.  So the second run checks
+the laws at every step, and a third is compared with it, step by step.  `Settings.twice` demands
+this of all seeds.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from comitia.history.trace import plain, short
+from comitia.kernel import Node, Protocol
+from comitia.kernel.node_attributes import attributes_of
+from comitia.kernel.node_contract import seal
+from comitia.sim.host import STEP, Host
+from comitia.sim.replay.tape import Input, Recording
+from comitia.sim.run import Failure, Outcome, Settings, build, conduct, simulate
+
+DETERMINISM = "Determinism"
+LAWS = ("LawOfValues", "Codec", "Timers", DETERMINISM)
+"""The law that is named in place of an invariant that a run broke because of it."""
+
+BECAUSE = (
+    "a step may depend on nothing but the node's attributes and its input: not on dice, a clock, "
+    "the order of a set, or anything outside"
+)
+
+
+class Step(NamedTuple):
+    """The state after a step."""
+
+    input: Input
+    host: int
+    kind: str
+    state: dict[str, Any]
+    said: tuple[Any, ...]
+
+
+class Noting(Recording):
+    """A recording that also notes the node after every step."""
+
+    def __init__(self, *arguments: Any) -> None:
+        self.noted: list[Step] = []
+        super().__init__(*arguments)
+
+    def look(self, host: Host, node: Node) -> None:
+        state, said = attributes_of(node), tuple(w for w in host.said if w[0] != STEP)
+        self.noted.append(Step(self.tape[-1], host.id, type(node).__name__, state, said))
+        super().look(host, node)
+
+
+def certain(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
+    """Run one seed; if it fails, or `settings.twice` asks for it, check whether it breaks a law."""
+    outcome = simulate(protocol, seed, settings)
+    failure = outcome.failure
+    if failure is None and not settings.twice:
+        return outcome
+    if failure is not None and failure.promise in LAWS:
+        return outcome
+    return replace(outcome, failure=_cause(protocol, seed, settings, failure) or failure)
+
+
+def _cause(
+    protocol: Protocol, seed: int, settings: Settings, failure: Failure | None
+) -> Failure | None:
+    """Return the law that the seed breaks, if any."""
+    runs = []
+    for _ in range(2):
+        run = build(protocol, seed, settings, Noting)
+        assert isinstance(run, Noting)
+        run.laws = True
+        violation = conduct(protocol, run, settings)
+        if violation is not None and violation.promise in LAWS:
+            return Failure(seed, violation.promise, violation.text, run.steps)
+        runs.append((run, violation))
+    (first, one), (second, other) = runs
+    for number, (a, b) in enumerate(zip(first.noted, second.noted, strict=False), 1):
+        if said := _difference(a, b):
+            return Failure(seed, DETERMINISM, f"{said}; {BECAUSE}", number)
+    promises = {found and found.promise for found in (failure, one, other)}
+    if len(promises) > 1:
+        said = " and ".join(sorted(f"broke {name}" if name else "held" for name in promises))
+        return Failure(seed, DETERMINISM, f"the same seed {said}; {BECAUSE}", first.steps)
+    return None
+
+
+def _difference(one: Step, other: Step) -> str:
+    """Say what differs after the same step of two runs; empty when nothing does."""
+    after = f"after {one.input.name} {_told(one.input.arguments)}"
+    for name in {**one.state, **other.state}:
+        a, b = one.state.get(name), other.state.get(name)
+        if a != b and not callable(a) and seal(a) != seal(b):
+            where = f"{one.kind}.{name} of n{one.host}"
+            return f"{where} is {_told(a)} in one run and {_told(b)} in the next, {after}"
+    if one.said != other.said:
+        return (
+            f"n{one.host} ({one.kind}) says one thing in one run and another in the next, {after}"
+        )
+    return ""
+
+
+def _told(value: Any) -> str:
+    return short(plain(value))

@@ -1,0 +1,1 @@
+"""The faults that the simulator injects, and the schedule that a seed gives them."""

@@ -1,0 +1,214 @@
+"""Disks that are lost or replaced by an older copy, and operators who replace the affected members.
+
+With a disk, a member loses its promises: votes, ballots, views, epochs, accepted values.  No
+protocol survives a member that forgets and goes on, so the others must refuse to talk to it:
+`comitia.kernel.admission`.  A fault strikes only where that is guaranteed; then every loss is a
+bug.
+
+- *Never more disks at once than the protocol tolerates*: a majority of the voters keeps its disk,
+  and none is lost while an operator's change of members is under way.
+- *The others know the disk*: each has noted, on its own disk, which disk this member had; and, for
+  an older copy, that the disk had later progress.  Without this note, another member could not tell
+  the copy from the disk.
+- *The member cannot decide alone*: if it was the only voter when the copy was made, it would ask
+  no other member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from comitia.kernel import NodeId, Reconfigure, Request, Slot
+from comitia.kernel.admission import Papers
+from comitia.kernel.stable_state import Values
+from comitia.sim.admission import Meetings
+from comitia.sim.events import CHAOS
+from comitia.sim.host import Host
+from comitia.sim.rng import Dice
+
+if TYPE_CHECKING:
+    from comitia.sim.simulation import Simulation
+
+COPIES = 3
+"""This many copies of one disk are kept."""
+
+
+class Copy(NamedTuple):
+    """A copy of a disk, possibly made while its host was writing."""
+
+    papers: Papers
+    values: Values
+    snapshots: dict[Slot, Any]
+    mark: int
+
+
+class Losses:
+    """Tracks the disks that are gone, and the operator who replaces their members."""
+
+    def __init__(self, sim: Simulation, meetings: Meetings) -> None:
+        self.sim, self.meetings = sim, meetings
+        self.dice = Dice(sim.seed, "losses")
+        self.copies: dict[NodeId, list[Copy]] = {id: [] for id in sim.hosts}
+        self.voters = frozenset(meetings.founders)
+        """The members, as far as the operator knows."""
+        self.target: frozenset[NodeId] | None = None
+        """The members that the operator wants, until the cluster says that the change is done."""
+        self.unused = [id for id in sim.hosts if id not in self.voters]
+        """Member numbers that were never used."""
+
+    @property
+    def gone(self) -> set[NodeId]:
+        """The members that have lost their disk."""
+        return self.sim.strangers | self.sim.chaos.rotten
+
+    def bearable(self, host: Host) -> bool:
+        """Return whether the disk of `host` may be lost as well."""
+        lost = (self.gone | {host.id}) & self.voters
+        spared = self.target is not None or host.id in self.gone or host.id not in self.voters
+        return not spared and len(lost) <= (len(self.voters) - 1) // 2
+
+    def others(self, host: Host) -> list[NodeId]:
+        """The hosts that might talk to `host`."""
+        return [id for id in self.sim.hosts if id != host.id and id not in self.gone]
+
+    def begin(self) -> None:
+        """Let hosts keep meeting, and the faults that the seed has drawn strike again and again."""
+        self.meetings.round()
+        on, calm = self.sim.plan.faults, self.sim.plan.calm
+        for name, mean, strike in (
+            ("lost_disk", calm, self.do_lost_disk),
+            ("old_disk", calm // 4, self.do_copy),
+            ("old_disk", calm, self.do_old_disk),
+            ("replace", 300, self.do_replace),
+        ):
+            if name in on:
+                self.again((mean, strike))
+
+    def again(self, what: tuple[int, Callable[[], None]]) -> None:
+        """Schedule the next strike of this fault."""
+        self.sim.later(what[0], self.strike, what, self.dice)
+
+    def strike(self, what: tuple[int, Callable[[], None]]) -> None:
+        """Let the fault strike."""
+        if self.sim.chaos_on:
+            what[1]()
+            self.again(what)
+
+    # Faults.
+
+    def do_lost_disk(self) -> None:
+        """Restart a host with an empty disk, under its old number."""
+        bearable = [host for host in self.sim.hosts.values() if self.bearable(host)]
+        if not bearable:
+            return
+        host = self.dice.choose(bearable)
+        disk = self.meetings.papers[host.id].disk
+        if all(self.meetings.knows(id, host.id, disk) for id in self.others(host)):
+            self.swap(host, None, {}, self.meetings.blank(host.id), 0)
+
+    def do_copy(self) -> None:
+        """Copy the disk of a host, possibly in the middle of its work.
+
+        Such a copy may hold writes that no sync has made durable yet.  Half of the time the log is
+        copied a while after the identity papers.
+        """
+        host = self.sim.hosts[self.dice.between(1, len(self.sim.hosts))]
+        papers = self.meetings.papers[host.id]
+        if self.dice.below(2):
+            self.copy((host, papers))
+        else:
+            self.sim.later(300, self.copy, (host, papers), self.dice)
+
+    def copy(self, begun: tuple[Host, Papers]) -> None:
+        """Copy the log and the snapshots of a host, after its papers."""
+        host, papers = begun
+        count = self.dice.between(0, len(host.pending))
+        values = host.pending[count - 1][0] if count else host.durable
+        if values is not None and papers.disk == self.meetings.papers[host.id].disk:
+            copies = self.copies[host.id]
+            copies.append(Copy(papers, values, dict(host.snapshots), host.mark + count))
+            del copies[:-COPIES]
+
+    def do_old_disk(self) -> None:
+        """Restart a host with an older copy of its disk."""
+        found = [
+            (host, copy)
+            for host in self.sim.hosts.values()
+            if self.bearable(host)
+            for copy in self.copies[host.id]
+            if self.is_known_to_be_old(host, copy)
+        ]
+        if found:
+            host, copy = self.dice.choose(found)
+            self.swap(host, copy.values, copy.snapshots, copy.papers, copy.mark)
+
+    def is_known_to_be_old(self, host: Host, copy: Copy) -> bool:
+        """Return whether all others have heard of a later state of the disk of `host` than `copy`
+        holds.
+
+        The answer comes from the messages sent, not from `Admission`: otherwise its mistakes would
+        not show.
+        """
+        if self.alone(host, copy):
+            return False
+        last = copy.papers.lives[-1]
+        for id in self.others(host):
+            heard = self.meetings.knows(id, host.id, copy.papers.disk)
+            # Later processes have greater ids.
+            if heard is None or (heard.life, heard.mark) <= (last.id, copy.mark):
+                return False
+        return True
+
+    def alone(self, host: Host, copy: Copy) -> bool:
+        """Return whether `host` was the only voter when `copy` was made."""
+        node = self.sim.make(host.id, host.options)
+        assert host.restore is not None
+        host.restore.restore(node, copy.values)
+        return set(self.sim.view(node).voters) <= {host.id}
+
+    def swap(
+        self, host: Host, values: Values | None, snapshots: Any, papers: Papers, mark: int
+    ) -> None:
+        """Kill the process of `host`, and start it again with another disk."""
+        sim = self.sim
+        if host.node is not None:
+            sim.crash(host, self.dice.between(0, len(host.pending)))
+        sim.replace_disk(host, values, snapshots, mark)
+        self.meetings.papers[host.id] = papers
+        self.copies[host.id].clear()
+        sim.at(1 + self.dice.waiting(sim.unit * 300), CHAOS, None, "restart", host)
+
+    # The operator.
+
+    def do_replace(self) -> None:
+        """Replace lost members until as many as at the start have a disk, one change at a time."""
+        lost = sorted(self.voters & self.gone)
+        if self.target is None and lost:
+            self.target = self.voters - {self.dice.choose(lost)}
+            # Without a log members come and go one at a time.
+            at_once = self.dice.below(4) and not self.sim.workload.alone
+            if at_once and self.unused:
+                self.target |= {self.unused.pop(0)}
+        elif self.target is None and len(self.voters) < self.sim.plan.voters and self.unused:
+            self.target = self.voters | {self.unused.pop(0)}
+        if self.target:
+            self.ask(self.target)
+
+    def ask(self, target: frozenset[NodeId]) -> None:
+        """Ask for the members `target`, again and again: the member asked may have died."""
+        sim = self.sim
+        asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
+        if not sim.workload.alone:
+            asked = [host for host in sim.chaos.leaders() if host.id not in self.gone]
+        asked = [host for host in asked if host.node is not None]
+        if asked:
+            sim.tokens += 1
+            sim.ask(self.dice.choose(asked), Reconfigure(-sim.tokens, target))
+
+    def done(self, request: Request) -> None:
+        """The cluster says that `request` is done: switch the replaced member off."""
+        if isinstance(request, Reconfigure) and request.voters == self.target:
+            self.voters, self.target = self.target, None
+            for id in sorted(self.gone - self.voters):
+                self.sim.chaos.stop(self.sim.hosts[id])

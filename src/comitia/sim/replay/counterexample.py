@@ -1,0 +1,310 @@
+"""The story of a failing seed: shrunk, as a text for people, and as a trace."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from comitia.history.trace import Header, TraceEvent, plain, short
+from comitia.kernel import Protocol
+from comitia.kernel.protocol import plain_view
+from comitia.sim.cluster import Cluster
+from comitia.sim.determinism import DETERMINISM, LAWS
+from comitia.sim.faults.injector import THE_END
+from comitia.sim.liveness_check import LIVENESS_BOUND, WHOLE_RUNS
+from comitia.sim.replay.healing import Aftermath
+from comitia.sim.replay.replayer import Replay
+from comitia.sim.replay.shrink import Shrinker, is_given
+from comitia.sim.replay.tape import Input, Recording
+from comitia.sim.run import Failure, Settings, build, conduct, latest_leader, simulate
+from comitia.sim.tracing import ToldReplay
+
+TAIL = 25
+"""At most this many steps of a story are shown, if shrinking left more."""
+
+AFTERMATHS = tuple(
+    (bound, attempts, luck)
+    for bound, attempts in ((20, 3_000), (LIVENESS_BOUND, 300))
+    for luck in range(4)
+)
+"""The recovery bounds with which a story is searched for, and how often: most clusters that fail to
+recover within the whole bound also fail within a tenth of it, which is ten times faster to run.
+"""
+
+Defaults = Mapping[str, Mapping[str, Any]]
+"""By the name of a record's class: the declared defaults of its fields, as a trace holds them."""
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A failure with its shortest known cause."""
+
+    failure: Failure
+    settings: Settings
+    """The settings with which `failure.seed` fails; for a liveness failure, narrowed ones."""
+    steps: int
+    """The inputs left on the tape, without the first starts, which no story mentions."""
+    header: Header
+    events: list[TraceEvent]
+    healed: int | None = None
+    """From this event on everything was healed, and yet the cluster did not recover."""
+    defaults: Defaults = field(default_factory=dict)
+    has_view: bool = True
+    """If the protocol declares no view, the story shows the attributes that each step changes."""
+
+    def __str__(self) -> str:
+        return "\n".join(self.lines())
+
+    def lines(self) -> Iterator[str]:
+        """Return the story for people: one line per step with its changes, and the failure."""
+        failure = self.failure
+        yield f"{failure.promise} is broken by seed {failure.seed}, after {failure.step} steps"
+        if not self.events:
+            yield f"  {failure.text}"
+            yield f"replay:  {self.header.replay}"
+            return
+        given = [event for event in self.events if event.kind == "start" and not event.text]
+        if self.healed is not None or self.header.promise not in WHOLE_RUNS:
+            yield f"shrunk to {self.steps} steps:"
+        yield f"  started: {' '.join(sorted(f'n{event.node}' for event in given))}"
+        told = list(self._told(self.events[: self.healed]))
+        hidden = max(0, len(told) - TAIL) if self.steps > TAIL else 0
+        if hidden:
+            yield f"  ... {hidden} earlier steps are in the trace"
+        yield from told[hidden:]
+        if self.healed is not None:
+            after = list(self._told(self.events[self.healed : -1]))
+            yield "  then everything heals, and the cluster should recover:"
+            yield from after[: max(0, TAIL - len(told))]
+            yield f"  ... {len(after)} steps from there are in the trace"
+        if self.header.promise in WHOLE_RUNS:
+            yield f"  {failure.text}"
+        yield f"replay:  {self.header.replay}"
+
+    def _told(self, events: list[TraceEvent]) -> Iterator[str]:
+        """Return the events that a person is shown: first starts are taken for granted."""
+        for event in events:
+            if event.kind not in HIDDEN and (event.kind != "start" or event.text):
+                changes = event.view if self.has_view else event.patch
+                yield _line(event, changes or {}, self.defaults)
+
+
+def story(protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0) -> Finding:
+    """Run the seed of `failure` again, keep its tape, shrink it, and tell it.
+
+    If the story stays long, the next `elsewhere` seeds are searched, repeatedly, for a shorter run
+    that breaks the same invariant: most mistakes also show themselves in a few steps.
+    """
+    told = _story(protocol, failure, settings)
+    seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
+    while told.steps > TAIL and told.failure.promise not in WHOLE_RUNS:
+        found = _shorter(protocol, told.failure, settings, seeds)
+        if found is None:
+            break
+        again = _story(protocol, *found)
+        if again.steps < told.steps:
+            told = again
+    return told
+
+
+def _shorter(
+    protocol: Protocol, failure: Failure, settings: Settings, seeds: Iterator[int]
+) -> tuple[Failure, Settings] | None:
+    fewer = replace(settings, steps=max(1, failure.step // 2))
+    for seed in seeds:
+        found = simulate(protocol, seed, replace(fewer, liveness=False)).failure
+        if found is not None and found.promise == failure.promise:
+            return found, fewer
+    return None
+
+
+def _story(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
+    if failure.promise == DETERMINISM:
+        return _untold(protocol, failure, settings)
+    whole = failure.promise in WHOLE_RUNS
+    if whole:
+        failure, settings = narrow(protocol, failure, settings)
+    recording = build(protocol, failure.seed, settings, Recording)
+    assert isinstance(recording, Recording)
+    recording.laws = failure.promise in LAWS
+    found = conduct(protocol, recording, settings)
+    assert found is not None and found.promise == failure.promise, "the same seed, the same run"
+    tape, after = recording.tape, list[Input]()
+    if whole:
+        tape, after, text = _unrecovered(protocol, recording, failure)
+        failure = replace(failure, text=text)
+    else:
+        shrinker = Shrinker(partial(_replay, recording, Replay), failure.promise)
+        if shrinker.fails(tape) is None:  # a cause that no node was told of cannot be on its tape
+            return _untold(protocol, failure, settings)
+        tape = shrinker.shrink(tape)
+    telling: ToldReplay = _replay(recording, partial(ToldReplay, view=protocol.view))
+    violation = telling.play(tape)
+    healed = len(telling.told) if after else None
+    if violation is not None:
+        failure = replace(failure, text=violation.text)
+    elif after:
+        telling.play(after)
+        telling.tell("violation", text=f"{failure.promise}: {failure.text}")
+    steps = sum(not is_given(input, index, tape) for index, input in enumerate(tape))
+    header = _header(protocol, failure, settings, telling)
+    defaults = _defaults(input.arguments for input in (*tape, *after))
+    has_view = protocol.view is not plain_view
+    return Finding(failure, settings, steps, header, telling.told, healed, defaults, has_view)
+
+
+def _untold(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
+    """Return a finding without steps: its runs differ, or it failed outside its nodes."""
+    header = Header(
+        protocol=protocol.name,
+        source="simulator",
+        nodes=(),
+        seed=failure.seed,
+        settings=settings.told(),
+        replay=settings.command(protocol.name, f"--seed {failure.seed}"),
+        promise=failure.promise,
+    )
+    return Finding(failure, settings, 0, header, [])
+
+
+def _unrecovered(
+    protocol: Protocol, recording: Recording, failure: Failure
+) -> tuple[list[Input], list[Input], str]:
+    """Return the shortest tape found after which the healed cluster does not recover, with the
+    events that follow and the failure; the whole tape if no healed cluster shows it.
+    """
+    tape, promise = recording.tape, failure.promise
+    (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", THE_END))
+    latest = partial(partial, latest_leader, protocol)
+    for bound, attempts, luck in AFTERMATHS:
+        shrinker = Shrinker(partial(Aftermath, recording, latest, bound, luck), promise, attempts)
+        if shrinker.fails(tape[:end]) is None:
+            continue
+        shorter = shrinker.shrink(tape[:end])
+        whole = Aftermath(recording, latest, LIVENESS_BOUND, luck)
+        violation = whole.play(shorter)
+        if violation is not None and violation.promise == promise:
+            return shorter, whole.sim.tape, violation.text
+    return tape, [], failure.text
+
+
+def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, list[TraceEvent]]:
+    """Run one seed and return its whole trace, whether it fails or not."""
+    recording = build(protocol, seed, settings, Recording)
+    assert isinstance(recording, Recording)
+    violation = conduct(protocol, recording, settings)
+    telling: ToldReplay = _replay(recording, partial(ToldReplay, view=protocol.view))
+    replayed = telling.play(recording.tape)
+    assert violation is None or violation.promise in WHOLE_RUNS or replayed is not None
+    promise = violation.promise if violation else ""
+    return _header(protocol, Failure(seed, promise, "", 0), settings, telling), telling.told
+
+
+def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Failure, Settings]:
+    """Return narrower settings with which the seed still fails: fewer faults, clients and steps.
+
+    For failures that only whole runs show, such as a cluster that never recovers.
+    """
+
+    def proposals() -> Iterator[Settings]:
+        if not settings.liars:  # among fewer members the same liars would weigh more
+            yield from (replace(settings, nodes=few) for few in range(1, settings.nodes or 6))
+        for fault in settings.faults:
+            yield replace(settings, faults=tuple(f for f in settings.faults if f != fault))
+        if settings.clients != 1:
+            yield replace(settings, clients=1)
+        fewer = settings.steps // 2
+        while fewer:
+            yield replace(settings, steps=settings.steps - fewer)
+            fewer //= 2
+        for name in settings.options:
+            rest = {kept: value for kept, value in settings.options.items() if kept != name}
+            yield replace(settings, options=rest)
+
+    progress = True
+    while progress:
+        progress = False
+        for proposal in proposals():  # each attempt starts from the settings of the last success
+            again = simulate(protocol, failure.seed, proposal).failure
+            if again is not None and again.promise == failure.promise:
+                failure, settings, progress = again, proposal, True
+    return failure, settings
+
+
+def _replay(recording: Recording, kind: Callable[..., Cluster]) -> Any:
+    world = kind(
+        list(recording.hosts),
+        recording.make,
+        [type(promise)() for promise in recording.watch.promises],
+        recording.workload,
+        recording.liars,
+    )
+    world.laws, world.codec = recording.laws, recording.codec
+    return world
+
+
+def _header(protocol: Protocol, failure: Failure, settings: Settings, world: Replay) -> Header:
+    return Header(
+        protocol=protocol.name,
+        source="simulator",
+        nodes=tuple(world.hosts),
+        seed=failure.seed,
+        settings=settings.told(),
+        replay=settings.command(protocol.name, f"--seed {failure.seed}"),
+        promise=failure.promise,
+    )
+
+
+HIDDEN = frozenset({"send", "sync", "note", "heal", "partition"})
+"""Events that a short story leaves out: a send is visible where the message arrives."""
+OPERATIONS = frozenset({"invoke", "ok", "fail", "info"})
+"""Events of clients, whose operations may lack a key, a value or a result."""
+
+
+def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:
+    where = f"n{event.node}" if event.node else ""
+    who = f" from n{event.peer}" if event.peer else ""
+    told = event.what
+    if event.kind in OPERATIONS:
+        told = {name: value for name, value in told.items() if value not in (None, "")}
+    what = "" if told is None else " " + short(_brief(told, defaults))
+    text = f"{event.t / 1000:10.1f} ms  {where:3} {event.kind}{who}{what} {event.text}".rstrip()
+    changed = " ".join(f"{name}={short(value)}" for name, value in changes.items())
+    return text + (f"  => {changed}" if changed else "")
+
+
+def _brief(value: Any, defaults: Defaults) -> Any:
+    """Leave out the fields that have their declared default."""
+    match value:
+        case dict():
+            usual = defaults.get(str(value.get("type")), {})
+            return {
+                name: _brief(item, defaults)
+                for name, item in value.items()
+                if name not in usual or repr(item) != repr(usual[name])  # 0 is not False
+            }
+        case list():
+            return [_brief(item, defaults) for item in value]
+    return value
+
+
+def _defaults(values: Iterable[Any]) -> Defaults:
+    """Return the defaults of the records in `values`, at any depth."""
+    found: dict[str, dict[str, Any]] = {}
+    waiting = list(values)
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, tuple | frozenset):
+            waiting += value
+        elif isinstance(value, msgspec.Struct):
+            waiting += msgspec.structs.astuple(value)
+            # The defaults belong to the last fields.
+            declared = zip(
+                value.__struct_fields__[::-1], value.__struct_defaults__[::-1], strict=False
+            )
+            found[type(value).__name__] = {name: plain(default) for name, default in declared}
+    return found

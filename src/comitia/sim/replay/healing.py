@@ -1,0 +1,96 @@
+"""The run that follows a tape once everything has healed: for invariants that only a recovery can
+break.
+
+Part of a tape is replayed without chance, and the resulting cluster continues as a simulation
+without faults, in which it must recover.  In this way, whatever made recovery impossible can be
+shortened like the tape of any other failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from comitia.kernel.error_origin import RAISED
+from comitia.sim.events import CLIENT
+from comitia.sim.faults.kinds import CHANGES
+from comitia.sim.liveness_check import CALM_SEEDS, Latest, recover
+from comitia.sim.log_invariants import Violation
+from comitia.sim.replay.replayer import Replay
+from comitia.sim.replay.tape import Input, Recording
+from comitia.sim.simulation import Simulation
+
+STRANGERS = 1_000_000
+"""Client numbers of the aftermath start here: earlier clients have given up."""
+
+
+class Aftermath(Replay):
+    """A world that replays a tape and then suffers no further faults."""
+
+    sim: Recording
+    """The simulation that follows the tape, with a tape of its own."""
+
+    def __init__(
+        self,
+        recording: Recording,
+        latest: Callable[[Simulation], Latest],
+        bound: int,
+        luck: int,
+    ) -> None:
+        """Continue the cluster of `recording`, which has ended; it must recover within `bound`
+        times its patience.  Hosts that were dead at the end stay dead.  `latest` is the function
+        that `recover` asks; `luck` changes the random choices after the tape.
+        """
+        super().__init__(
+            list(recording.hosts),
+            recording.make,
+            [type(invariant)() for invariant in recording.watch.promises],
+            recording.workload,
+            recording.liars,
+        )
+        self.recording, self.latest, self.bound = recording, latest, bound
+        self.seed = recording.seed + luck * CALM_SEEDS
+
+    def play(self, tape: Sequence[Input]) -> Violation | None:
+        violation = super().play(tape)
+        if violation is not None:
+            return violation
+        self.sim = self.go_on()
+        try:
+            recover(self.sim, self.latest(self.sim), self.bound)
+        # As in a tape: every exception that a node raises is a finding.
+        except RAISED as error:
+            return self.sim.name(error)
+        return None
+
+    def go_on(self) -> Recording:
+        """Return a simulation of the cluster as it is; messages under way are lost."""
+        was = self.recording
+        plan = replace(
+            was.plan,
+            faults=() if set(CHANGES).isdisjoint(was.plan.faults) else CHANGES[:1],
+            delay=(was.plan.delay[0], 2),
+            sync=(0, 0),
+            batch=0,
+        )
+        sim = Recording(self.seed, plan, was.make, (), was.workload, was.view, False, was.adversary)
+        sim.keep_pace(was.unit)
+        sim.hosts, sim.nodes, sim.watch = self.hosts, self.nodes, self.watch
+        sim.ledger, sim.time, sim.tokens = self.ledger, self.time, self.tokens
+        sim.strangers = self.strangers
+        sim.chaos.rotten = was.chaos.rotten | self.strangers
+        for op, _ in list(self.ledger.open.values()):
+            sim.end(op, "info")
+        for host in self.hosts.values():
+            host.offset = self.shown.get(host.id, 0)
+            host.world = sim
+            timers, host.timers = host.timers, {}
+            for timer, after in timers.items():
+                sim.arm(host, timer, after)
+            if host.node is not None:
+                sim.turn_over(host)
+        for number, client in enumerate(sim.clients):
+            client.process = STRANGERS + number
+            sim.at(1 + number, CLIENT, None, client, 0)
+        sim.by_process = {client.process: client for client in sim.clients}
+        return sim

@@ -1,0 +1,61 @@
+"""Syncs written data to the medium, as far as each system can."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from comitia.system.logging import Journal
+
+FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
+"""On macOS `fsync` leaves data in the cache of the disk, which is lost in a power failure."""
+UNABLE: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
+"""The errors of file systems that cannot do it, such as shared folders of virtual machines."""
+
+log = Journal("comitia.disk")
+_told: set[Path] = set()
+
+
+def sync(fd: int) -> None:
+    """Make everything written to a file survive a power failure.  Raises OSError."""
+    if FULL is not None:
+        try:
+            fcntl.fcntl(fd, FULL)
+            return
+        except OSError as error:
+            if error.errno not in (*UNABLE, errno.ENOTTY):
+                raise
+    os.fsync(fd)
+
+
+sync_data: Callable[[int], None] = sync if FULL is not None else getattr(os, "fdatasync", os.fsync)
+"""The same for a file whose size and blocks do not change."""
+
+
+def sync_directory(directory: Path) -> None:
+    """Make created, renamed and removed entries of `directory` durable.  Raises OSError."""
+    try:
+        fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except PermissionError:  # the folder may be accessible but not readable: then sync everything
+        os.sync()
+        return
+    try:
+        sync(fd)
+    except OSError as error:
+        if error.errno not in UNABLE:
+            raise
+        os.sync()
+        if directory not in _told:
+            _told.add(directory)
+            log.warning(
+                "directory not synced",
+                directory=str(directory),
+                reason="its file system cannot: new files may lack after a power failure; keep "
+                "data on a local disk",
+            )
+    finally:
+        os.close(fd)

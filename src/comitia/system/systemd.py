@@ -1,0 +1,61 @@
+"""Notifications for systemd, for a service with `Type=notify`: its start, and its condition."""
+
+from __future__ import annotations
+
+import os
+import socket
+from typing import Final
+
+from comitia.node.admin.status import unready
+from comitia.node.host import Host
+from comitia.system.logging import Journal
+from comitia.system.periodic import Regularly
+
+LOOK_S: Final = 1.0
+
+log = Journal("comitia.systemd")
+
+
+def notify(state: str) -> None:
+    """Notify systemd, if it started this process (Type=notify)."""
+    path = os.environ.get("NOTIFY_SOCKET")
+    if not path:
+        return
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+        try:
+            sock.sendto(state.encode(), "\0" + path[1:] if path.startswith("@") else path)
+        except OSError as error:
+            log.warning("systemd not notified", error=str(error))
+
+
+class Telling:
+    """Keeps the output of `systemctl status` up to date while a node runs.
+
+    A node counts as started when it has read its data and listens.  It may then wait for the others
+    for as long as necessary: `systemctl start` on the first of three machines must not wait for the
+    second, on which no node has been started yet.
+    """
+
+    def __init__(self, host: Host) -> None:
+        self._host, self._said = host, ""
+        self._looks = Regularly(lambda: LOOK_S, self.look)
+
+    def start(self) -> None:
+        """Begin, if systemd listens."""
+        if os.environ.get("NOTIFY_SOCKET"):
+            self.look()
+            self._looks.start()
+
+    def look(self) -> None:
+        """Report changes."""
+        reasons = unready(self._host)
+        state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
+        if self._host.listens:
+            state += "\nREADY=1"
+        if state != self._said:
+            self._said = state
+            notify(state)
+
+    def stop(self) -> None:
+        """Stop reporting."""
+        self._looks.stop()

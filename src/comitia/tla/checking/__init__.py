@@ -1,0 +1,1 @@
+"""Checks a specification: its state space, temporal properties, coverage and refinement."""

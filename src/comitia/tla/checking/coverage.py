@@ -1,0 +1,26 @@
+"""Which actions a search has never taken: a model says nothing about those."""
+
+from __future__ import annotations
+
+from comitia.check.state_encoding import Learning, Unlearnt
+
+
+class Coverage:
+    """The generated code reports here the actions through which it finds a successor."""
+
+    def __init__(self) -> None:
+        self.actions: dict[str, None] = {}
+        """All that the code can report, in the order in which `Next` uses them."""
+        self.untaken: set[str] = set()
+
+    def begin(self) -> None:
+        self.untaken.update(self.actions)
+
+    def took(self, names: tuple[str, ...]) -> None:
+        if not self.untaken.isdisjoint(names):
+            if not Learning.allowed:
+                raise Unlearnt  # what a child process learns would be lost
+            self.untaken.difference_update(names)
+
+    def never_taken(self) -> list[str]:
+        return [name for name in self.actions if name in self.untaken]

@@ -1,0 +1,211 @@
+"""Questions about packed states, answered from memory.
+
+A packed state is one integer with a field for each variable.  Most formulas and actions depend on a
+few variables only, which take far fewer values together than there are states.  So an answer is
+looked up by the fields on which it depends, and computed only the first time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from comitia.check.state_encoding import BITS, MASK
+from comitia.check.transition_system import SystemSpace
+from comitia.tla.compiler.expressions import FIRST, IMPURE
+from comitia.tla.errors import SpecError
+from comitia.tla.spec import Spec
+from comitia.tla.stdlib.standard import Running, at_level
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import ByName, Operator
+from comitia.tla.values import plain, true
+
+Packed = int
+LEAST = 1 << 15
+"""A memory keeps this many answers before it considers whether they are worth their place.  Early
+in a search nearly all questions are new, even those that are repeated often later."""
+SHARE = 8
+"""A memory never keeps more than one answer for so many questions."""
+
+
+class Memory:
+    """Answers of `ask` by the fields of a state, or of two, on which they depend."""
+
+    __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
+
+    def __init__(self, mask: int, remembers: bool, asked: Callable[[], int]) -> None:
+        """`asked` says how many questions there were, more or less."""
+        self.mask, self.remembers, self.asked = mask, remembers, asked
+        self.known: dict[Any, Any] = {}
+        self._most, self._began = LEAST, 0
+
+    def keep(self, key: Any, answer: Any) -> None:
+        """Remember `answer`, unless experience shows that few questions are repeated."""
+        known = self.known
+        if not self.remembers:
+            return
+        if len(known) >= self._most:
+            asked = self.asked()
+            self.remembers = 4 * len(known) < 3 * (asked - self._began)
+            self._most, self._began = max(LEAST, asked // SHARE), asked
+            if len(known) >= self._most or not self.remembers:
+                known.clear()
+        known[key] = answer
+
+
+class Questions:
+    """The questions of a search about the states of a specification."""
+
+    def __init__(self, spec: Spec, space: SystemSpace) -> None:
+        self.spec, self.space = spec, space
+        self.compiler = spec.compiler
+        self.impure = False
+        """Does something that was asked use TLCSet, or say other things at other times?"""
+        self.states = 0
+        """The number of states that were expanded."""
+        self._last: tuple[Packed, Any] = (-1, None)
+
+    def value(self, state: Packed) -> Any:
+        """Return the state as a tuple."""
+        if self._last[0] != state:
+            self._last = state, self.space.unpack(state)
+        return self._last[1]
+
+    def fields(self, traits: int) -> int:
+        """Return the mask of the variables in `traits`."""
+        places = range(len(self.spec.variables))
+        return sum(MASK << BITS * at for at in places if traits >> FIRST + at & 1)
+
+    def is_impure(self, formula: ByName) -> bool:
+        """May `formula` have other values for equal states?"""
+        return bool(self.compiler.traits(formula.node, formula.scope) & IMPURE)
+
+    def _memory(self, traits: int) -> Memory:
+        self.impure |= bool(traits & IMPURE)
+        return Memory(self.fields(traits), not traits & IMPURE, lambda: self.states)
+
+    def holds(self, formula: ByName) -> Callable[[Packed], bool]:
+        """Return the question whether `formula` is true in a state.  It raises EvalError."""
+        memory = self._memory(self.compiler.traits(formula.node, formula.scope))
+        test = self.spec.predicate(formula)
+        mask, known = memory.mask, memory.known
+
+        def ask(state: Packed) -> bool:
+            key = state & mask
+            found: bool | None = known.get(key)
+            if found is None:
+                found = true(test(self.value(state)))
+                memory.keep(key, found)
+            return found
+
+        return ask
+
+    def allows(self, formula: ByName) -> Callable[[Packed, Packed], bool]:
+        """Return the question whether `formula` is true of a step.  It raises EvalError."""
+        memory = self._memory(self.compiler.traits(formula.node, formula.scope))
+        test, unpack = self.spec.relation(formula), self.space.unpack
+        if self.is_impure(formula):  # the search is at the level of the successor
+            test = partial(at_level, -1, test)
+        mask, known = memory.mask, memory.known
+
+        def ask(state: Packed, after: Packed) -> bool:
+            key = state & mask, after & mask
+            found: bool | None = known.get(key)
+            if found is None:
+                found = true(test(self.value(state), unpack(after)))
+                memory.keep(key, found)
+            return found
+
+        return ask
+
+    def steps(self) -> Callable[[Packed], list[Packed]]:
+        """Return what lists the successors of a state.  It raises EvalError."""
+        columns = self.space.columns
+        parts = []
+        for touches, code in self.spec.parts:
+            memory = self._memory(touches)
+            memory.remembers &= not self.spec.actions.composes  # its code must run to count
+            mine = [(at, *columns[at]) for at in range(len(columns)) if touches >> FIRST + at & 1]
+            code = self._with_dice(code) if touches & IMPURE else code
+            parts.append((memory.mask, memory.known, memory, code, mine))
+
+        def learn(state: Packed, memory: Memory, code: Any, mine: Any) -> tuple[int, ...]:
+            """Return the fields that `code` gives the next states."""
+            found = []
+            for after in code(self.value(state)):
+                key = 0
+                for at, known, number, shift in mine:
+                    value = after[at]
+                    place = known.get(value)
+                    key |= (number(value) if place is None else place) << shift
+                found.append(key)
+            answer = tuple(found)
+            memory.keep(state & memory.mask, answer)
+            return answer
+
+        def after(state: Packed) -> list[Packed]:
+            self.states += 1
+            found: list[Packed] = []
+            for mask, known, memory, code, mine in parts:
+                fields = state & mask
+                changes = known.get(fields)
+                if changes is None:
+                    changes = learn(state, memory, code, mine)
+                if changes:
+                    rest = state ^ fields
+                    found += [rest | change for change in changes]
+            return found
+
+        return after
+
+    def _with_dice(self, code: Callable[[Any], list[Any]]) -> Callable[[Any], list[Any]]:
+        """Return the same for an action that asks TLCGet for its level, or chooses at random: the
+        same in equal states."""
+
+        def search(state: Any) -> list[Any]:
+            now = Running.now
+            now.dice.seed(self.space.pack(state) ^ now.seed * now.level)
+            return code(state)
+
+        return partial(at_level, -1, search)
+
+    def view(self, formula: ByName) -> Callable[[Packed], Any]:
+        """Return what tells the states apart that differ in the value of `formula`."""
+        traits = self.compiler.traits(formula.node, formula.scope)
+        if self.compiler.only_variables(formula.node, formula.scope):
+            mask = self.fields(traits)
+            return lambda state: state & mask
+        seen, value = self._memory(traits), self.spec.predicate(formula)
+
+        def look(state: Packed) -> Any:
+            key = state & seen.mask
+            found = seen.known.get(key)
+            if found is None:
+                found = plain(value(self.value(state)))
+                seen.keep(key, found)
+            return found
+
+        return look
+
+    def conjuncts(self, formula: ByName) -> Iterator[ByName]:
+        """Yield the parts of a conjunction, through names: each depends on fewer variables."""
+        node, scope = formula.node, formula.scope
+        if isinstance(node, s.Junction) and node.conjunction:
+            for item in node.items:
+                yield from self.conjuncts(ByName(item, scope))
+            return
+        if isinstance(node, s.Apply) and not node.arguments:
+            try:
+                meaning, _ = self.compiler.meaning(node, scope)
+            except SpecError:
+                meaning = None
+            if type(meaning) is ByName:
+                yield from self.conjuncts(meaning)
+                return
+            if isinstance(meaning, Operator) and not meaning.definition.parameters:
+                definition = meaning.definition
+                if isinstance(definition.body, s.Node) and not definition.function:
+                    yield from self.conjuncts(ByName(definition.body, meaning.scope))
+                    return
+        yield formula

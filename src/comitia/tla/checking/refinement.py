@@ -1,0 +1,440 @@
+"""Is every step of a protocol's class a step of its specification?
+
+`refining(protocol)` returns the protocol with one more invariant, `Refinement`.  The model checker
+and the simulator evaluate it like the others.  A protocol's `specification` says how the variables
+of the module follow from a node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from functools import cached_property
+from importlib.util import find_spec
+from itertools import combinations, pairwise, takewhile
+from operator import eq
+from pathlib import Path
+from typing import Any, ClassVar
+
+from comitia.kernel import Broken, Invariant, Node, NodeId, Protocol
+from comitia.kernel.invariant import Addressed, Sent
+from comitia.kernel.specification import Exchange, Specification, Through
+from comitia.tla.checking.refinement_coverage import Untaken
+from comitia.tla.compiler.explanations import Reasons
+from comitia.tla.compiler.infinite_sets import Occurring, must_be_witnessed, news
+from comitia.tla.errors import SpecError
+from comitia.tla.named_steps import label_of
+from comitia.tla.spec import Spec, State, load
+from comitia.tla.syntax.scopes import read
+from comitia.tla.trace_validation.events import Events
+from comitia.tla.trace_validation.json_values import Given
+from comitia.tla.values import Function, apply, as_python, changed, function, plain, show
+
+
+def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
+    """Return `protocol` with the invariant that its steps are allowed by the specification in
+    `file`, by default its own.  Raises SpecError."""
+    spared = protocol.spared.union(*(each.spared for each in protocol.specifications))
+    invariant = refinement(protocol, file)
+    return replace(protocol, promises=(*protocol.promises, invariant), spared=spared)
+
+
+def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:
+    """Return that invariant alone.  Raises SpecError."""
+    found = protocol.specifications
+    if not found:
+        raise SpecError(
+            f"{protocol.name} does not say what the variables of a specification are in its class: "
+            "give its Protocol a `specification`"
+        )
+    path = Path(file) if file else None
+    attributes: dict[str, Any] = {"mappings": found, "path": path, "known": {}}
+    base = ByActions if sees_messages(protocol) else Refinement
+    invariant: type[Refinement] = type("Refinement", (base,), attributes)
+    if len(found) == 1:
+        voters = tuple(range(1, min(protocol.sizes) + 1))
+        invariant.comparison(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
+    elif path is not None:
+        read(path)  # only the nodes of a run will tell which constants it has
+    return invariant
+
+
+def sees_messages(protocol: Protocol) -> bool:
+    """Does a mapping of `protocol` need the messages, which only the model checker shows?"""
+    return any(each.actions is not None for each in protocol.specifications)
+
+
+def path_of(specification: Specification) -> Path:
+    """Return the file of a protocol's own specification."""
+    found = find_spec(specification.module)
+    if found is None or found.origin is None:
+        raise SpecError(f"{specification.file}: there is no module {specification.module}")
+    return Path(found.origin).parent / specification.file
+
+
+Group = tuple[int, Function]
+"""The number of the specification that describes a group of nodes, and its constants."""
+
+
+class Refinement(Invariant):
+    """Every step of a node is one or several steps of the specification, or changes no variable."""
+
+    released: ClassVar[bool] = True
+    mappings: ClassVar[tuple[Specification, ...]]
+    path: ClassVar[Path | None]
+    """The file that replaces the protocol's own, if any."""
+    known: ClassVar[dict[Group, Comparison]]
+    """By group: the constants of a simulation depend on the number of nodes."""
+    covers: ClassVar[bool] = False
+    """Does it note which actions the steps take?  That costs time."""
+
+    def __init__(self) -> None:
+        self.group: Group | None = None
+        """None before the first step."""
+        self.state: State = ()
+
+    def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
+        """Take the state of the specification in which these nodes begin.
+
+        Raises ValueError, and Broken if the specification does not allow their past.
+        """
+        self.group = self.group_of(nodes)
+        comparison = self.comparison(self.group)
+        self.state = comparison.first
+        past = comparison.mapping.past
+        for earlier in past(nodes) if past else ():
+            self.state = comparison.judge(earlier.id, comparison.ways(self.state, earlier))
+        return self.group
+
+    def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
+        try:
+            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
+            self.state = comparison.judge(node.id, comparison.ways(self.state, node))
+        except ValueError as error:  # also one of the mapping, which may not know the node
+            raise Broken(str(error)) from error
+
+    @classmethod
+    def group_of(cls, nodes: Mapping[NodeId, Node]) -> Group:
+        """Return the first specification that describes `nodes`.  Raises ValueError."""
+        reasons = []
+        for number, mapping in enumerate(cls.mappings):
+            try:
+                given = mapping.constants(nodes)
+            except ValueError as error:
+                reasons.append(f"{mapping.file} does not describe these nodes: {error}")
+            else:
+                return number, Function({name: value_of(value) for name, value in given.items()})
+        raise ValueError("; ".join(reasons))
+
+    @classmethod
+    def comparison(cls, group: Group) -> Comparison:
+        """Return the specification with these constants.  Raises SpecError."""
+        if group not in cls.known:
+            mapping = cls.mappings[group[0]]
+            cls.known[group] = Comparison(cls.path or path_of(mapping), group[1], mapping)
+        found = cls.known[group]
+        if cls.covers and found.untaken is None:
+            found.untaken = Untaken(found.spec)
+        return found
+
+    @classmethod
+    def left_out(cls) -> list[str]:
+        """Return a sentence for each specification with actions that no step has taken."""
+        return [
+            f"no step took {', '.join(each.untaken.names)} of {each.spec.module.name}"
+            for each in cls.known.values()
+            if each.untaken is not None and each.untaken.names
+        ]
+
+    def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
+        """Return the module's name and its variables as texts, for each of the nodes `ids` those
+        that concern it; None before the first step."""
+        if self.group is None:
+            return None
+        comparison = self.comparison(self.group)
+        values = dict(zip(comparison.spec.variables, self.state, strict=True))
+        shared = comparison.mapping.shared
+        nodes = {
+            id: {
+                name: show(value if name in shared else apply(value, id))
+                for name, value in values.items()
+                if name in shared or has(value, id)
+            }
+            for id in ids
+        }
+        return {"name": comparison.spec.module.name, "nodes": nodes}
+
+
+class ByActions(Refinement):
+    """The same, where the mapping sees the messages of a step and names its actions."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.exchange: Exchange | None = None
+        """That of the step which is about to be judged."""
+        self.restarted = False
+
+    def on_restart(self, node: Node) -> None:
+        self.restarted = True
+
+    def on_messages(self, node: NodeId, received: Addressed | None, sent: Sent) -> None:
+        self.exchange, self.restarted = Exchange(received, sent, self.restarted), False
+
+    def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
+        exchange, self.exchange = self.exchange, None
+        if exchange is None:
+            raise NotImplementedError(ONLY_MODELS)
+        try:
+            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
+            self.state = comparison.follow(self.state, node, exchange)
+        except ValueError as error:
+            raise Broken(str(error)) from error
+
+
+ONLY_MODELS = "a mapping with `actions` needs the messages, which only `comitia check` shows it"
+MOST = 10_000
+"""So many states between the beginning and the end of a step are examined."""
+FEW = 5
+"""A refusal does not show more unchanged elements of a value than this."""
+
+Positions = tuple[int, ...]
+"""For each variable, how far it has come on its way."""
+Ways = list[tuple[Any, ...]]
+"""For each variable, the values that it takes during a step, the former one first."""
+
+
+class Comparison:
+    """A specification with the constants of one group of nodes."""
+
+    def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
+        self.spec = load(path, constants=constants)
+        self.mapping = mapping
+        self.open = [value for value in constants.values() if isinstance(value, Occurring)]
+        must_be_witnessed(self.spec)
+        first = self.spec.first()
+        if len(set(first)) != 1:
+            raise SpecError(f"{path.name} must begin in one state, and not in {len(first)}")
+        self.first: State = first[0]
+        self._reasons: Reasons | None = None
+        self.untaken: Untaken | None = None
+
+    @cached_property
+    def _events(self) -> Events:
+        return Events(self.spec)
+
+    def follow(self, state: State, node: Node, exchange: Exchange) -> State:
+        """Return the state after the actions that the mapping names for a step; raise Broken unless
+        the specification allows them and then agrees with `node`."""
+        if self.mapping.actions is None:
+            return self.judge(node.id, self.ways(state, node))
+        module, names = self.spec.module.name, self.spec.variables
+        shown, taken = dict(self.spec.shown(state)), list[str]()
+        for name, *arguments in self.mapping.actions(node, exchange, shown):
+            values = tuple(map(value_of, arguments))
+            before, state = state, self.spec.run(self._take, node.id, state, name, values)
+            if self.untaken is not None:
+                self.untaken.note(before, state, name)
+            changes = zip(names, before, state, strict=True)
+            shown.update((each, as_python(new)) for each, old, new in changes if new is not old)
+            taken.append(name)
+        wanted = tuple(way[-1] for way in self.ways(state, node))
+        if wanted != state:
+            raise Broken(
+                f"n{node.id} differs from {module} after {', '.join(taken) or 'no action'} "
+                f"(specification -> class)\n{told(self.spec, node.id, state, wanted)}"
+            )
+        return state
+
+    def _take(self, id: NodeId, state: State, name: str, arguments: tuple[Any, ...]) -> State:
+        """Return the state after one action."""
+        module, label = self.spec.module.name, label_of(name, arguments, {})
+        routes = self._events.routes.get(name, [])
+        if not routes or len(routes[0].parameters) != len(arguments):
+            raise Broken(f"the mapping names {label}, and {module} has no such action")
+        given = dict(zip(routes[0].parameters, map(Given, arguments), strict=True))
+        found = {after for route in routes for _, after in route.steps(state, given)}
+        if not found:
+            reasons = map(str, self._events.refusals(routes, state, given))
+            raise Broken(
+                "\n".join([f"{module} does not allow {label} in a step of n{id}", *reasons])
+            )
+        if len(found - {state}) > 1:
+            raise Broken(f"{label} leads to several states: the mapping must name a part of it")
+        return next(iter(found - {state}), state)
+
+    def ways(self, state: State, node: Node) -> Ways:
+        """Return the values that each variable takes in a step that led to `node`."""
+        id, shared, names = node.id, self.mapping.shared, self.spec.variables
+        former = {
+            name: value if name in shared else apply(value, id)
+            for name, value in zip(names, state, strict=True)
+            if name in shared or has(value, id)
+        }
+        ways: Ways = [(value,) for value in state]
+        try:
+            found = self.mapping.variables(node, former)
+        except KeyError as error:
+            raise SpecError(
+                f"{self.spec.module.name} does not describe n{id}, which has no entry in {error}"
+            ) from error
+        for name, value in found.items():
+            if name not in names:
+                continue  # the class knows more than this specification speaks of
+            if name not in former:
+                raise SpecError(
+                    f"{self.spec.module.name} does not describe n{id}, which has no entry in {name}"
+                )
+            at, way = names.index(name), [former[name]]
+            for each in value if isinstance(value, Through) else (value,):
+                if each != way[-1] and (new := value_of(each, way[-1])) != way[-1]:
+                    way.append(new)
+            if len(way) > 1:
+                ways[at] = tuple(
+                    way
+                    if name in shared
+                    else [changed(state[at], (id,), _constantly(each)) for each in way]
+                )
+        return ways
+
+    def judge(self, id: NodeId, ways: Ways) -> State:
+        """Return the state after the step; raise Broken unless the specification allows it."""
+        stuck = self.stuck(ways)
+        if stuck is None:
+            return state_at(ways, [len(way) for way in ways])
+        before = state_at(ways, stuck)
+        after = state_at(ways, [at + 1 for at in stuck])
+        if self._reasons is None:
+            self._reasons = Reasons(self.spec)
+        self.allows(before, after)  # the parameters of actions are those of this step
+        refusals = "\n".join(map(str, self._reasons.of(before, after, id)))
+        raise Broken(
+            f"{self.spec.module.name} does not allow this step of n{id}\n"
+            f"{told(self.spec, id, before, after)}\n{refusals}"
+        )
+
+    def allows(self, before: State, after: State) -> bool:
+        """Does the specification allow this step?"""
+        self._open(before, after)
+        return self.spec.allowed(before, after)
+
+    def _open(self, before: State, after: State) -> None:
+        """Let the sets without an end hold what occurs in this step."""
+        if self.open:
+            brought = news(before, after)
+            for each in self.open:
+                each.occur(brought)
+
+    def stuck(self, ways: Ways) -> Positions | None:
+        """Return None if the specification allows the step, or else the farthest point on the way.
+
+        A step of the class may be several steps of the specification.  Then the variables change in
+        any order, alone or together, each through the values of its way.
+        """
+        moving = [index for index, way in enumerate(ways) if len(way) > 1]
+        if not moving:
+            return None
+        moves = [m for count in range(1, len(moving) + 1) for m in combinations(moving, count)]
+        moves = [moves[-1], *moves[:-1]]  # one step that changes everything is the usual case
+        start, end = (0,) * len(ways), tuple([len(way) - 1 for way in ways])
+        seen, farthest = {start}, start
+        open_ = [(start, iter(moves))]
+        while open_ and len(seen) < MOST:
+            at, left = open_[-1]
+            state = state_at(ways, at)
+            for move in left:
+                if any(at[index] == end[index] for index in move):
+                    continue
+                then = tuple([place + (index in move) for index, place in enumerate(at)])
+                if then not in seen and self.allows(state, state_at(ways, then)):
+                    if then == end:
+                        if self.untaken is not None and self.untaken.parts:
+                            self._note(self.untaken, ways, [*(at for at, _ in open_), end])
+                        return None
+                    seen.add(then)
+                    farthest = max(farthest, then, key=sum)
+                    open_.append((then, iter(moves)))
+                    break
+            else:
+                open_.pop()
+        return farthest
+
+    def _note(self, untaken: Untaken, ways: Ways, path: list[Positions]) -> None:
+        for before, after in pairwise(state_at(ways, at) for at in path):
+            self._open(before, after)
+            untaken.note(before, after)
+
+
+def state_at(ways: Ways, positions: Iterable[int]) -> State:
+    """Return the state in which each variable has reached this position on its way."""
+    return tuple([way[min(at, len(way) - 1)] for way, at in zip(ways, positions, strict=True)])
+
+
+def told(spec: Spec, id: NodeId, before: State, after: State) -> str:
+    """Return the variables that a step changes, with both values."""
+    lines = []
+    for name, old, new in zip(spec.variables, before, after, strict=True):
+        if old != new:
+            where = f"{name}[{id}]" if has(old, id) and _only(id, old, new) else name
+            values = (apply(old, id), apply(new, id)) if where != name else (old, new)
+            lines.append(f"    {where}: {_change(*values)}")
+    return "\n".join(lines)
+
+
+def _change(old: Any, new: Any) -> str:
+    """Return both values; of large sets and sequences, only the parts that differ."""
+    if type(old) is type(new) is frozenset and len(old & new) > FEW:
+        parts = (("loses", old - new), ("gains", new - old))
+        return ", ".join(f"{verb} {show(part)}" for verb, part in parts if part)
+    if type(old) is type(new) is tuple:
+        same = sum(takewhile(bool, map(eq, old, new)))
+        if same > FEW:
+            return f"after its first {same} elements, {show(old[same:])} -> {show(new[same:])}"
+    return f"{show(old)} -> {show(new)}"
+
+
+def _only(id: NodeId, old: Any, new: Any) -> bool:
+    """Do the functions `old` and `new` differ at `id` alone?"""
+    return has(new, id) and bool(changed(old, (id,), _constantly(apply(new, id))) == new)
+
+
+def has(value: Any, id: NodeId) -> bool:
+    """Is `id` in the domain of the function `value`?"""
+    if isinstance(value, tuple):
+        return 0 < id <= len(value)
+    return isinstance(value, Function) and id in value
+
+
+def _constantly(value: Any) -> Callable[[Any], Any]:
+    return lambda _: value
+
+
+def value_of(value: Any, former: Any = None) -> Any:
+    """Return a value of a node as one of TLA+; `int`, `str` and `frozenset` stand for all that
+    occur.
+
+    What is also in `former`, a value of TLA+, need not be looked at again.
+    """
+    kind = type(value)
+    if kind is frozenset and type(former) is frozenset:
+        return (value & former) | {*map(value_of, value - former)}
+    if kind is tuple and type(former) is tuple:
+        known = zip(value, former, strict=False)
+        same = next((at for at, (new, old) in enumerate(known) if new is not old), None)
+        if same is None:
+            same = min(len(value), len(former))
+        return former[:same] + tuple(map(value_of, value[same:]))
+    if kind is int or kind is str:
+        return value
+    if (kind is tuple or kind is frozenset) and all(value_of(item) is item for item in value):
+        return value  # the same object, which the next comparison with `former` recognises
+    if kind is bytes:
+        return value.decode("latin-1")
+    if value is int or value is str or value is frozenset:
+        return Occurring(value)
+    if isinstance(value, Mapping):
+        return function({value_of(key): value_of(item) for key, item in value.items()})
+    if isinstance(value, set | frozenset):
+        return frozenset(map(value_of, value))
+    if isinstance(value, Iterable):
+        return tuple(map(value_of, value))
+    return plain(value)

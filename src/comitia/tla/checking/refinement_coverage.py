@@ -1,0 +1,49 @@
+"""Which actions of a specification do the steps of a class leave out?"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.tla.compiler.expressions import NOW, THEN, Around
+from comitia.tla.named_steps import Named, Part, choices_of
+from comitia.tla.spec import Spec, State
+from comitia.tla.syntax import tree as s
+from comitia.tla.values import EvalError
+
+
+class Untaken(Named):
+    """The actions of a specification that no step has taken so far."""
+
+    def __init__(self, spec: Spec) -> None:
+        super().__init__(spec.actions, spec.behaviour.steps[0][0])
+        self._all = set(self.names)
+
+    @property
+    def names(self) -> list[str]:
+        return list(dict.fromkeys(part.name for part, _, _ in self.parts))
+
+    def note(self, before: State, after: State, action: str = "") -> None:
+        """Forget the actions that allow this step, or only `action` if that is one of them."""
+        if action in self._all:
+            self._forget(action)
+            return
+        for part, allows, _ in self.parts:
+            with suppress(EvalError):  # an earlier action may have kept `Next` from asking this one
+                choices = choices_of(part.choices, before, ())
+                if any(allows(before, after, *chosen) for chosen in choices):
+                    self._forget(part.name)
+
+    def _forget(self, action: str) -> None:
+        if action in self.names:
+            if not Learning.allowed:
+                raise Unlearnt  # a child process leaves this step to its parent
+            self.parts = [each for each in self.parts if each[0].name != action]
+
+    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
+        test = self.compiler.truth(node, Around(part.scope, NOW, THEN))
+        code = self.compiler.code(["s", "t", *part.locals], test)
+        made: Callable[..., Any] = self.compiler.globals[code]
+        return made

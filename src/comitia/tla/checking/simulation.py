@@ -1,0 +1,83 @@
+"""Random runs of a specification whose states are too many to see them all."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import pairwise
+from random import Random
+
+from comitia.check import Limits, OnProgress, Outcome, Report, Violation
+from comitia.tla.checking.lassos import stuttering
+from comitia.tla.checking.packed_states import Packed
+from comitia.tla.checking.state_space import Judging, SpecSpace, without_states
+from comitia.tla.spec import Spec
+
+DEPTH = 100
+"""The most states of a run, unless the limits say otherwise; TLC has the same number."""
+
+
+class Simulation(Judging):
+    """Makes run after run, and counts a state each time that it is visited."""
+
+    def __init__(
+        self, space: SpecSpace, limits: Limits, on_progress: OnProgress | None, seed: int
+    ) -> None:
+        super().__init__(space, limits, on_progress)
+        self._dice, self._runs = Random(seed), 0
+
+    def count(self) -> int:
+        return self.generated
+
+    def one_pass(self) -> Report:
+        path: list[Packed] = []
+        try:
+            self.running.level = 1
+            first = list(dict.fromkeys(self.space.initial()))
+            while not self.look(0):
+                path = [self._dice.choice(first)]
+                self._walk(path)
+                if self.space.claims.of_runs and (broken := self._loops(path)) is not None:
+                    return broken
+        except Violation as violation:
+            return self.broken(path, violation)
+        report = self.report(Outcome.CUT)
+        report.cautions.append(f"{self._runs:,} random runs were checked, and not every state")
+        return report
+
+    def _walk(self, path: list[Packed]) -> None:
+        """Judge the only state of `path`, and go on from it."""
+        self._runs += 1
+        self.running.level, self.running.seed = 1, self._dice.getrandbits(64)
+        while True:
+            self.generated += 1
+            self.depth = max(self.depth, len(path))
+            self.space.inspect(path[-1])
+            if len(path) == (self.limits.depth or DEPTH) or (
+                len(path) % DEPTH == 0 and self.look(0)
+            ):
+                return
+            self.running.level = len(path) + 1
+            steps = [
+                after for after in dict.fromkeys(self.space.expand(path[-1])) if after != path[-1]
+            ]
+            if not steps:
+                return
+            path.append(self._dice.choice(steps))
+
+    def _loops(self, path: list[Packed]) -> Report | None:
+        """Return the report of a fair run with the steps of `path` that breaks a property."""
+        after = defaultdict[Packed, list[Packed]](list, {path[-1]: []})
+        for state, following in pairwise(path):
+            after[state].append(following)
+        return self.refuted(stuttering(after.items()), path[:1])
+
+
+def simulate(spec: Spec, limits: Limits, on_progress: OnProgress | None, seed: int) -> Report:
+    """Judge random runs of `spec` until a property is broken or a limit is reached."""
+    if limits.states is None and limits.seconds is None:
+        raise ValueError("random runs never end: give a limit of states or of seconds")
+    if not spec.variables or not spec.behaviour.initial:
+        return without_states(spec)
+    with spec.running:
+        space = spec.run(SpecSpace, spec, False)
+        return Simulation(space, limits, on_progress, seed).judge()

@@ -1,0 +1,476 @@
+"""A specification as one more world for the model checker."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import cache
+from itertools import product
+from typing import Any
+
+from comitia.check import (
+    Limits,
+    OnProgress,
+    Outcome,
+    ParallelBreadthFirst,
+    Report,
+    System,
+    SystemSpace,
+    Violation,
+)
+from comitia.check.search.algorithm import Search
+from comitia.check.search.deadlocks import DEADLOCK
+from comitia.check.state_encoding import BITS, Learning, Unlearnt
+from comitia.tla.checking.lassos import Graph, lasso, stuttering
+from comitia.tla.checking.packed_states import Packed, Questions
+from comitia.tla.checking.symmetry import representative
+from comitia.tla.checking.tableau import TRUE, Test
+from comitia.tla.checking.temporal_properties import Claims
+from comitia.tla.compiler.expressions import FIRST
+from comitia.tla.errors import BeyondLimit, SpecError
+from comitia.tla.named_steps import Named
+from comitia.tla.pluscal.steps import PC
+from comitia.tla.pluscal.syntax import ERROR as NO_RETURN
+from comitia.tla.spec import Spec, State
+from comitia.tla.stdlib.standard import Running, as_json, values_of
+from comitia.tla.values import FAILS, EvalError, Function, show, true
+
+ERROR = "Error"
+"""The property that is broken where an expression in a step has no value."""
+LIMIT = "a limit of the checker"
+"""It ends a search as a violation does, but the result is "cut": nothing is known to be broken."""
+STILL = "nothing changes"
+BEGINS = "initial state"
+
+
+class Guilty(Violation):
+    """A violation by a step whose successor the search does not keep."""
+
+    def __init__(self, property: str, reason: str, after: Packed) -> None:
+        super().__init__(property, reason)
+        self.after = after
+
+
+class Run(list[tuple[str, Function]]):
+    """The states of a run, each with the action that leads to it."""
+
+    def __init__(self, spec: Spec, steps: list[tuple[str, State]], again: int | None) -> None:
+        """`again`: the run goes on for ever, from the step that leads to this state."""
+        super().__init__((label, spec.shown(state)) for label, state in steps)
+        self.again, self.note = again, ""
+        self._labels = {name: at for each in spec.algorithms for name, at in each.actions.items()}
+        self.shown: list[Function] = [state for _, state in self]
+        """Each state as people see it: by itself, or as ALIAS describes it."""
+        if spec.config.alias:
+            states = [state for _, state in steps]
+            following = [*states[1:], states[-1 if again is None else again]]
+            try:
+                self.shown = [
+                    spec.alias(state, after, level)
+                    for level, (state, after) in enumerate(zip(states, following, strict=True), 1)
+                ]
+            except SpecError as error:
+                self.note = f"ALIAS {spec.config.alias} is not used: {error}"
+
+    def __str__(self) -> str:
+        """Every action with the variables that it changes, as TLA+ writes them."""
+        lines, former = [], dict[str, Any]()
+        for number, ((label, _), shown) in enumerate(zip(self, self.shown, strict=True), 1):
+            at = self._labels.get(label.partition("(")[0])
+            lines.append(f"{number:3}  {label}" + (f"  ({at.file}, line {at.line})" if at else ""))
+            lines += [
+                f"       {name} = {show(value)}"
+                for name, value in shown.items()
+                if name not in former or former[name] != value
+            ]
+            former = dict(shown)
+        if self.again is not None:
+            lines.append(f"     and so on for ever, from state {self.again + 1}")
+        if self.note:
+            lines.append(self.note)
+        return "\n".join(lines)
+
+    def as_json(self) -> list[dict[str, Any]]:
+        """Return action and state of every step, for programs: sets are lists there."""
+        return [{"action": label, "state": as_json(state)} for label, state in self]
+
+
+class SpecSpace(SystemSpace):
+    """Counts as TLC does: a state that a constraint excludes is generated, and judged by the
+    invariants, but it is not one of the distinct states and has no successors."""
+
+    def __init__(self, spec: Spec, reduced: bool = True) -> None:
+        """`reduced`: do SYMMETRY and VIEW let one state stand for others?"""
+        self.spec, self.actions, config = spec, spec.actions, spec.config
+        if not spec.behaviour.steps:
+            raise SpecError(
+                f"{config.specification} has no part [][Next]_vars, so no step would be checked"
+                if config.specification
+                else "the configuration has INIT and no NEXT, so no step would be checked",
+                spec.module.place,
+            )
+        first = spec.first()
+        if not first:
+            raise SpecError("no state fulfils the initial predicate", spec.module.place)
+        super().__init__(System(first, self._labelled, ends=lambda _: True))
+        self._ends = config.check_deadlock == "FALSE"
+        self.excluded = 0
+        """The number of the last successors, or initial states, that a constraint excludes."""
+        self.questions = questions = Questions(spec, self)
+        self.claims = Claims(questions)
+        asked = [(name, spec.named(name)) for name in config.invariants]
+        asked += [(claim.name, each) for claim in self.claims.claims for each in claim.always]
+        self._invariants = [
+            (name, questions.holds(part))
+            for name, formula in asked
+            for part in questions.conjuncts(formula)
+        ]
+        self._judged = [(c.name, test) for c in self.claims.claims for test in c.steps]
+        self._also = [questions.allows(spec.stuttering(*s)) for s in spec.behaviour.steps[1:]]
+        self._within = [
+            questions.holds(part)
+            for name in config.constraints
+            for part in questions.conjuncts(spec.named(name))
+        ]
+        self._between = [questions.allows(spec.named(name)) for name in config.action_constraints]
+        self.bounded = bool(self._within or self._between)
+        self._after = questions.steps()
+        spec.actions.coverage.begin()
+        self.symmetric = reduced and bool(config.symmetry) and not self.claims.of_runs
+        self._least = representative(spec, self, first[0]) if self.symmetric else None
+        self.view = questions.view(spec.named(config.view)) if reduced and config.view else None
+        self._tag = 0
+        """Where packed states hold their level, if equal states are to count once a level."""
+        if self.view is not None and questions.is_impure(spec.named(config.view)):
+            self._tag = BITS * len(spec.variables) + 1
+            self.width += 4
+        if reduced and self.claims.of_runs and questions.impure:
+            # Whole runs are judged after the search, when a state might have other successors.
+            self.expand = cache(self.expand)  # type: ignore[method-assign]
+
+    def _labelled(self, state: State) -> list[tuple[str, State]]:
+        """The steps by the names of their actions, for a story."""
+        return [(step.label, after) for step, after in self.spec.named_after(state)]
+
+    def _why(self, name: str, error: BaseException) -> tuple[str, str]:
+        """Return what is broken if an expression of the property `name` has no value, and why."""
+        try:
+            self.spec.explain(error)
+        except SpecError as explained:
+            return LIMIT if isinstance(explained, BeyondLimit) else name, str(explained)
+
+    def _counts(self, state: Packed, before: Packed | None = None) -> bool:
+        """Do the constraints keep this state?  If not, the invariants are asked of it here."""
+        try:
+            kept = all(test(state) for test in self._within) and (
+                before is None or all(test(before, state) for test in self._between)
+            )
+        except FAILS as error:
+            raise Guilty(*self._why("constraint", error), state) from error
+        if not kept:
+            self.excluded += 1
+            try:
+                self.inspect(state)
+            except Violation as violation:
+                raise Guilty(violation.property, violation.reason, state) from violation
+        return kept
+
+    def initial(self) -> list[Packed]:
+        self.excluded = self.actions.passed = 0
+        first = [self.pack(state) for state in self._first]
+        for claim in self.claims.claims:
+            for test, state in product(claim.initial, first):
+                if not test(state):
+                    raise Guilty(claim.name, "it is false at the beginning", state)
+        found = [state for state in first if not self.bounded or self._counts(state)]
+        if not found:
+            raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
+        return self._standing_for(found)
+
+    def _standing_for(self, states: list[Packed]) -> list[Packed]:
+        """Return the states under which the search knows these."""
+        if self._least:
+            states = list(map(self._least, states))
+        if self._tag:
+            level = Running.now.level << self._tag
+            states = [state | level for state in states]
+        return states
+
+    def expand(self, state: Packed) -> list[Packed]:
+        if self._tag:
+            state &= (1 << self._tag) - 1
+        self.actions.passed = 0
+        try:
+            found = self._after(state)
+        except FAILS as error:
+            if not Learning.allowed:
+                raise Unlearnt from error  # the parent process meets it again
+            name, why = self._why(ERROR, error)
+            action = Named(self.spec.actions, self.spec.behaviour.steps[0][0])
+            step = action.failing(self.unpack(state)) or "a step"
+            raise Violation(name, f"{why}, in {step} from the last state") from error
+        if not found and not self._ends:
+            raise Violation(DEADLOCK, f"no step is possible; {self._advice(state)}")
+        for test in self._also:
+            found = [after for after in found if test(state, after)]
+        for name, test in self._judged:
+            for after in found:
+                if not self._allowed(name, test, state, after):
+                    raise Guilty(name, "it does not allow the last step", after)
+        if self.bounded:
+            self.excluded = 0
+            found = [after for after in found if self._counts(after, state)]
+        return self._standing_for(found) if self._least or self._tag else found
+
+    def _advice(self, stuck: Packed) -> str:
+        """Return what the author can do about a deadlock."""
+        at = self.spec.shown(self.unpack(stuck)).get(PC) if self.spec.algorithms else None
+        if NO_RETURN in (values_of(at) if isinstance(at, tuple | Function) else [at]):
+            return f'{PC} is "{NO_RETURN}" after a procedure has reached its end without a return'
+        return "if a run may end so, configure CHECK_DEADLOCK FALSE"
+
+    def _allowed(self, name: str, test: Test, state: Packed, after: Packed) -> bool:
+        try:
+            return test(state, after)
+        except FAILS as error:
+            raise Guilty(*self._why(name, error), after) from error
+
+    def inspect(self, state: Packed) -> None:
+        for name, holds in self._invariants:
+            try:
+                if holds(state):
+                    continue
+            except FAILS as error:
+                raise Violation(*self._why(name, error)) from error
+            raise Violation(name, "it is false in the last state")
+
+    def grown(self) -> str:
+        counts = {
+            name: len(values)
+            for name, (values, _) in zip(self.spec.variables, self.rows, strict=True)
+        }
+        name = max(counts, key=counts.__getitem__)
+        return f"{name} has taken {counts[name]:,} values"
+
+    def cautions(self) -> list[str]:
+        config = self.spec.config
+        notes = [note for each in self.spec.algorithms for note in each.notes]
+        if not config.invariants and not config.properties:
+            sought = "errors and false assertions" if self._ends else "deadlocks"
+            notes.append(f"no invariant and no property was given: only {sought} were looked for")
+        watched = self.spec.behaviour.steps[0][1]
+        traits = self.spec.compiler.traits(watched.node, watched.scope) >> FIRST
+        if free := [name for at, name in enumerate(self.spec.variables) if not traits >> at & 1]:
+            notes.append(
+                f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
+                "any step that changes nothing else, and such steps were not checked"
+            )
+        if self.spec.unused:
+            notes.append(f"{self.spec.module.name} has no constant {', '.join(self.spec.unused)}")
+        if config.symmetry and self.claims.of_runs:
+            notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
+        if self.view and self.claims.of_runs:
+            notes.append("VIEW may hide a run that breaks a property")
+        return notes
+
+    def story(  # type: ignore[override]
+        self, path: list[Packed], violation: Violation, again: int | None = None
+    ) -> Run:
+        """Return the run through the states of `path`, and the step that breaks the property."""
+        last = violation.after if isinstance(violation, Guilty) else None
+        if not path:
+            key = last if last is not None else self.initial()[violation.action or 0]
+            return Run(self.spec, [(BEGINS, self._like(key, self._first))], None)
+        wanted = list(path[1:])
+        if last is not None:
+            wanted.append(last)
+        elif violation.action is not None:
+            wanted.append(self.expand(path[-1])[violation.action])
+        told = [(BEGINS, self._like(path[0], self._first))]
+        for level, key in enumerate(wanted, 1):
+            Running.now.level = level
+            told.append(self._to(key, told[-1][1]))
+        return Run(self.spec, told, again)
+
+    def _like(self, key: Packed, states: list[State]) -> State:
+        """Return the state for which `key` stands."""
+        return next(state for state in states if self._alike(self.pack(state), key))
+
+    def _alike(self, one: Packed, other: Packed) -> bool:
+        if self._tag:
+            other &= (1 << self._tag) - 1
+        if one == other:
+            return True
+        if self.view is not None and self.claims.of_runs:  # a loop may close through the view
+            return bool(self.view(one) == self.view(other))
+        return self._least is not None and self._least(one) == self._least(other)
+
+    def _to(self, key: Packed, state: State) -> tuple[str, State]:
+        for label, after in self._labelled(state):
+            if self._alike(self.pack(after), key):
+                return label, after
+        if self._alike(self.pack(state), key):
+            return STILL, state
+        return "Next", self.unpack(key)  # a step that was chosen at random
+
+
+class Stopped(Exception):
+    """A limit of the search was reached while whole runs were judged."""
+
+
+class Judging(Search):
+    """The common part of the searches of a specification."""
+
+    space: SpecSpace
+    bound_by = "CONSTRAINT"
+
+    def __init__(self, space: SpecSpace, *more: Any) -> None:
+        super().__init__(space, *more)
+        self.running = Running.now
+        self.running.counts = self._counts
+
+    def _counts(self) -> dict[str, int]:
+        seconds = time.monotonic() - self._began
+        counts = {"generated": self.generated, "distinct": self.count(), "queue": 0}
+        return counts | {"diameter": self.depth, "duration": int(seconds)}
+
+    def judge(self) -> Report:
+        """Search, and evaluate POSTCONDITION."""
+        spec = self.space.spec
+        try:
+            report: Report = spec.run(self.run)
+        except Stopped:
+            report = self.report(Outcome.CUT)
+        except BeyondLimit as error:
+            report = self.report(Outcome.CUT, Violation(LIMIT, str(error)))
+        if spec.config.postcondition:
+            self.judge_end(report)
+        return report
+
+    def refuted(self, graph: Graph, first: list[Packed]) -> Report | None:
+        """Return the report of a fair run through `graph` that breaks a property."""
+        for name, formula in self.space.claims.refutations():
+            if (found := lasso(formula, graph, first, self._look)) is not None:
+                run = [*found.path, *found.loop]
+                violation = Violation(name, "a fair run goes on for ever without it")
+                report = self.report(Outcome.BROKEN, violation)
+                report.depth = len(run)
+                report.story = self.space.story(run, violation, len(found.path))
+                return report
+        return None
+
+    def _look(self) -> None:
+        if self.look(0):
+            raise Stopped
+
+    def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
+        if violation is not None and violation.property == LIMIT:
+            report = super().report(Outcome.CUT)
+            report.cut, report.reason = f"{LIMIT}: {violation.reason}", violation.reason
+        else:
+            report = super().report(outcome, violation)
+        report.never_taken = self.space.actions.coverage.never_taken()
+        return report
+
+    def judge_end(self, report: Report) -> None:
+        """Evaluate POSTCONDITION, which may ask for the counts and for a counterexample."""
+        spec, name = self.space.spec, self.space.spec.config.postcondition
+        if report.outcome == Outcome.CUT:
+            note = f"POSTCONDITION {name} was not evaluated, because the search did not end"
+            report.cautions.append(note)
+            return
+        self.running.found = tuple(
+            (label, Function(zip(spec.variables, spec.state(state), strict=True)))
+            for label, state in report.story or ()
+        )
+        try:
+            holds, why = true(spec.run(spec.predicate(name), ())), "it is false after the search"
+        except (SpecError, EvalError) as error:
+            if isinstance(error, BeyondLimit) and report.outcome == Outcome.HOLDS:
+                raise
+            holds, why = False, str(error)
+        if not holds and report.outcome == Outcome.HOLDS:
+            report.outcome, report.property, report.reason = Outcome.BROKEN, name, why
+        elif not holds:
+            report.cautions.append(f"POSTCONDITION {name}: {why}")
+
+
+class SpecSearch(Judging, ParallelBreadthFirst):
+    """A search that judges what the specification claims of whole runs when all states are seen."""
+
+    def __init__(self, space: SpecSpace, *more: Any) -> None:
+        super().__init__(space, *more)
+        self._view = space.view
+        self._seen: dict[Any, Packed] = {}
+        """By what VIEW shows of them: the states that stand for all that look alike."""
+
+    def one_pass(self) -> Report:
+        self.running.level = 1
+        return super().one_pass()
+
+    def expand_level(self, level: list[Packed]) -> Iterator[list[Packed]]:
+        self.running.level = self.depth + 1
+        for fresh in super().expand_level(level):
+            yield fresh
+            if "exit" in self.running.registers:
+                self.cut = 'the specification said TLCSet("exit", TRUE)'
+                return
+
+    def made(self, successors: list[Packed]) -> int:
+        return len(successors) + self.space.excluded + self.space.actions.passed
+
+    def surpassed(self, state: Packed) -> bool:
+        """Has the search met a state that looks the same?"""
+        return self._view is not None and self._seen.setdefault(self._view(state), state) != state
+
+    def verdict(self) -> Report:
+        report = super().verdict()
+        if report.outcome != Outcome.HOLDS:
+            return report
+        return self._runs() if self.space.claims.of_runs else report
+
+    def _runs(self) -> Report:
+        """Return the verdict on whole runs, after all states and steps have passed."""
+        space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
+        graph = stuttering((key, map(self._stands_for, space.expand(key))) for key in self.parents)
+        first = [state for state, parent in self.parents.items() if parent is None]
+        if (broken := self.refuted(graph, first)) is not None:
+            return broken
+        fairness = space.claims.fairness
+        report = self.report(Outcome.HOLDS)
+        if fairness != TRUE and lasso(fairness, graph, first, self._look) is None:
+            where = " stays within the constraints" if space.bounded else " exists"
+            report.cautions.append(f"no fair run{where}, so every claim about whole runs is true")
+        return report
+
+    def _stands_for(self, state: Packed) -> Packed:
+        return state if self._view is None else self._seen[self._view(state)]
+
+
+def without_states(spec: Spec) -> Report:
+    """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
+    config, name = spec.config, spec.module.name
+    if config.properties or not (config.invariants or spec.has_assumptions):
+        raise SpecError(f"there is nothing to check: {name} has no variables", spec.module.place)
+    for invariant, holds in spec.invariants.items():
+        if not spec.run(true, spec.run(holds, ())):
+            return Report(Outcome.BROKEN, property=invariant, reason="it is false")
+    lacks = "no SPECIFICATION is configured" if spec.variables else f"{name} has no variables"
+    checked = "assumptions and invariants" if config.invariants else "assumptions"
+    return Report(Outcome.HOLDS, cautions=[f"{lacks}: only the {checked} were checked"])
+
+
+def check(
+    spec: Spec,
+    limits: Limits | None = None,
+    on_progress: OnProgress | None = None,
+    jobs: int | None = 1,
+) -> Report:
+    """Explore every state of `spec`, and judge its invariants and properties."""
+    if not spec.variables or not spec.behaviour.initial:
+        return without_states(spec)
+    with spec.running:
+        space = spec.run(SpecSpace, spec)
+        # What TLCSet stores in a child process would be lost.
+        return SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs).judge()

@@ -1,0 +1,106 @@
+"""SYMMETRY: states that differ only by an exchange of model values count as one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from itertools import compress
+from typing import Any
+
+from comitia.check.state_encoding import MASK
+from comitia.check.transition_system import SystemSpace
+from comitia.tla.errors import SpecError
+from comitia.tla.spec import Spec, State
+from comitia.tla.values import Function, ModelValue, Truth, ordered, show
+
+
+class Choice(dict[int, tuple[int, "Choice"]]):
+    """The permutations that make the earlier variables least.  For a value of the next variable it
+    holds the least field that they make of it, and the permutations that do so."""
+
+    __slots__ = ("turns",)
+
+    def __init__(self, turns: tuple[int, ...]) -> None:
+        self.turns = turns
+
+
+def representative(spec: Spec, space: SystemSpace, first: State) -> Callable[[int], int]:
+    """Return what maps a packed state to the least of those that look like it.
+
+    States are compared variable by variable, so each variable leaves fewer permutations to try.
+    Those that are sets in the `first` state come last: they tend to grow large, like messages.
+    """
+    turns: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
+    turns = [(turn, {}) for turn in permutations(spec)]
+    order = sorted(range(len(first)), key=lambda at: type(first[at]) is frozenset)
+    shifts = [(at, space.columns[at][2]) for at in order]
+    every = Choice(tuple(range(len(turns))))
+    choices: dict[tuple[int, tuple[int, ...]], Choice] = {}
+
+    def choose(choice: Choice, at: int, place: int) -> tuple[int, Choice]:
+        (_, number, shift), value = space.columns[at], space.rows[at][0][place]
+        images = [number(replaced(value, *turns[turn])) for turn in choice.turns]
+        smallest = min(images)
+        left = tuple(compress(choice.turns, [image == smallest for image in images]))
+        choice[place] = smallest << shift, choices.setdefault((at, left), Choice(left))
+        return choice[place]
+
+    def least(state: int) -> int:
+        found, choice = 0, every
+        for at, shift in shifts:
+            place = state >> shift & MASK
+            field, choice = choice.get(place) or choose(choice, at, place)
+            found |= field
+        return found
+
+    return least
+
+
+def permutations(spec: Spec) -> Iterator[Mapping[Any, Any]]:
+    """Yield every change of places that the configuration's SYMMETRY allows."""
+    if not spec.config.symmetry:
+        return
+    turns: list[Mapping[Any, Any]] = []
+    for name in spec.config.symmetry:
+        for turn in ordered(spec.predicate(name)(())):
+            if not (
+                isinstance(turn, Function)
+                and {*turn} == {*turn.values()}
+                and all(type(value) is ModelValue for value in turn)
+            ):
+                raise SpecError(
+                    f"SYMMETRY wants permutations of model values, and {name} has {show(turn)}"
+                )
+            turns.append(turn)
+    yield from group(turns)
+
+
+def group(turns: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
+    """Return all that the permutations make when one follows another."""
+    values = ordered(frozenset(value for turn in turns for value in turn))
+    known = {tuple(values)}
+    waiting = list(known)
+    for one in waiting:  # grows while it is read
+        for turn in turns:
+            after = tuple([turn.get(value, value) for value in one])
+            if after not in known:
+                known.add(after)
+                waiting.append(after)
+    return [dict(zip(values, found, strict=True)) for found in waiting]
+
+
+def replaced(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
+    """Return `value` with each model value replaced as `turn` says; `known` is its memory."""
+    kind = type(value)
+    if kind is int or kind is str or kind is Truth:
+        return value
+    if kind is ModelValue:
+        return turn.get(value, value)
+    found = known.get(value)
+    if found is None:
+        if kind is Function:
+            pairs = value.items()
+            found = Function({replaced(k, turn, known): replaced(v, turn, known) for k, v in pairs})
+        else:
+            found = kind([replaced(item, turn, known) for item in value])
+        known[value] = found
+    return found

@@ -1,0 +1,145 @@
+"""Claims of a specification about whole runs: its properties, and its fairness.
+
+What a property says of the first state, of every state and of every step is judged during the
+search.  The rest is false if a run is fair and fulfils its negation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+from comitia.tla.checking import tableau as t
+from comitia.tla.checking.packed_states import Packed, Questions
+from comitia.tla.compiler.expressions import ACTION, TEMPORAL
+from comitia.tla.errors import SpecError
+from comitia.tla.spec import Behaviour
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import ByName
+from comitia.tla.values import true
+
+
+@dataclass
+class Claim:
+    """A property of the configuration, taken apart."""
+
+    name: str
+    initial: list[Callable[[Packed], bool]] = field(default_factory=list)
+    always: list[ByName] = field(default_factory=list)
+    steps: list[t.Test] = field(default_factory=list)
+    runs: list[t.Formula] = field(default_factory=list)
+
+
+class Claims:
+    """The properties of a specification."""
+
+    def __init__(self, questions: Questions) -> None:
+        self.asks, self.spec = questions, questions.spec
+        for formula in filter(self.invariant, self.spec.behaviour.rest):
+            raise SpecError(  # the search would report runs that the specification excludes
+                "a checker cannot use []P as a part of the specification: to check P, name it in "
+                "INVARIANT; to assume it, add P to Init and P' to Next",
+                formula.node.place,
+            )
+        self.claims = [self.claim(name) for name in self.spec.config.properties]
+        self.of_runs = any(claim.runs for claim in self.claims)
+        self.fairness = t.both(map(self.formula, self.spec.behaviour.rest if self.of_runs else ()))
+
+    def claim(self, name: str) -> Claim:
+        """Sort the parts of a property: the first state, every state, every step, whole runs."""
+        claim, parts, spec = Claim(name), Behaviour(), self.spec
+        spec.take_apart(spec.named(name), parts)
+        claim.initial = [self.asks.holds(formula) for formula in parts.initial]
+        claim.steps = [self.asks.allows(spec.stuttering(*step)) for step in parts.steps]
+        for formula in parts.rest:
+            if (inside := self.invariant(formula)) is not None:
+                claim.always.append(inside)
+            else:
+                claim.runs.append(self.formula(formula))
+        return claim
+
+    def invariant(self, formula: ByName) -> ByName | None:
+        """Return P if `formula` is `[]P` for a formula about one state."""
+        always = formula.node
+        if not isinstance(always, s.Apply) or always.name != "[]":
+            return None
+        inside = ByName(always.arguments[0], formula.scope)
+        return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
+
+    def refutations(self) -> Iterator[tuple[str, t.Formula]]:
+        """Yield formulas of which each describes fair runs that break the property beside it."""
+        for claim in self.claims:
+            for case in t.cases(t.negated(t.both(claim.runs))):
+                yield claim.name, t.both([case, self.fairness])
+
+    def depends(self, formula: ByName) -> int:
+        return self.spec.compiler.traits(formula.node, formula.scope)
+
+    def formula(self, formula: ByName) -> t.Formula:
+        """Return what `formula` says of a run.  Raises SpecError."""
+        formula = self.spec.followed(formula)
+        node, scope = formula.node, formula.scope
+        if not self.depends(formula) & TEMPORAL:
+            return self.atom(formula)
+
+        def of(part: s.Node) -> t.Formula:
+            return self.formula(ByName(part, scope))
+
+        def choice(test: s.Node, then: s.Node, other: Callable[[], t.Formula]) -> t.Formula:
+            """An arm that a constant excludes need not have a meaning."""
+            yes = of(test)
+            first = t.FALSE if yes == t.FALSE else t.both([yes, of(then)])
+            return t.either(
+                [first, t.FALSE if yes == t.TRUE else t.both([t.negated(yes), other()])]
+            )
+
+        match node:
+            case s.Junction():
+                return (t.both if node.conjunction else t.either)(map(of, node.items))
+            case s.Quantified():
+                parts = map(self.formula, self.spec.instances(formula))
+                return t.both(parts) if node.universal else t.either(parts)
+            case s.If():
+                return choice(node.test, node.then, lambda: of(node.other))
+            case s.Case(arms=[(test, then), *arms]) if node.other is not None:
+                rest = s.Case(node.place, arms, node.other) if arms else node.other
+                return choice(test, then, lambda: of(rest))
+            case s.Subscripted(kind="WF" | "SF"):
+                return self.fair(node, formula)
+            case s.Apply(name="~", arguments=[one]):
+                return t.negated(of(one))
+            case s.Apply(name="=>", arguments=[one, other]):
+                unless = t.negated(of(one))
+                return unless if unless == t.TRUE else t.either([unless, of(other)])
+            case s.Apply(name="<=>", arguments=[one, other]):
+                return choice(one, other, lambda: t.negated(of(other)))
+            case s.Apply(name="[]", arguments=[one]):
+                return t.always(of(one))
+            case s.Apply(name="<>", arguments=[one]):
+                return t.eventually(of(one))
+            case s.Apply(name="~>", arguments=[one, other]):
+                return t.always(t.either([t.negated(of(one)), t.eventually(of(other))]))
+        raise SpecError(
+            "Comitia cannot judge this temporal formula: build it from [], <>, ~>, WF, SF, IF and "
+            "the operators of logic, without recursion",
+            node.place,
+        )
+
+    def atom(self, formula: ByName) -> t.Formula:
+        depends = self.depends(formula)
+        if not depends:
+            return t.TRUE if true(self.spec.predicate(formula)(())) else t.FALSE
+        if depends & ACTION:
+            return t.Atom(self.asks.allows(formula), of_step=True)
+        holds = self.asks.holds(formula)
+        return t.Atom(lambda state, _: holds(state), of_step=False)
+
+    def fair(self, node: s.Subscripted, formula: ByName) -> t.Formula:
+        """`WF_v(A)` or `SF_v(A)`"""
+        angle = s.Subscripted(node.place, "<>", node.action, node.subscript)
+        enabled = self.atom(ByName(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
+        allows = self.asks.allows(ByName(angle, formula.scope))
+        taken = t.Atom(lambda state, after: state != after and allows(state, after), of_step=True)
+        if node.kind == "SF":
+            return t.fair(enabled, taken)
+        return t.fair(t.TRUE, t.either([t.negated(enabled), taken]))

@@ -1,0 +1,108 @@
+"""TLC, the model checker in Java, on the same files: does it find the same?"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from comitia.tla.errors import SpecError
+from comitia.tla.syntax.config import Config
+
+if TYPE_CHECKING:
+    from comitia.check import Report
+
+JAR = "tla2tools.jar"
+PLACES = (".", "~", "~/.tlaplus", "~/.local/share/tlaplus", "/opt/tlaplus", "/usr/share/java")
+EDITORS = ("~/.vscode/extensions", "~/.vscode-server/extensions")
+COUNTS = re.compile(r"([\d,]+) states generated, ([\d,]+) distinct states found, 0 states left")
+DEPTH = re.compile(r"depth of the complete state graph search is (\d+)")
+BROKEN = re.compile(
+    r"Error: (?:(?:Action property|Invariant|Temporal property) (?P<name>\S+?)(?: is|\s+was)? "
+    r"violated|(?P<deadlock>Deadlock reached)|(?P<runs>Temporal properties were violated))"
+)
+
+
+@dataclass(frozen=True)
+class Findings:
+    """The results that TLC printed."""
+
+    outcome: str
+    """holds or broken, as in a `Report`."""
+    states: int = 0
+    generated: int = 0
+    depth: int = 0
+    property: str = ""
+
+    def differences(self, report: Report) -> list[str]:
+        """Return what Comitia found otherwise.  Both stop at different states when a property is
+        broken, so counts are compared only if everything holds."""
+        names = ["outcome"] if "broken" in (self.outcome, report.outcome) else []
+        names = names or ["states", "generated", "depth"]
+        pairs = [(name, getattr(self, name), getattr(report, name)) for name in names]
+        if self.property and report.property and self.property != report.property:
+            pairs.append(("property", self.property, report.property))
+        return [
+            f"{name} {mine} instead of {theirs}" for name, theirs, mine in pairs if mine != theirs
+        ]
+
+
+def jar() -> Path:
+    """Return the place of tla2tools.jar.  Raises SpecError."""
+    if given := os.environ.get("TLA2TOOLS"):
+        places = [Path(given)]
+    else:
+        places = [Path(place).expanduser() / JAR for place in PLACES]
+        for folder in EDITORS:
+            places += sorted(Path(folder).expanduser().glob(f"*tlaplus*/tools/{JAR}"), reverse=True)
+    found = next((place for place in places if place.is_file()), None)
+    if found is None:
+        raise SpecError(
+            f"{given or JAR} was not found: download it from "
+            f"https://github.com/tlaplus/tlaplus/releases and set TLA2TOOLS=/FOLDER/{JAR}"
+        )
+    if shutil.which("java") is None:
+        raise SpecError("TLC needs Java, and there is no program java")
+    return found
+
+
+def run(program: Path, specification: Path, config: Config, seconds: float | None) -> Findings:
+    """Return what TLC finds.  Raises SpecError if it cannot check the specification."""
+    with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as folder:
+        own = Path(folder) / f"{specification.stem}.cfg"
+        # Older versions of TLC know the option -deadlock, but no CHECK_DEADLOCK.
+        own.write_text(replace(config, check_deadlock="").text(), encoding="utf-8")
+        command = ["java", "-XX:+UseParallelGC", "-cp", str(program), "tlc2.TLC"]
+        command += ["-deadlock"] if config.check_deadlock == "FALSE" else []
+        command += ["-metadir", folder, "-config", str(own), specification.name]
+        try:
+            done = subprocess.run(
+                command,
+                cwd=specification.parent,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=seconds,
+                check=False,
+            )
+        except subprocess.TimeoutExpired as error:
+            raise SpecError(f"TLC was not ready after {seconds:g} s") from error
+    return findings(done.stdout)
+
+
+def findings(text: str) -> Findings:
+    """Read what TLC printed.  Raises SpecError."""
+    counts, depth = COUNTS.search(text), DEPTH.search(text)
+    if (broken := BROKEN.search(text)) is not None:
+        name = broken["name"] or ("Deadlock" if broken["deadlock"] else "")
+        return Findings("broken", property=name)
+    if counts is None:
+        errors = [line for line in text.splitlines() if "rror" in line] or text.splitlines()[-1:]
+        raise SpecError(f"TLC cannot check it: {' '.join(errors[:3]) or 'it printed nothing'}")
+    generated, states = (int(number.replace(",", "")) for number in counts.groups())
+    return Findings("holds", states, generated, int(depth[1]) if depth else 0)

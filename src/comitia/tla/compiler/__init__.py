@@ -1,0 +1,1 @@
+"""Compiles the expressions and actions of TLA+ to Python code."""

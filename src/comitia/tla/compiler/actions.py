@@ -1,0 +1,843 @@
+"""Actions as Python code that finds the successors of a state, from left to right as TLC does.
+
+The first `x' = e` gives x' its value, later ones compare; `x' \\in S`, `\\E` and `\\/` branch.  An
+action becomes nested loops and conditions; what follows a branch is a function of its own, so that
+no code is written twice.  `Init` is read in the same way, with the variables in the place of the
+primed ones.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import partial
+from itertools import product
+from typing import Any, NamedTuple
+
+from comitia.tla.checking.coverage import Coverage
+from comitia.tla.compiler.expressions import (
+    ACTION,
+    FIRST,
+    LOCAL,
+    NOW,
+    RANDOM,
+    STATE,
+    UNBOUND,
+    Around,
+    Compiler,
+    Reader,
+    call,
+    const,
+    function,
+    name,
+    signature,
+    target,
+    tuple_,
+)
+from comitia.tla.errors import SpecError
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import Barred, ByName, Local, Operator, Scope, Value, Variable
+from comitia.tla.values import EvalError, beyond, ordered
+
+
+class Known(Enum):
+    """Does a primed variable have a value at this place of the code?"""
+
+    NO = 0
+    YES = 1
+    MAYBE = 2
+
+
+class Slot(NamedTuple):
+    """Where the code keeps the value of one variable."""
+
+    known: Known
+    python: str
+
+
+Values = tuple[Slot, ...]
+DEEP = 12
+"""The most loops within each other; Python allows 20, and other parts of the code add some."""
+VARYING = STATE | LOCAL | RANDOM
+FREE = Slot(Known.NO, "UNBOUND")
+Then = Callable[[Values], list[ast.stmt]]
+"""Writes the code that follows, given which variables have values."""
+
+
+@dataclass(frozen=True, slots=True)
+class Search:
+    """The code being written: for successors, or for initial states."""
+
+    primes: bool
+    """Are the variables written with a prime?"""
+    bars: tuple[Barred, ...] = ()
+    """The variables of an instance that have next values of their own, as in an ENABLED."""
+    eager: bool = False
+    """Is one way enough?  Then the code says TRUE as soon as it has found one."""
+    covers: bool = False
+    """Does the code report the actions that it takes?"""
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """Writes the code for a state that is complete.  It is short, so each branch has its own."""
+
+    actions: tuple[str, ...] = ()
+
+    def __call__(self, values: Values) -> list[ast.stmt]:
+        state = _whole(values)
+        if any(slot.known is not Known.YES for slot in values):
+            state = call("complete", state, name("VARIABLES"))
+        found = _appended(state)
+        return [found, _report(name("UNTAKEN"), self.actions)] if self.actions else [found]
+
+
+@dataclass(frozen=True, slots=True)
+class Here:
+    """The place at which code is being written."""
+
+    around: Around
+    search: Search
+    values: Values
+    """Which variables have a value by now."""
+    then: Then
+
+    def within(self, scope: Scope) -> Here:
+        return replace(self, around=self.around.inside(scope))
+
+    def reaching(self, values: Values, then: Then) -> Here:
+        return replace(self, values=values, then=then)
+
+    def follows(self) -> list[ast.stmt]:
+        """Return the code that follows."""
+        return self.then(self.values)
+
+    def returns(self, found: ast.expr) -> list[ast.stmt]:
+        """Return the code that calls a function which goes on from here."""
+        if self.search.eager:
+            return [ast.If(found, [ast.Return(const(True))], [])]
+        return [ast.Expr(found)]
+
+    def ends(self) -> list[ast.stmt]:
+        """Return the end of such a function."""
+        return [ast.Return(const(False))] if self.search.eager else []
+
+
+def given(value: Any, variable: str) -> Any:
+    """Return the value of a primed variable that may not have one yet."""
+    if value is UNBOUND:
+        raise EvalError(f"{variable} is read before the action gives it a value")
+    return value
+
+
+def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
+    """Return a successor; raise EvalError where an action says nothing of a variable."""
+    missing = [n for value, n in zip(state, names, strict=True) if value is UNBOUND]
+    if missing:
+        raise EvalError(f"the action does not say what becomes of {', '.join(missing)}")
+    return state
+
+
+class Actions:
+    """Writes the code for actions of one specification."""
+
+    def __init__(self, compiler: Compiler, variables: list[str]) -> None:
+        self.compiler, self.variables = compiler, variables
+        compiler.globals |= {
+            "given": given,
+            "complete": complete,
+            "combinations_of": combinations_of,
+            "ways_of_all": ways_of_all,
+            "ways_of_each": ways_of_each,
+        }
+        self._recursions: dict[tuple[Operator, Search], str] = {}
+        self.coverage = Coverage()
+        self.composes, self.passed = False, 0
+        """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
+        compiler.globals |= {"VARIABLES": variables, "passing": self._passing}
+        compiler.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
+        compiler.enabled, compiler.between = self.enabled, self.between
+
+    def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
+        """Return code that adds the successors of `s` under the action `node` to the list `out`.
+
+        With a name for the action, the code reports it and those within it to `coverage`.
+        """
+        here = self._begin(scope, Search(primes=True, covers=bool(action)))
+        return self.branch(node, self._covering(action, here) if action else here)
+
+    def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
+        """Return a function of a state that runs `steps` and returns the list."""
+        code = self.compiler.code(["s"], _listed(steps))
+        found: Callable[[Any], list[Any]] = self.compiler.globals[code]
+        return found
+
+    def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
+        """Return code that returns the successors of `s`, for a function with more parameters."""
+        return _listed(self.steps(node, scope))
+
+    def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
+        """Return a function that lists the states for which the predicate `node` is true."""
+        body = _listed(self.branch(node, self._begin(scope, Search(primes=False))))
+        found: Callable[[], list[Any]] = self.compiler.globals[self.compiler.code([], body)]
+        return found
+
+    def _begin(self, scope: Scope, search: Search) -> Here:
+        return Here(Around(scope, NOW, None), search, (FREE,) * len(self.variables), Found())
+
+    def _covering(self, action: str, here: Here) -> Here:
+        """Return `here` for the body of an action, which is taken if what follows finds a state."""
+        self.coverage.actions[action] = None
+        if isinstance(here.then, Found):
+            return replace(here, then=Found((*here.then.actions, action)))
+
+        def then(values: Values) -> list[ast.stmt]:
+            before, count = self.compiler.fresh("a"), call("len", name("out"))
+            grown = ast.Compare(count, [ast.Gt()], [name(before)])
+            is_news = ast.BoolOp(ast.And(), [name("UNTAKEN"), grown])
+            return [_assign(before, count), *here.then(values), _report(is_news, (action,))]
+
+        return replace(here, then=then)
+
+    def enabled(self, node: s.Node, around: Around) -> ast.expr:
+        """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
+        search = Search(primes=True, bars=around.scope.barred, eager=True)
+        nothing = (FREE,) * len(self.variables)
+
+        def found(values: Values) -> list[ast.stmt]:
+            return [ast.Return(const(True))]
+
+        inner = Around(around.scope, NOW, None)
+        steps = self.branch(node, Here(inner, search, nothing, found))
+        return self._called([*steps, ast.Return(const(False))], around)
+
+    def between(self, node: s.Apply, around: Around) -> ast.expr:
+        """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
+        open of which B does not speak: any value will do, so it keeps the one that it has."""
+        first, second = node.arguments
+        used = self.compiler.traits(second, around.scope) >> FIRST
+        needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
+
+        def filled(state: tuple[Any, ...], before: tuple[Any, ...]) -> tuple[Any, ...]:
+            for value, variable in zip(state, self.variables, strict=True):
+                if value is UNBOUND and variable in needed:
+                    beyond(f"the action before \\cdot must say what becomes of {variable}")
+            return tuple([b if a is UNBOUND else a for a, b in zip(state, before, strict=True)])
+
+        def found(values: Values) -> list[ast.stmt]:
+            state = call(self.compiler.constant(filled), _whole(values), NOW.whole)
+            return [_appended(self.compiler.mark(state, node.place))]
+
+        here = replace(self._begin(around.scope, Search(primes=True)), then=found)
+        return self._called(_listed(self.branch(first, here)), around)
+
+    def _called(self, body: list[ast.stmt], around: Around) -> ast.expr:
+        free = sorted(_free(body))
+        return call(self.compiler.code(["s", *free], body), around.now.whole, *map(name, free))
+
+    # What can be known of the variables.
+
+    def _around(self, here: Here) -> Around:
+        """Return what is around `here`, with the values that the variables have by now."""
+        around, search, values = here.around, here.search, here.values
+        parts: dict[int, ast.expr] = {}
+        # Slots of an instance's variables may follow.
+        for index, (slot, variable) in enumerate(zip(values, self.variables, strict=False)):
+            place, shown = name(slot.python), const(variable + "'" * search.primes)
+            parts[index] = place if slot.known is Known.YES else call("given", place, shown)
+
+        def barred(variable: Barred) -> ast.expr:
+            slot = _slot(values, self._index(variable))
+            place, shown = name(slot.python), const("a variable of an instance")
+            return place if slot.known is Known.YES else call("given", place, shown)
+
+        reader = Reader(_whole(values), parts, {each: barred(each) for each in search.bars})
+        if search.primes:
+            return Around(around.scope, around.now, reader)
+        return Around(around.scope, reader, None)
+
+    def _index(self, variable: Variable | Barred) -> int:
+        """Return the place among the slots."""
+        behind = len(self.variables) if isinstance(variable, Barred) else 0
+        return variable.index + behind
+
+    def _variable(
+        self, node: s.Node, scope: Scope, search: Search, primed: bool
+    ) -> Variable | Barred | None:
+        """Return the variable for which `node` stands, with a prime or without, through names."""
+        if isinstance(node, s.Let):
+            return self._variable(node.body, self.compiler.within(node, scope), search, primed)
+        if not isinstance(node, s.Apply):
+            return None
+        if node.name == "'" and primed:
+            return self._variable(node.arguments[0], scope, search, False)
+        if node.arguments:
+            return None
+        found, _ = self.compiler.meaning(node, scope)
+        if isinstance(found, Variable) or (isinstance(found, Barred) and found in search.bars):
+            return None if primed else found
+        if isinstance(found, ByName):
+            return self._variable(found.node, found.scope, search, primed)
+        if isinstance(found, Operator) and not self.compiler.is_recursive(found):
+            body, inner = self.compiler.inlined(found, [], Around(scope, NOW, None))
+            return self._variable(body, inner.scope, search, primed)
+        return None
+
+    # Branches.
+
+    def branch(self, node: s.Node, here: Here) -> list[ast.stmt]:
+        """Return the code that goes on from `here` for every way in which `node` can be true."""
+        around, primes = here.around, here.search.primes
+        match node:
+            case s.Junction(conjunction=True):
+                return self._all(node.items, here)
+            case s.Junction():
+                return self._any([partial(self.branch, item) for item in node.items], here)
+            case s.Quantified(universal=False):
+                return self._exists(node, here)
+            case s.Quantified() if self.may_branch(node, around.scope, primes):
+                return self._each(node, here)
+            case s.If():
+                test = self.compiler.expression(node.test, self._around(here))
+                return self._choice([(test, node.then), (None, node.other)], here)
+            case s.Case():
+                now = self._around(here)
+                arms: list[tuple[ast.expr | None, s.Node]] = [
+                    (self.compiler.expression(test, now), arm) for test, arm in node.arms
+                ]
+                if node.other is not None:
+                    arms.append((None, node.other))
+                return self._choice(arms, here)
+            case s.Let():
+                return self._let(node, here)
+            case s.Subscripted(kind="[]") if primes:
+                still = s.Apply(node.place, "UNCHANGED", [node.subscript])
+                both = s.Junction(node.place, False, [node.action, still])
+                return self.branch(both, here)
+            case s.Subscripted(kind="<>") if primes:
+                moves = s.Apply(
+                    node.place, "~", [s.Apply(node.place, "UNCHANGED", [node.subscript])]
+                )
+                return self._all([node.action, moves], here)
+            case s.Apply():
+                return self._applied(node, here)
+        return self._test(node, here)
+
+    def _test(self, node: s.Node, here: Here) -> list[ast.stmt]:
+        """The node is a condition."""
+        test = self.compiler.truth(node, self._around(here))
+        if isinstance(test, ast.Constant):
+            return here.follows() if test.value is True else [ast.Pass()]
+        return [ast.If(test, here.follows(), [])]
+
+    def _all(self, items: Sequence[s.Node], here: Here) -> list[ast.stmt]:
+        if not items:
+            return here.follows()
+
+        def rest(values: Values) -> list[ast.stmt]:
+            there = replace(here, values=values)
+            known = all(slot.known is Known.YES for slot in values)
+            if known and items[1:] and not here.search.bars:
+                # As in TLC, the rest is one condition: its ways would all lead to the same state.
+                return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
+            return self._all(items[1:], there)
+
+        return self.branch(items[0], replace(here, then=rest))
+
+    def _any(self, ways: Sequence[Callable[[Here], list[ast.stmt]]], here: Here) -> list[ast.stmt]:
+        """Several ways, after each of which the same code goes on: it becomes a function."""
+        if isinstance(here.then, Found) or len(ways) == 1:
+            return [step for way in ways for step in way(here)]
+        after, ends = self.compiler.fresh("C"), list[tuple[Values, list[ast.expr]]]()
+
+        def go_on(reached: Values) -> list[ast.stmt]:
+            given_: list[ast.expr] = []
+            ends.append((reached, given_))
+            # The arguments are known when all ways are.
+            return here.returns(ast.Call(name(after), given_, []))
+
+        steps = [step for way in ways for step in way(replace(here, then=go_on))]
+        if not ends:
+            return steps or [ast.Pass()]
+        joined, parameters = list[Slot](), list[str]()
+        for index in range(max(len(reached) for reached, _ in ends)):
+            before = _slot(here.values, index)
+            slots = tuple(_slot(reached, index) for reached, _ in ends)
+            if set(slots) == {before}:
+                joined.append(before)
+                continue
+            kinds = {slot.known for slot in slots}
+            known = kinds.pop() if len(kinds) == 1 else Known.MAYBE
+            parameters.append(self.compiler.fresh("p"))
+            joined.append(Slot(known, parameters[-1]))
+            for slot, (_, given_) in zip(slots, ends, strict=True):
+                given_.append(name(slot.python))
+        body = [*here.then(tuple(joined)), *here.ends()]
+        return [ast.FunctionDef(after, signature(parameters), body, []), *steps]
+
+    def _exists(self, node: s.Quantified, here: Here) -> list[ast.stmt]:
+        loops, inner = self.compiler.loops(node.bounds, self._around(here), node.place)
+        steps = self.branch(node.body, here.within(inner.scope))
+        for loop in reversed(loops):
+            steps = self._loop(loop.target, self.compiler.ordered(loop.iter), steps, here)
+        return steps
+
+    def _loop(
+        self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: Here
+    ) -> list[ast.stmt]:
+        """Return a loop.  Python allows few within each other: a function holds the inner ones."""
+        deep = _loops_in(steps)
+        if deep >= DEEP:
+            inner = self.compiler.fresh("C")
+            body = [*steps, *here.ends()]
+            definition = ast.FunctionDef(inner, signature(()), body, [])
+            steps, deep = [definition, *here.returns(call(inner))], 0
+        loop = ast.For(each, over, steps, [])
+        loop.type_comment = str(deep + 1)
+        return [loop]
+
+    def _each(self, node: s.Quantified, here: Here) -> list[ast.stmt]:
+        """`\\A x \\in S : P(x)`, where P can be true in several ways: one x after the other."""
+        compiler, values = self.compiler, here.values
+        loops, inner = compiler.loops(node.bounds, self._around(here), node.place)
+        every, rest = compiler.fresh("D"), compiler.fresh("v")
+        slots = tuple(
+            slot if slot.known is Known.YES else Slot(Known.MAYBE, compiler.fresh("p"))
+            for slot in values
+        )
+        changing = [index for index, slot in enumerate(values) if slot.known is not Known.YES]
+
+        def next_one(reached: Values) -> list[ast.stmt]:
+            following = ast.Subscript(name(rest), ast.Slice(const(1)), ast.Load())
+            return here.returns(
+                call(every, following, *(name(reached[i].python) for i in changing))
+            )
+
+        body = self.branch(node.body, here.within(inner.scope).reaching(slots, next_one))
+        pattern = tuple_([loop.target for loop in loops])
+        first = ast.Subscript(name(rest), const(0), ast.Load())
+        unpack = ast.Assign([ast.Tuple(pattern.elts, ast.Store())], first)  # type: ignore[attr-defined]
+        last = [*here.then(slots), ast.Return(const(False))]
+        steps = [ast.If(ast.UnaryOp(ast.Not(), name(rest)), last, []), unpack, *body, *here.ends()]
+        parameters = [rest, *(slots[i].python for i in changing)]
+        items = call("combinations_of", *(loop.iter for loop in loops))
+        begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
+        return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
+
+    def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
+        """Can `node` be true in more than one way, or give a variable its value?"""
+
+        def some(*parts: s.Node | None) -> bool:
+            return any(self.may_branch(part, scope, primes) for part in parts if part)
+
+        match node:
+            case s.Junction():
+                return not node.conjunction or some(*node.items)
+            case s.Quantified():
+                names = {name: Value(None) for names, _ in s.bound(node) for name in names}
+                return not node.universal or self.may_branch(node.body, scope.within(names), primes)
+            case s.If():
+                return some(node.then, node.other)
+            case s.Case():
+                return some(*(arm for _, arm in node.arms), node.other)
+            case s.Apply(name="=>"):
+                return some(node.arguments[1])
+            case s.Apply() if node.name in CONDITIONS:
+                unknown = ACTION if primes else STATE
+                return node.name in BINDING and bool(self.compiler.traits(node, scope) & unknown)
+            case s.Apply() if node.name not in s.OPERATORS:
+                found, _ = self.compiler.meaning(node, scope)
+                if isinstance(found, ByName) and not node.arguments:
+                    return self.may_branch(found.node, found.scope, primes)
+                called = self.compiler.resolved(found)
+                if called is None or self.compiler.is_recursive(called):
+                    return bool(self.compiler.traits_of(called) & ACTION)
+                body, inner = self.compiler.inlined(
+                    called, node.arguments, Around(scope, NOW, None)
+                )
+                return self.may_branch(body, inner.scope, primes)
+        return isinstance(node, s.Subscripted | s.Let)
+
+    def _choice(self, arms: list[tuple[ast.expr | None, s.Node]], here: Here) -> list[ast.stmt]:
+        """IF and CASE: one arm is taken."""
+        mark = self.compiler.fresh("a")
+
+        def way(index: int, there: Here) -> list[ast.stmt]:
+            is_this = ast.Compare(name(mark), [ast.Eq()], [const(index)])
+            return [ast.If(is_this, self.branch(arms[index][1], there) or [ast.Pass()], [])]
+
+        number: ast.expr = call("no_value", const("no arm of this CASE is true"))
+        for index, (test, _) in reversed(list(enumerate(arms))):
+            this = const(index)
+            number = this if test is None else ast.IfExp(call("true", test), this, number)
+        ways = [partial(way, index) for index in range(len(arms))]
+        return [_assign(mark, number), *self._any(ways, here)]
+
+    def _let(self, node: s.Let, here: Here) -> list[ast.stmt]:
+        if node.recursive[1:]:  # they may use each other
+            return self.branch(
+                node.body, here.within(self.compiler.within(node, here.around.scope))
+            )
+        steps: list[ast.stmt] = []
+        for count, definition in enumerate(node.definitions, 1):
+            scope = here.around.scope
+            if isinstance(definition.body, s.Instance):
+                scope = scope.within({})
+                scope.names.update(self.compiler.inner(definition, scope))
+                here = here.within(scope)
+                continue
+            local = None
+            if here.search.primes:
+                rest = s.Let(node.place, node.definitions[count:], node.body)
+                local = self.compiler.local_definition(definition, rest, self._around(here))
+            if local is None:
+                inner = scope.within({})
+                inner.names[definition.name] = Operator(definition, inner)
+                here = here.within(inner)
+            else:
+                steps.append(_assign(local[0].python, local[1]))
+                here = here.within(scope.within({definition.name: local[0]}))
+                if not here.search.eager and _is_value_of(node.body, definition):
+                    then = self._repeated(
+                        node.body, definition, self._around(here), steps, here.then
+                    )
+                    here = replace(here, then=then)
+        return [*steps, *self.branch(node.body, here)]
+
+    def _repeated(
+        self,
+        node: s.Node,
+        definition: s.Definition,
+        around: Around,
+        steps: list[ast.stmt],
+        then: Then,
+    ) -> Then:
+        """A condition `f[x]`, where LET defines f: TLC generates a successor for every way in which
+        the body of f is true, so the code that follows runs as often."""
+        assert isinstance(node, s.At) and isinstance(definition.body, s.Node)
+        assert definition.function is not None
+        count, parameter = self.compiler.fresh(), self.compiler.fresh()
+        bound = {str(definition.function[0].patterns[0]): Local(parameter)}
+        inner = around.inside(around.scope.within(bound))
+        ways = self._ways(definition.body, inner, definition.name, count)
+        rule = function([count], function([parameter], ways))
+        steps.append(_assign(count, call("fixed", rule)))
+        number = call(count, self.compiler.plain(node.arguments[0], around))
+        return lambda v: [ast.For(target("_"), call("range", number), then(v), [])]
+
+    def _ways(self, node: s.Node, around: Around, named: str, count: str) -> ast.expr:
+        """Return in how many ways `node` is true; `count` says it for the function `named`."""
+
+        def ways(part: s.Node, inside: Around = around) -> ast.expr:
+            return self._ways(part, inside, named, count)
+
+        compiler = self.compiler
+        match node:
+            case s.Junction(conjunction=True):
+                return call("ways_of_all", *(function([], ways(item)) for item in node.items))
+            case s.Junction():
+                return call("sum", tuple_([ways(item) for item in node.items]))
+            case s.Quantified():
+                loops, inner = compiler.loops(node.bounds, around, node.place)
+                each = ast.GeneratorExp(ways(node.body, inner), loops)
+                return call("ways_of_each" if node.universal else "sum", each)
+            case s.Apply(name="=>"):
+                one, other = node.arguments
+                return ast.IfExp(compiler.truth(one, around), ways(other), const(1))
+            case s.If():
+                test = compiler.truth(node.test, around)
+                return ast.IfExp(test, ways(node.then), ways(node.other))
+            case s.At(function=s.Apply(name=called), arguments=[argument]) if called == named:
+                return call(count, compiler.plain(argument, around))
+        return call("int", compiler.truth(node, around))
+
+    def _applied(self, node: s.Apply, here: Here) -> list[ast.stmt]:
+        compiler, scope, primes = self.compiler, here.around.scope, here.search.primes
+        if node.name in ("=", "\\in", "\\subseteq") and not node.path:
+            variable = self._variable(node.arguments[0], scope, here.search, primes)
+            if variable is not None:
+                return self._binding(node, variable, here)
+        elif node.name == "UNCHANGED" and primes:
+            return self._unchanged(node.arguments[0], here)
+        elif node.name == "\\cdot" and primes:
+            return self._composed(node, here)
+        elif node.name == "=>" and self.may_branch(node.arguments[1], scope, primes):
+            one = compiler.expression(node.arguments[0], self._around(here))
+            arms = [(one, node.arguments[1]), (None, s.Literal(node.place, True))]
+            return self._choice(arms, here)
+        elif node.name not in CONDITIONS and node.name not in s.OPERATORS:
+            meaning, _ = compiler.meaning(node, scope)
+            if isinstance(meaning, ByName) and not node.arguments:
+                return self.branch(meaning.node, here.within(meaning.scope))
+            meaning = compiler.resolved(meaning) or meaning
+            if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
+                return self._recursion(meaning, node.arguments, here)
+            if (
+                isinstance(meaning, Operator)
+                and meaning.definition.function is None
+                and not compiler.is_recursive(meaning)
+                and (
+                    not primes
+                    or compiler.traits(node, scope) & ACTION
+                    or self.may_branch(node, scope, primes)
+                )
+            ):
+                return self._inlined(meaning, node.arguments, here)
+        return self._test(node, here)
+
+    def _recursion_assigns(self, meaning: Operator, here: Here) -> bool:
+        """Is this a recursive action that speaks of a variable which may have no value yet?"""
+        traits = self.compiler.traits_of(meaning)
+        if traits & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
+            return False
+        used = (slot for at, slot in enumerate(here.values) if traits >> FIRST + at & 1)
+        return self.compiler.is_recursive(meaning) and any(u.known is not Known.YES for u in used)
+
+    def _recursion(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
+        """A recursive action is a function, which gets the code that follows as another one."""
+        compiler, definition, now = self.compiler, meaning.definition, self._around(here)
+        key = meaning, replace(here.search, covers=False)
+        if key not in self._recursions:
+            assert isinstance(definition.body, s.Node)
+            self._recursions[key], go_on = compiler.fresh("R"), compiler.fresh("C")
+            names = {
+                p.name: Local(compiler.fresh(), p.arity, not p.arity) for p in definition.parameters
+            }
+            slots = tuple(Slot(Known.MAYBE, compiler.fresh("p")) for _ in self.variables)
+
+            def then(values: Values) -> list[ast.stmt]:
+                return here.returns(call(go_on, *(name(slot.python) for slot in values)))
+
+            inner = Here(Around(meaning.scope.within(names), NOW, None), key[1], slots, then)
+            parameters = ["s", go_on, *(each.python for each in names.values())]
+            parameters += [slot.python for slot in slots]
+            code = compiler.code(parameters, [*self.branch(definition.body, inner), *here.ends()])
+            compiler.globals[self._recursions[key]] = compiler.globals[code]
+        after = compiler.fresh("C")
+        reached = tuple(
+            Slot(Known.YES if slot.known is Known.YES else Known.MAYBE, compiler.fresh("p"))
+            for slot in here.values
+        )
+        rest = [*here.then(reached), *here.ends()]
+        given_ = [
+            compiler.expression(argument, now) if parameter.arity else compiler.lazy(argument, now)
+            for parameter, argument in zip(definition.parameters, arguments, strict=True)
+        ]
+        given_ += [name(slot.python) for slot in here.values]
+        return [
+            ast.FunctionDef(after, signature([slot.python for slot in reached]), rest, []),
+            *here.returns(call(self._recursions[key], now.now.whole, name(after), *given_)),
+        ]
+
+    def _composed(self, node: s.Apply, here: Here) -> list[ast.stmt]:
+        """`A \\cdot B`: the steps of B from each state to which A leads."""
+        middle, second = self.compiler.fresh(), node.arguments[1]
+        rest = replace(here, around=Around(here.around.scope, Reader(name(middle)), None))
+        over = self.between(node, here.around)
+        if here.search.covers:
+            self.composes, over = True, call("passing", over)
+        return self._loop(target(middle), over, self.branch(second, rest), here)
+
+    def _passing(self, states: list[Any]) -> list[Any]:
+        self.passed += len(states)
+        return states
+
+    def _inlined(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
+        """An operator's body, with arguments that are values computed once."""
+        compiler, steps, outside = self.compiler, list[ast.stmt](), here.around.scope
+        body, inner = compiler.inlined(meaning, arguments, here.around)
+        if not compiler.primes(meaning, arguments, outside):
+            now = self._around(here)
+            for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+                depends = compiler.traits(argument, outside)
+                simple = isinstance(inner.scope.names[parameter.name], Local | Variable)
+                open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
+                if parameter.arity or simple or depends & open_ or not depends & VARYING:
+                    continue
+                own = compiler.fresh()
+                steps.append(_assign(own, compiler.lazy(argument, now)))
+                inner.scope.names[parameter.name] = Local(own, lazy=True)
+        if here.search.covers and compiler.traits_of(meaning) & ACTION:
+            here = self._covering(meaning.definition.name, here)
+        return [*steps, *self.branch(body, replace(here, around=inner))]
+
+    def _unchanged(self, node: s.Node, here: Here) -> list[ast.stmt]:
+        """`UNCHANGED e`, part by part."""
+        while (
+            isinstance(node, s.Apply)
+            and not node.arguments
+            and isinstance(
+                found := self.compiler.meaning(node, here.around.scope)[0], Operator | ByName
+            )
+            and found not in here.search.bars
+        ):
+            if isinstance(found, ByName):
+                node, here = found.node, here.within(found.scope)
+            elif isinstance(found.definition.body, s.Node) and not found.definition.function:
+                node, here = found.definition.body, here.within(found.scope)
+            else:
+                break
+        if isinstance(node, s.TupleOf):
+            return self._all([s.Apply(i.place, "UNCHANGED", [i]) for i in node.items], here)
+        variable = self._variable(node, here.around.scope, here.search, False)
+        if variable is None:
+            still = self.compiler.unchanged(node, self._around(here))
+            return [ast.If(still, here.follows(), [])]
+        if isinstance(variable, Variable):
+            now = here.around.now.variable(variable)
+        else:
+            now = self.compiler.plain(variable.node, here.around.inside(variable.scope))
+        return self._bound(variable, now, None, here)
+
+    def _binding(self, node: s.Apply, variable: Variable | Barred, here: Here) -> list[ast.stmt]:
+        """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
+        now, given_ = self._around(here), node.arguments[1]
+        if node.name == "\\subseteq":
+            given_ = s.Apply(node.place, "SUBSET", [given_])
+        if node.name == "=":
+            value = self.compiler.mark(self.compiler.plain(given_, now), node.place)
+            return self._bound(variable, value, None, here)
+        over = self.compiler.mark(self.compiler.expression(given_, now), node.place)
+        return self._bound(variable, None, over, here)
+
+    def _bound(
+        self, variable: Variable | Barred, value: ast.expr | None, over: ast.expr | None, here: Here
+    ) -> list[ast.stmt]:
+        """Give the variable a value, or compare it with the one that it has."""
+        values, index = here.values, self._index(variable)
+        known, former = _slot(values, index)
+        place = self.compiler.fresh("p")
+        before = [_slot(values, i) for i in range(index)]
+        bound = (*before, Slot(Known.YES, place), *values[index + 1 :])
+        if known is Known.NO:
+            if value is not None:
+                return [_assign(place, value), *here.then(bound)]
+            assert over is not None
+            return self._loop(target(place), self.compiler.ordered(over), here.then(bound), here)
+        if value is not None:
+            test = call("same", name(former), value)
+            choices: ast.expr = tuple_([value])
+        else:
+            assert over is not None
+            test = call("member", name(former), over)
+            choices = self.compiler.ordered(over)
+        if known is Known.YES:
+            return [ast.If(test, here.follows(), [])]
+        kept = ast.IfExp(test, tuple_([name(former)]), tuple_([]))
+        free = ast.Compare(name(former), [ast.Is()], [name("UNBOUND")])
+        either = ast.IfExp(free, choices, kept)
+        return self._loop(target(place), either, here.then(bound), here)
+
+
+BINDING = ("=", "\\in", "\\subseteq", "UNCHANGED", "\\cdot")
+"""The operators that may give a variable its value."""
+CONDITIONS = frozenset(
+    [
+        "=",
+        "#",
+        "~",
+        "=>",
+        "<=>",
+        "\\in",
+        "\\notin",
+        "<",
+        ">",
+        "=<",
+        ">=",
+        "\\subseteq",
+        "\\cdot",
+        "ENABLED",
+        "UNCHANGED",
+        *s.TEMPORAL,
+        "'",
+    ]
+)
+
+
+def _loops_in(steps: list[ast.stmt]) -> int:
+    """Return how many loops stand within each other; each notes it where Python keeps comments."""
+    return max(
+        (
+            int(step.type_comment or 1)
+            if isinstance(step, ast.For)
+            else _loops_in([*step.body, *step.orelse])
+            if isinstance(step, ast.If)
+            else 0
+            for step in steps
+        ),
+        default=0,
+    )
+
+
+def _slot(values: Values, index: int) -> Slot:
+    return values[index] if index < len(values) else FREE
+
+
+def _whole(values: Values) -> ast.expr:
+    return tuple_([name(slot.python) for slot in values])
+
+
+def combinations_of(*sets: Any) -> tuple[Any, ...]:
+    """Return every choice of one element of each set."""
+    return tuple(product(*map(ordered, sets)))
+
+
+def ways_of_each(ways: Iterable[int]) -> int:
+    """Return in how many ways all parts are true together; a false one is the last asked."""
+    total = 1
+    for number in ways:
+        total *= number
+        if not total:
+            break
+    return total
+
+
+def ways_of_all(*parts: Callable[[], int]) -> int:
+    return ways_of_each(part() for part in parts)
+
+
+def _is_value_of(node: s.Node, definition: s.Definition) -> bool:
+    """Is `node` f[x], and `definition` f[y \\in S] == ...?"""
+    return (
+        isinstance(node, s.At)
+        and isinstance(node.function, s.Apply)
+        and node.function.name == definition.name
+        and len(node.arguments) == 1
+        and definition.function is not None
+        and len(definition.function) == 1
+        and len(definition.function[0].patterns) == 1
+        and isinstance(definition.function[0].patterns[0], str)
+    )
+
+
+def _report(test: ast.expr, actions: tuple[str, ...]) -> ast.stmt:
+    return ast.If(test, [ast.Expr(call("took", const(actions)))], [])
+
+
+def _appended(state: ast.expr) -> ast.stmt:
+    return ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))
+
+
+def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:
+    return [_assign("out", ast.List([], ast.Load())), *steps, ast.Return(name("out"))]
+
+
+def _assign(place: str, value: ast.expr) -> ast.stmt:
+    return ast.Assign([target(place)], value)
+
+
+def _free(body: list[ast.stmt]) -> set[str]:
+    """The variables of the surrounding code that `body` uses."""
+    read, bound = set[str](), set[str]()
+    for step in body:
+        for node in ast.walk(step):
+            if isinstance(node, ast.Name):
+                (read if isinstance(node.ctx, ast.Load) else bound).add(node.id)
+            elif isinstance(node, ast.arg):
+                bound.add(node.arg)
+    return {found for found in read - bound if found.startswith("v_")}
+
+
+__all__ = ["Actions", "SpecError"]

@@ -1,0 +1,156 @@
+"""Why a specification does not allow a step: the parts of each action that are false.
+
+for refusal in Reasons(spec).of(before, after):
+    print(refusal)  # Accept(2, 1001): maxBal[a] <= b is false (Paxos.tla, line 41)
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from itertools import zip_longest
+from typing import Any, NamedTuple
+
+from comitia.text_files import text_in
+from comitia.tla.compiler.expressions import (
+    ACTION,
+    NOW,
+    THEN,
+    Around,
+    call,
+    const,
+    function,
+    tuple_,
+)
+from comitia.tla.errors import Place, SpecError
+from comitia.tla.named_steps import Named, Part, choices_of, label_of
+from comitia.tla.spec import Spec, State
+from comitia.tla.syntax import tree as s
+from comitia.tla.values import EvalError
+
+NEAR = 1
+"""Actions are named that have at most so many more false parts than the nearest one."""
+
+
+class Refusal(NamedTuple):
+    """One action that does not allow a step, and the parts of it that are false."""
+
+    action: str
+    label: str
+    """The action with its arguments."""
+    false: tuple[tuple[str, Place], ...]
+
+    def __str__(self) -> str:
+        parts = [f"      {text}  ({place.file}, line {place.line})" for text, place in self.false]
+        return "\n".join([f"    {self.label} would need", *parts])
+
+
+class Reasons(Named):
+    """The actions of a specification, each with its parts as separate questions."""
+
+    def __init__(self, spec: Spec) -> None:
+        self.spec, self._lines = spec, dict[str, list[str]]()
+        super().__init__(spec.actions, spec.behaviour.steps[0][0])
+
+    def of(self, before: State, after: State, node: Any = None) -> list[Refusal]:
+        """Return the actions that come nearest to allowing the step, the nearest first.
+
+        Actions of `node`, whose first argument it is, are preferred to those of others.
+        """
+        found: dict[str, tuple[tuple[int, int], Refusal]] = {}
+        for part, asked, shown in self.parts:
+            for chosen in self._chosen_in(part, before):
+                arguments, values = shown(before, *chosen)
+                refusal = self._judge(part, asked(before, after, *chosen), arguments, values)
+                given = (*arguments, *values, node)
+                far = given.index(node), len(refusal.false)
+                if part.name not in found or far < found[part.name][0]:
+                    found[part.name] = far, refusal
+        return nearest([refusal for _, refusal in found.values()])
+
+    def _chosen_in(self, part: Part, state: State) -> Iterator[tuple[Any, ...]]:
+        try:
+            yield from choices_of(part.choices, state, ())
+        except EvalError:
+            return
+
+    def _judge(
+        self,
+        part: Part,
+        asked: tuple[Any, ...],
+        arguments: tuple[Any, ...],
+        values: tuple[Any, ...],
+    ) -> Refusal:
+        false = []
+        for span, _, holds in asked:
+            try:
+                if holds():
+                    continue
+                said = self.text(span)
+            except EvalError as error:
+                said = f"{self.text(span)}, but {error}"
+            false.append((said, span.first))
+        names = [variable for variable, _ in part.chosen]
+        label = label_of(part.name, arguments, dict(zip(names, values, strict=True)))
+        return Refusal(part.name, label, tuple(false))
+
+    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
+        """Return a function of two states: the parts of the action, each with its question."""
+        around = Around(part.scope, NOW, THEN)
+        parts = []
+        line = s.Span(node.place._replace(column=1), node.place.line, None)
+        for item, span in conjuncts(node, line):
+            try:
+                asked = function([], self.compiler.truth(item, around))
+            except SpecError:
+                continue
+            primed = bool(self.compiler.traits(item, part.scope) & ACTION)
+            parts.append(tuple_([self.compiler.constant(span), const(primed), asked]))
+        made: Callable[..., Any] = self.compiler.globals[
+            self.compiler.code(["s", "t", *part.locals], call("tuple", tuple_(parts)))
+        ]
+        return made
+
+    def text(self, span: s.Span) -> str:
+        """Return the part of an action as it is written, on one line."""
+        lines = span.within(self._source(span.first.file))
+        if not any(lines):
+            return "this part"
+        return " ".join(filter(None, map(_bare, lines)))
+
+    def _source(self, file: str) -> list[str]:
+        if file not in self._lines:
+            paths = [folder / file for folder in self.spec.folders]
+            path = next((path for path in paths if path.exists()), None)
+            text = "" if path is None else text_in(path.read_bytes(), "replace")
+            self._lines[file] = text.expandtabs(8).split("\n")
+        return self._lines[file]
+
+
+def nearest(refusals: list[Refusal]) -> list[Refusal]:
+    """Return those with the fewest false parts, in this order."""
+    refusals = sorted(refusals, key=lambda refusal: len(refusal.false))
+    return [r for r in refusals if len(r.false) <= len(refusals[0].false) + NEAR]
+
+
+def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
+    """Yield the parts of a conjunction, which is written at `span`, each with its own text."""
+    match node:
+        case s.Junction(conjunction=True):
+            for item, own in zip_longest(node.items, node.spans):
+                yield from conjuncts(item, own or span)
+        case s.Let():
+            for item, at in conjuncts(node.body, span):
+                yield s.Let(item.place, node.definitions, item), at
+        case s.If():  # its parts count where the test chooses them
+            for item, at in conjuncts(node.then, span):
+                yield s.If(item.place, node.test, item, s.Literal(item.place, True)), at
+            for item, at in conjuncts(node.other, span):
+                yield s.If(item.place, node.test, s.Literal(item.place, True), item), at
+        case _:
+            yield node, span
+
+
+def _bare(line: str) -> str:
+    """Return `line` without comments."""
+    return re.sub(r"\\\*.*|\(\*.*?\*\)", "", line).strip()

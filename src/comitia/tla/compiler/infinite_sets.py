@@ -1,0 +1,167 @@
+"""Sets without an end from which an action may still choose its parameters.
+
+A ballot or a value can be anything, but in one step only those matter that occur in it.  So the
+set of all ballots is enumerated as the ballots that the step brings in.  This finds a witness for
+`\\E b \\in Ballot` if there is one among them, and never a false one.  `\\A b \\in Ballot` would
+become weaker, and is refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+from comitia.tla.errors import SpecError
+from comitia.tla.spec import Spec
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import ByName, Meaning, Operator, Scope, Value
+from comitia.tla.values import Function, Infinite
+
+
+class Occurring(Infinite):
+    """All numbers, all strings or all sets; as elements, those that occur in the present step."""
+
+    def __init__(self, kind: type) -> None:
+        super().__init__(
+            {int: "Int", str: "STRING", frozenset: "all sets"}[kind], self.__contains__
+        )
+        self.kind = kind
+        self._now: frozenset[Any] = frozenset()
+
+    def __contains__(self, value: Any) -> bool:
+        return type(value) is self.kind
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._now)
+
+    def each(self) -> Iterable[Any]:
+        return self._now
+
+    def occur(self, values: Iterable[Any]) -> None:
+        """From now on, the elements are those of `values` that are in the set."""
+        self._now = frozenset([value for value in values if type(value) is self.kind])
+
+
+def news(old: Any, new: Any) -> set[Any]:
+    """Return the numbers, strings and sets that a change of a value brings in."""
+    found: set[Any] = set()
+    _news(old, new, found.add)
+    return found
+
+
+def _news(old: Any, new: Any, add: Callable[[Any], None]) -> None:
+    if type(old) is type(new):
+        if old == new:
+            return
+        if isinstance(new, frozenset):
+            for item in new - old:
+                _leaves(item, add)
+            return
+        if isinstance(new, tuple):
+            for one, other in zip(old, new, strict=False):
+                _news(one, other, add)
+            _leaves(new[len(old) :], add)
+            return
+        if isinstance(new, Function):
+            for key, item in new.items():
+                if key in old:
+                    _news(old[key], item, add)
+                else:
+                    _leaves((key, item), add)
+            return
+    _leaves(new, add)
+
+
+def _leaves(value: Any, add: Callable[[Any], None]) -> None:
+    if isinstance(value, Function):
+        value = tuple(value.items())
+    if isinstance(value, tuple | frozenset):
+        for item in value:
+            _leaves(item, add)
+    if not isinstance(value, tuple):
+        add(value)
+
+
+def must_be_witnessed(spec: Spec) -> None:
+    """Raise SpecError if a step asks such a set for more than the existence of an element."""
+    seen: set[tuple[int, bool]] = set()
+
+    def visit(node: s.Node, scope: Scope, finds: bool) -> None:
+        """`finds`: does a witness make the whole formula true?"""
+        overs = [bound.over for bound in getattr(node, "bounds", ())]
+        overs += [node.over] if isinstance(node, s.Filter | s.Choose) else []
+        exists = isinstance(node, s.Quantified) and not node.universal and finds
+        if not exists and any(isinstance(value_of(over, scope), Occurring) for over in overs):
+            raise SpecError(
+                "this set has no end: only `\\E` may choose from it, and under no negation",
+                node.place,
+            )
+        if isinstance(node, s.Apply):
+            found = meaning(node, scope)
+            if isinstance(found, Operator | ByName) and (id(found), finds) not in seen:
+                seen.add((id(found), finds))
+                body = found.definition.body if isinstance(found, Operator) else found.node
+                if isinstance(body, s.Node):
+                    visit(body, found.scope, finds)
+        for part, positive in parts(node):
+            visit(part, scope, finds and positive)
+
+    def meaning(node: s.Apply, scope: Scope) -> Meaning | None:
+        try:
+            return spec.compiler.meaning(node, scope)[0]
+        except SpecError:  # a bound variable, or an operator of the language
+            return None
+
+    def value_of(over: s.Node | None, scope: Scope) -> Any:
+        """Return the value of a name, also where it stands for another name."""
+        while isinstance(over, s.Apply) and not over.arguments:
+            match meaning(over, scope):
+                case Value(value=value):
+                    return value
+                case ByName(node=node, scope=inner):
+                    over, scope = node, inner
+                case Operator(definition=definition, scope=inner) if not definition.parameters:
+                    assert isinstance(definition.body, s.Node)
+                    over, scope = definition.body, inner
+                case _:
+                    return None
+        return None
+
+    for action, _ in spec.behaviour.steps:
+        visit(action.node, action.scope, True)
+
+
+def parts(node: Any) -> Iterator[tuple[s.Node, bool]]:
+    """Yield the expressions directly in `node`; is the whole true whenever one more of them is?"""
+    match node:
+        case s.Junction():
+            yield from ((item, True) for item in node.items)
+        case s.Quantified():
+            yield node.body, True
+            yield from ((bound.over, False) for bound in node.bounds if bound.over is not None)
+        case s.Let():
+            yield node.body, True
+            yield from ((d.body, False) for d in node.definitions if isinstance(d.body, s.Node))
+        case s.If():
+            yield from ((node.test, False), (node.then, True), (node.other, True))
+        case s.Apply(name="=>", arguments=[one, other]):
+            yield from ((one, False), (other, True))
+        case _:
+            yield from ((part, False) for part in _inside(node))
+
+
+def _inside(value: Any) -> Iterator[s.Node]:
+    """Yield the nearest expressions in the fields of a node."""
+    for field in fields(value):
+        yield from _nearest(getattr(value, field.name))
+
+
+def _nearest(value: Any) -> Iterator[s.Node]:
+    if isinstance(value, s.Node):
+        yield value
+    elif isinstance(value, list) or (isinstance(value, tuple) and not hasattr(value, "_fields")):
+        for item in value:
+            yield from _nearest(item)
+    elif is_dataclass(value):
+        yield from _inside(value)

@@ -1,0 +1,236 @@
+"""Steps by the names of their actions, for people who follow a run.
+
+`Next` is taken apart at `\\/`, `\\E` and the names of its definitions, as TLC does it.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+from comitia.tla.compiler.actions import CONDITIONS, Actions
+from comitia.tla.compiler.expressions import ACTION, NOW, Around, name, target, tuple_
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import ByName, Local, Meaning, Operator, Scope
+from comitia.tla.values import EvalError, Function, ordered, show
+
+
+class Step(NamedTuple):
+    """One step of a specification."""
+
+    action: str
+    """The definition that allows it."""
+    arguments: tuple[Any, ...]
+    chosen: Function
+    """The variables of `\\E` within this definition, with their values."""
+    state: Function
+    """The state after the step."""
+
+    @property
+    def label(self) -> str:
+        return label_of(self.action, self.arguments, self.chosen)
+
+
+def label_of(action: str, arguments: Iterable[Any], chosen: Mapping[str, Any]) -> str:
+    """Return an action as a person writes it: `Prepare("r1")`."""
+    found = [*map(show, arguments), *(f"{name} = {show(value)}" for name, value in chosen.items())]
+    return f"{action}({', '.join(found)})" if found else action
+
+
+Choice = tuple[Callable[..., Any], bool]
+"""The set that a variable of `\\E` comes from; is it a tuple of variables?"""
+
+
+@dataclass(frozen=True)
+class Part:
+    """One of the actions of which `Next` is made."""
+
+    name: str
+    scope: Scope
+    arguments: tuple[ByName, ...] = ()
+    locals: tuple[str, ...] = ()
+    """Python's names for the variables of the `\\E` around it."""
+    choices: tuple[Choice, ...] = ()
+    chosen: tuple[tuple[str, str], ...] = ()
+    """The variables of `\\E` since the last definition: their names here and in Python."""
+    loops: tuple[tuple[ast.expr, ast.expr], ...] = ()
+    """The same as `choices`, as the targets and the sets of Python's loops."""
+    touches: int = 0
+    """On which variables the sets of these loops depend."""
+
+
+class Apart:
+    """Takes an action apart."""
+
+    def __init__(self, actions: Actions) -> None:
+        self.actions, self.compiler = actions, actions.compiler
+
+    def parts_of(self, action: ByName) -> Iterator[tuple[Part, s.Node]]:
+        """Yield the actions of which `action` is made, each with its formula."""
+        return self._taken_apart(action.node, Part("Next", action.scope))
+
+    def _function(self, part: Part, body: Any) -> Callable[..., Any]:
+        made: Callable[..., Any] = self.compiler.globals[
+            self.compiler.code(["s", *part.locals], body)
+        ]
+        return made
+
+    def _shown(self, part: Part) -> Callable[..., Any]:
+        compiler = self.compiler
+        arguments = [
+            compiler.plain(a.node, Around(a.scope, NOW, None))
+            if not compiler.traits(a.node, a.scope) & ACTION
+            else compiler.constant("?")
+            for a in part.arguments
+        ]
+        values = [name(python) for _, python in part.chosen]
+        return self._function(part, tuple_([tuple_(arguments), tuple_(values)]))
+
+    def _taken_apart(self, node: s.Node, part: Part) -> Iterator[tuple[Part, s.Node]]:
+        match node:
+            case s.Junction(conjunction=False):
+                for item in node.items:
+                    yield from self._taken_apart(item, part)
+            case s.Quantified(universal=False) if all(b.over is not None for b in node.bounds):
+                yield from self._taken_apart(node.body, self._chosen(node, part))
+            case s.Apply() if (inner := self._opened(node, part)) is not None:
+                yield from self._taken_apart(*inner)
+            case s.Junction() if part.name == "Next" and (named := self._guarded(node, part)):
+                yield replace(named, scope=part.scope), node
+            case _:
+                yield part, node
+
+    def _guarded(self, node: s.Junction, part: Part) -> Part | None:
+        """In `Next`, `guard /\\ Action(a)` has the name of its only action."""
+        calls = [item for item in node.items if isinstance(item, s.Apply)]
+        actions = [each for each in calls if self.compiler.traits(each, part.scope) & ACTION]
+        found = [inner for each in actions if (inner := self._opened(each, part))]
+        return found[0][1] if len(found) == 1 else None
+
+    def _opened(self, node: s.Apply, part: Part) -> tuple[s.Node, Part] | None:
+        if node.name in CONDITIONS:
+            return None
+        compiler, scope = self.compiler, part.scope
+        meaning, _ = compiler.meaning(node, scope)
+        if isinstance(meaning, ByName) and not node.arguments:
+            shown = node.name if node.name.isidentifier() else part.name
+            return meaning.node, replace(part, name=shown, scope=meaning.scope, arguments=())
+        if (
+            not isinstance(meaning, Operator)
+            or meaning.definition.function is not None
+            or compiler.is_recursive(meaning)
+            or any(parameter.arity for parameter in meaning.definition.parameters)
+        ):
+            return None
+        body, around = compiler.inlined(meaning, node.arguments, Around(scope, NOW, None))
+        arguments = tuple(ByName(argument, scope) for argument in node.arguments)
+        inner = replace(part, name=node.name, scope=around.scope, arguments=arguments, chosen=())
+        return body, inner
+
+    def _chosen(self, node: s.Quantified, part: Part) -> Part:
+        names: dict[str, Meaning] = {}
+        locals_, choices, chosen = list(part.locals), list(part.choices), list(part.chosen)
+        loops, touches = list(part.loops), part.touches
+        for bound in node.bounds:
+            assert bound.over is not None
+            over = self.compiler.expression(bound.over, Around(part.scope, NOW, None))
+            function = self._function(part, over)
+            touches |= self.compiler.touched(bound.over, part.scope)
+            for pattern in bound.patterns:
+                split = (pattern,) if isinstance(pattern, str) else pattern
+                choices.append((_first(function, len(part.locals)), split is pattern))
+                for variable in split:
+                    python = self.compiler.fresh()
+                    names[variable] = Local(python)
+                    locals_.append(python)
+                    chosen.append((variable, python))
+                own = tuple(locals_[-len(split) :])
+                each = over if split is not pattern else self.compiler.elements(over, pattern)
+                loops.append((target(own[0] if split is not pattern else own), each))
+        return replace(
+            part,
+            scope=part.scope.within(names),
+            locals=tuple(locals_),
+            choices=tuple(choices),
+            chosen=tuple(chosen),
+            loops=tuple(loops),
+            touches=touches,
+        )
+
+
+class Named(Apart):
+    """The successors of a state, each with the action that leads to it."""
+
+    def __init__(self, actions: Actions, action: ByName) -> None:
+        super().__init__(actions)
+        self.parts = [
+            (part, self._code(part, node), self._shown(part))
+            for part, node in self.parts_of(action)
+        ]
+
+    def steps(self, state: Any) -> Iterator[tuple[str, tuple[Any, ...], Function, Any]]:
+        """Yield action, arguments, choices and successor."""
+        for part, successors, shown in self.parts:
+            for chosen in choices_of(part.choices, state, ()):
+                found = successors(state, *chosen)
+                if found:
+                    arguments, values = shown(state, *chosen)
+                    names = [variable for variable, _ in part.chosen]
+                    known = Function(zip(names, values, strict=True))
+                    for after in found:
+                        yield part.name, arguments, known, after
+
+    def failing(self, state: Any) -> str:
+        """Return the first action in which an expression has no value in `state`, if any."""
+        for part, successors, shown in self.parts:
+            label = part.name
+            try:
+                for chosen in choices_of(part.choices, state, ()):
+                    with suppress(EvalError):
+                        arguments, values = shown(state, *chosen)
+                        names = [variable for variable, _ in part.chosen]
+                        known = dict(zip(names, values, strict=True))
+                        label = label_of(part.name, arguments, known)
+                    successors(state, *chosen)
+                    label = part.name
+            except (EvalError, RecursionError):
+                return label
+        return ""
+
+    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
+        return self._function(part, self.actions.searched(node, part.scope))
+
+
+def by_variables(actions: Actions, action: ByName) -> list[tuple[int, Callable[[Any], list[Any]]]]:
+    """Return functions that together list the successors of a state, each with what it touches: the
+    variables on whose values the steps depend, or that they change."""
+    groups: dict[int, list[ast.stmt]] = {}
+    for part, node in Apart(actions).parts_of(action):
+        touches = part.touches | actions.compiler.touched(node, part.scope)
+        shown = f"Next (line {node.place.line})" if part.name == "Next" else part.name
+        found = actions.steps(node, part.scope, shown)
+        for variable, over in reversed(part.loops):
+            found = [ast.For(variable, actions.compiler.ordered(over), found, [])]
+        groups.setdefault(touches, []).extend(found)
+    return [(touches, actions.listing(found)) for touches, found in groups.items()]
+
+
+def _first(function: Callable[..., Any], count: int) -> Callable[..., Any]:
+    """Return `function` for callers that know more variables than it takes."""
+    return lambda state, *known: function(state, *known[:count])
+
+
+def choices_of(
+    choices: tuple[Choice, ...], state: Any, known: tuple[Any, ...]
+) -> Iterator[tuple[Any, ...]]:
+    """Yield every choice of values; `known` are those of the variables before."""
+    if not choices:
+        yield known
+        return
+    (over, split), *rest = choices
+    for value in ordered(over(state, *known)):
+        more = tuple(value) if split else (value,)
+        yield from choices_of(tuple(rest), state, (*known, *more))

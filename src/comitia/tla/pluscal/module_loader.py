@@ -1,0 +1,153 @@
+"""Modules with an algorithm: translated in memory, or into their file."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+from comitia.tla.errors import Place, SpecError
+from comitia.tla.pluscal import parser
+from comitia.tla.pluscal.source import Source, find
+from comitia.tla.pluscal.stale_translation import differences
+from comitia.tla.pluscal.translation import Translation
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.parser import parse
+from comitia.tla.syntax.tokens import TAB
+
+NAMED = 4
+"""A note names so many definitions."""
+
+
+def read_module(text: str, file: str) -> s.Module:
+    """Return the module in `text`, with a fresh translation of its algorithm if it has one.
+
+    All places are those in `text`.  Raises SpecError.
+    """
+    source = find(text, file)
+    if source is None:
+        return parse(text, file)
+    if (module := _written_by_hand(source)) is not None:
+        note = f"the algorithm in {file} is not checked, because the module defines Next itself"
+        module.algorithm = s.Algorithm({}, [note], [], current=True)
+        return module
+    translated = Translated(source)
+    module = translated.module()
+    stale = translated.stale()
+    notes = [
+        f"the {label.fairness} of the label {label.name} ({file}, line {label.place.line}) has no "
+        "effect: it needs a fair process"
+        for label in translated.translation.idle_marks()
+    ]
+    if stale:
+        notes.insert(0, _stale_note(file, stale))
+    properties = ["Termination"] * (translated.options.termination)
+    current = translated.is_stored and not stale
+    module.algorithm = s.Algorithm(translated.translation.places, notes, properties, current)
+    return module
+
+
+def translate(text: str, file: str) -> str:
+    """Return `text` with a current translation of its algorithm.  Raises SpecError."""
+    source = find(text, file)
+    if source is None:
+        raise SpecError(f"{file} holds no algorithm: no comment has --algorithm in it")
+    if _written_by_hand(source) is not None:
+        raise SpecError(
+            f"{file} defines Next itself: if that is an old translation, put the lines "
+            "\\* BEGIN TRANSLATION and \\* END TRANSLATION around it"
+        )
+    translated = Translated(source)
+    translated.module()
+    return text if translated.is_stored and not translated.stale() else translated.text
+
+
+def _written_by_hand(source: Source) -> s.Module | None:
+    """Return the module if the algorithm only illustrates a specification in TLA+."""
+    if source.stored:
+        return None
+    module = parse(source.text, source.file)
+    own = module.declared("VARIABLE") and any(each.name == "Next" for each in module.definitions)
+    return module if own else None
+
+
+def _stale_note(file: str, names: list[str]) -> str:
+    shown = ", ".join(names[:NAMED]) + ", ..." * (len(names) > NAMED)
+    note = (
+        f"the translation in {file} is stale: it differs in {shown}. Comitia used the algorithm; "
+        f"for other tools, run: comitia translate {file}"
+    )
+    if names == ["Spec"]:
+        note += " (if the translator had an option such as -wf, write PlusCal options (wf) first)"
+    return note
+
+
+class Translated:
+    """The text of a module with a fresh translation in it."""
+
+    def __init__(self, source: Source) -> None:
+        self.source, self.options = source, source.options()
+        algorithm = parser.parse(source.text, *source.algorithm, source.file)
+        self.translation = Translation(algorithm, self.options)
+        begin, end = source.translation
+        before, after = source.text[:begin], source.text[end:]
+        self.is_stored = any(line.strip() for line in source.stored.splitlines()[1:-1])
+        newline = "\r\n" if "\r\n" in source.text else "\n"
+        if not source.stored:
+            before += newline
+            if blank := re.match(r"[ \t\r]*\n", after):
+                after, end = after[blank.end() :], end + blank.end()
+        self._end = source.place(end)
+        """Where the rest of the file begins."""
+        made = f"\\* BEGIN TRANSLATION\n{self.translation.text}\n\\* END TRANSLATION\n"
+        self.text = before + made.replace("\n", newline) + after
+        self._first = before.count("\n") + 2
+        """The line of `text` at which the translation begins."""
+        self._lines = self.text.expandtabs(TAB).split("\n")
+
+    def stale(self) -> list[str]:
+        """Return the definitions that differ in the stored translation, if there is one."""
+        if not self.is_stored:
+            return []
+        return differences(self.source.stored, str(self.translation.text))
+
+    def module(self) -> s.Module:
+        try:
+            module = parse(self.text, self.source.file)
+        except SpecError as error:
+            raise SpecError(error.text, error.place and self._original(error.place)) from error
+        self._moved(module, set())
+        for name, text in module.appended.items():  # empty lines give such a module its place
+            rest = text.lstrip("\n")
+            line = self._original(module.place._replace(line=len(text) - len(rest) + 1)).line
+            module.appended[name] = "\n" * (line - 1) + rest
+        return module
+
+    def _original(self, place: Place) -> Place:
+        """Return the place in the file for one in `text`."""
+        rows, at = self.translation.text.rows, place.line - self._first
+        if at < 0:
+            return place
+        if at > len(rows):
+            lines = at - len(rows) - 1
+            column = place.column + (0 if lines else self._end.column - 1)
+            return place._replace(line=self._end.line + lines, column=column)
+        words = [word for word in rows[min(at, len(rows) - 1)] if word.end >= place.column]
+        return (words[0].place if words else None) or self.translation.algorithm.place
+
+    def _moved(self, node: Any, seen: set[int]) -> Any:
+        """Return a part of the syntax tree with the places in the file."""
+        match node:
+            case Place():
+                return self._original(node)
+            case s.Span():
+                return s.Span(self._original(node.first), 0, None, node.within(self._lines))
+            case list() | tuple():
+                return type(node)(self._moved(each, seen) for each in node)
+            case dict():
+                return {key: self._moved(each, seen) for key, each in node.items()}
+        if is_dataclass(node) and id(node) not in seen:
+            seen.add(id(node))
+            for field in fields(node):
+                setattr(node, field.name, self._moved(getattr(node, field.name), seen))
+        return node

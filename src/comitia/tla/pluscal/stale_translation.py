@@ -1,0 +1,80 @@
+"""Is the translation in a file still that of its algorithm?
+
+The checksum that TLC's translator writes is one of its own data structures.  So the two
+translations are compared as formulas, without what two translators may write differently.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+from comitia.tla.errors import Place, SpecError
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.parser import parse
+
+
+def differences(stored: str, fresh: str) -> list[str]:
+    """Return the names of the definitions in which two translations differ."""
+    new = _formulas(fresh)
+    try:
+        old = _formulas(stored)
+    except SpecError:
+        return list(new)
+    return [name for name in new | old if new.get(name) != old.get(name)]
+
+
+def _formulas(translation: str) -> dict[str, Hashable]:
+    module = parse(f"---- MODULE Translation ----\n{translation}\n====", "")
+    bodies = {each.name: each.body for each in module.definitions}
+    # Older translators write this action into Next.
+    known = {"Terminating": _shape(bodies.get("Terminating"), {})}
+    found: dict[str, Hashable] = {
+        each.name: _shape([each.parameters, each.function, each.body], known)
+        for each in module.definitions
+        if each.name not in ("Terminating", "vars")
+    }
+    return found | {"VARIABLES": frozenset(each.name for each in module.declared("VARIABLE"))}
+
+
+def _shape(node: Any, known: dict[str, Hashable]) -> Hashable:
+    """Return a value that is equal for formulas which differ only in their layout, in the order
+    of conjuncts and disjuncts, in UNCHANGED, and in the messages of assertions."""
+    match node:
+        case s.Junction():
+            items = frozenset(_items(node, node.conjunction, known))
+            return next(iter(items)) if len(items) == 1 else (node.conjunction, items)
+        case s.Literal(value=True) | s.Apply(name="UNCHANGED"):
+            return True, frozenset()
+        case s.Apply(name="=", arguments=[s.Apply(name="'", arguments=[left]), right]) if _shape(
+            left, known
+        ) == _shape(right, known):
+            return True, frozenset()
+        case s.Apply(name="Assert", arguments=[test, _]):
+            return "Assert", _shape(test, known)
+        case s.Apply(name=name, arguments=[], path=()) if name in known:
+            return known[name]
+        case s.Let(definitions=[s.Definition(name="self", body=identity)]):
+            return _shape(node.body, known | {"self": _shape(identity, known)})
+        case s.RecordOf():
+            return node.of_sets, "record", frozenset(_shape(each, known) for each in node.fields)
+        case Place():
+            return None
+        case list() | tuple():
+            return tuple(_shape(each, known) for each in node)
+        case dict():
+            return _shape(sorted(node.items()), known)
+    if is_dataclass(node):
+        parts = [getattr(node, field.name) for field in fields(node)]
+        return type(node).__name__, _shape(parts, known)
+    return repr(node)
+
+
+def _items(node: s.Junction, conjunction: bool, known: dict[str, Hashable]) -> Iterator[Hashable]:
+    for item in node.items:
+        match _shape(item, known):
+            case (bool(kind), frozenset() as inner) if kind == conjunction:
+                yield from inner
+            case other:
+                yield other

@@ -1,0 +1,87 @@
+"""The operators that make sets of sets.  They write out only what is small."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from comitia.tla import values as v
+from comitia.tla.strict_equality import member, must_be_comparable
+
+SMALL = 1 << 12
+"""A set of which it is certain that it has at most so many elements is quicker if written out."""
+
+
+def is_large(value: Any) -> bool:
+    """Is this a set that is only described, and may have many elements?  Raises EvalError."""
+    while type(value) is v.Filtered:
+        value = value.of
+    return type(value) is not frozenset and v.most(v.as_set(value)) > SMALL
+
+
+def held(value: Any) -> Any:
+    """Return `value` as a name holds it: plain, unless it would be much work to write it out."""
+    kind = type(value)
+    if kind in v.PLAIN or kind is v.Computed or (v.is_set(value) and is_large(value)):
+        return value
+    return v.plain(value)
+
+
+def union(one: Any, other: Any) -> Any:
+    if type(one) is frozenset and type(other) is frozenset:
+        return one | other
+    if is_large(one) or is_large(other):
+        return union_of([one, other])
+    return v.plain(one) | v.plain(other)
+
+
+def union_of(sets: Iterable[Any]) -> Any:
+    small, large = [], []
+    for part in sets:
+        if is_large(part):
+            large.append(part)
+        else:
+            small.append(v.elements(part))
+    written = frozenset[Any]().union(*small)
+    return v.Union([*large, written] if written else large) if large else written
+
+
+def big_union(sets: Any) -> Any:
+    return union_of(v.elements(sets))
+
+
+def intersection(one: Any, other: Any) -> Any:
+    if type(one) is frozenset and type(other) is frozenset:
+        found = one & other
+        if len(found) < len(one) and len(found) < len(other):
+            must_be_comparable(one, other)
+        return found
+    if not is_large(one) and not is_large(other):
+        return intersection(v.plain(one), v.plain(other))
+    if v.most(v.as_set(other)) < v.most(v.as_set(one)):
+        one, other = other, one
+    return _part(one, other, True)
+
+
+def difference(one: Any, other: Any) -> Any:
+    if type(one) is frozenset and type(other) is frozenset:
+        found = one - other
+        if found and len(found) + len(other) > len(one):  # something was looked for in vain
+            must_be_comparable(found, other)
+        return found
+    if is_large(one) or is_large(other):
+        return _part(one, v.as_set(other), False)
+    return difference(v.plain(one), v.plain(other))
+
+
+def _part(whole: Any, other: Any, inside: bool) -> Any:
+    """Return the elements of `whole` that are in `other`, or those that are not."""
+
+    def written() -> frozenset[Any]:
+        if v.is_infinite(whole):
+            v.beyond(f"{v.show(whole)} is infinite and cannot be enumerated")
+        return frozenset([item for item in v.elements(whole) if member(item, other) == inside])
+
+    if is_large(whole):
+        return v.Filtered(whole, lambda item: (item in other) == inside, written)
+    return written()

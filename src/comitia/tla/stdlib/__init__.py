@@ -1,0 +1,1 @@
+"""The standard and community modules of TLA+, implemented in Python."""

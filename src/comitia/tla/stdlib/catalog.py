@@ -1,0 +1,76 @@
+"""All modules that come with Comitia, by their names."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from comitia.tla.stdlib.community import (
+    BAGS_EXT,
+    BITWISE,
+    COMBINATORICS,
+    DYADIC_RATIONALS,
+    FINITE_SETS_EXT,
+    FOLDS,
+    FUNCTIONS,
+    SEQUENCES_EXT,
+    STATISTICS,
+    VECTOR_CLOCKS,
+)
+from comitia.tla.stdlib.files import CSV, IO_UTILS, JSON, SVG
+from comitia.tla.stdlib.graphs import GRAPH_VIZ, GRAPHS, RELATION, UNDIRECTED
+from comitia.tla.stdlib.standard import (
+    BAGS,
+    FINITE_SETS,
+    INTEGERS,
+    NATURALS,
+    SEQUENCES,
+    STANDARD,
+    TLC,
+)
+
+INCLUDED = Path(__file__).with_name("library")
+"""The folder of those that are written in TLA+."""
+FINITE = INTEGERS | FINITE_SETS | FUNCTIONS | FINITE_SETS_EXT
+MODULES = STANDARD | {
+    "Folds": FOLDS,
+    "Functions": INTEGERS | FUNCTIONS,
+    "FiniteSetsExt": FINITE,
+    "SequencesExt": FINITE | SEQUENCES | BAGS | TLC | SEQUENCES_EXT,
+    "BagsExt": BAGS_EXT,
+    "Relation": INTEGERS | FINITE_SETS | RELATION,
+    "Graphs": FINITE | SEQUENCES | SEQUENCES_EXT | RELATION | GRAPHS,
+    "UndirectedGraphs": UNDIRECTED,
+    "Combinatorics": INTEGERS | COMBINATORICS,
+    "DyadicRationals": DYADIC_RATIONALS,
+    "Statistics": NATURALS | STATISTICS,
+    "VectorClocks": SEQUENCES | INTEGERS | FUNCTIONS | VECTOR_CLOCKS,
+    "GraphViz": GRAPH_VIZ,
+    "Bitwise": BITWISE,
+    "Json": JSON,
+    "CSV": CSV,
+    "IOUtils": IO_UTILS,
+    "SVG": SVG,
+}
+RESERVED = {
+    "Naturals": NATURALS,
+    "Integers": INTEGERS,
+    "Sequences": SEQUENCES,
+    "FiniteSets": FINITE_SETS,
+    "TLC": TLC,
+    "Bags": BAGS,
+}
+"""The names that a specification which extends one of these modules may not define again."""
+EMPTY = frozenset(
+    [
+        "TLAPS",
+        "FiniteSetTheorems",
+        "SequenceTheorems",
+        "NaturalsInduction",
+        "WellFoundedInduction",
+        "FunctionTheorems",
+        "SequencesExtTheorems",
+        "FiniteSetsExtTheorems",
+        "Toolbox",
+    ]
+)
+"""Modules for provers, of which nothing is needed to check a specification."""

@@ -1,0 +1,522 @@
+"""The modules that come with TLA+, as Python functions."""
+
+from __future__ import annotations
+
+import operator
+import random
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import reduce
+from itertools import pairwise, permutations, product
+from typing import Any, ClassVar
+
+from comitia.tla.set_operators import is_large
+from comitia.tla.strict_equality import distinct, same, subset
+from comitia.tla.values import (
+    INT,
+    MISUSE,
+    NAT,
+    TRUE,
+    EvalError,
+    Function,
+    Functions,
+    Infinite,
+    LimitError,
+    ModelValue,
+    Records,
+    Sequences,
+    Subsets,
+    Truth,
+    Tuples,
+    as_set,
+    beyond,
+    domain,
+    elements,
+    function,
+    is_infinite,
+    no_value,
+    ordered,
+    plain,
+    show,
+    size,
+    true,
+)
+
+
+class Effect(Enum):
+    """Why an operator may have other values at other times."""
+
+    READS = auto()
+    """It reads a file, which the specification may write first."""
+    RANDOM = auto()
+    OTHER = auto()
+
+
+READS, RANDOM, IMPURE = Effect
+
+
+@dataclass(eq=False, slots=True)
+class Builtin:
+    """An operator that is a Python function; `code` is an operator of Python that does the same."""
+
+    call: Callable[..., Any]
+    arity: int
+    code: str = ""
+    effect: Effect | None = None
+    lazy: bool = False
+    """Does it get its arguments as functions that compute them?"""
+
+
+def is_finite(values: Any) -> bool:
+    """`IsFiniteSet(values)`.  A set that is made from an infinite one may still be finite."""
+    if isinstance(values, Infinite):
+        return False
+    if isinstance(values, Sequences):
+        return is_finite(values.of) and size(values.of) == 0
+    if is_infinite(values):
+        beyond(f"Comitia cannot tell whether {show(values)} is finite")
+    as_set(values)
+    return True
+
+
+def cardinality(values: Any) -> int:
+    return len(distinct(values)) if type(values) is frozenset else size(values)
+
+
+def number(value: Any) -> int:
+    if type(value) is not int:
+        raise EvalError(f"{show(value)} is no number")
+    return value
+
+
+def sequence(value: Any) -> tuple[Any, ...]:
+    if type(value) is not tuple and type(value := plain(value)) is not tuple:
+        raise EvalError(f"{show(value)} is no sequence")
+    return value
+
+
+def sliceable(value: Any) -> Any:
+    """Return a sequence or a string: TLC can cut a string, but has no value for one character."""
+    return value if type(value) in (tuple, str) else sequence(value)
+
+
+def power(base: Any, exponent: Any) -> int:
+    if number(exponent) < 0:
+        raise EvalError(f"{base} ^ {exponent} is no whole number")
+    return int(number(base) ** exponent)
+
+
+def divided(one: Any, other: Any) -> int:
+    return number(one) // number(other) if number(other) else no_value(f"{one} is divided by 0")
+
+
+def remainder(one: Any, other: Any) -> int:
+    return (
+        number(one) % int(other) if number(other) > 0 else no_value(f"{one} % {other}: not above 0")
+    )
+
+
+def head(items: Any) -> Any:
+    return (sequence(items) or no_value("Head of an empty sequence"))[0]
+
+
+def tail(items: Any) -> Any:
+    return (sliceable(items) or no_value("Tail of an empty sequence"))[1:]
+
+
+def part(items: Any, first: Any, last: Any) -> Any:
+    items = sliceable(items)
+    if number(first) > number(last):
+        return items[:0]
+    if first < 1 or last > len(items):
+        raise EvalError(f"SubSeq({show(items)}, {first}, {last}) is outside of the sequence")
+    return items[first - 1 : last]
+
+
+def length(items: Any) -> int:
+    return len(items if type(items) is tuple else sliceable(items))
+
+
+def joined(one: Any, other: Any) -> Any:
+    if type(one) is str and type(other) is str:
+        return one + other
+    return sequence(one) + sequence(other)
+
+
+def merged(one: Any, other: Any) -> Any:
+    """`one @@ other`"""
+    return function({**as_dict(other), **as_dict(one)})
+
+
+def as_dict(value: Any) -> Mapping[Any, Any]:
+    value = plain(value)
+    if type(value) is tuple:
+        return dict(enumerate(value, 1))
+    return value if type(value) is Function else no_value(f"{show(value)} is no function")
+
+
+def values_of(value: Any) -> frozenset[Any]:
+    return frozenset(as_dict(value).values())
+
+
+def asserted(holds: Callable[[], Any], text: Callable[[], Any]) -> bool:
+    return true(holds()) or no_value(f"Assert: {text_of(text())}")
+
+
+def asserted_equal(one: Any, other: Any) -> bool:
+    """`AssertEq(one, other)`"""
+    return same(one, other) or bool(printed(f"{show(one)} is not {show(other)}", False))
+
+
+def fails(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
+    """`AssertError(text, value)`; the text is one of TLC's, so any error counts."""
+    try:
+        plain(value())
+    except LimitError:
+        raise
+    except MISUSE:
+        return True
+    return False
+
+
+def printed(text: Any, value: Any = True) -> Any:
+    print(text_of(text))
+    return value
+
+
+def orders(values: Any) -> frozenset[Any]:
+    """`Permutations(S)`"""
+    items = ordered(values)
+    return frozenset(
+        function(dict(zip(items, order, strict=True))) for order in permutations(items)
+    )
+
+
+def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]:
+    found: list[Any] = []
+    for item in sequence(items):
+        place = next((i for i, other in enumerate(found) if true(before(item, other))), len(found))
+        found.insert(place, item)
+    return tuple(found)
+
+
+class Running:
+    """The answers of TLCGet: counts of the present search, and the values that TLCSet stored."""
+
+    now: ClassVar[Running]
+
+    def __init__(self) -> None:
+        self.registers: dict[Any, Any] = {}
+        self.level = 0
+        """The length of the run to the state in question; 0 for the initial predicate."""
+        self.dice = random.Random(1)
+        self.seed = 0
+        """In a simulation, it makes the random choices of each run and each step different."""
+        self.counts: Callable[[], Mapping[str, int]] = dict
+        self.found: tuple[tuple[str, Any], ...] = ()
+        """The run that breaks a property, for a postcondition: actions and states."""
+
+    def __enter__(self) -> Running:
+        """Let TLCGet speak of this search."""
+        Running.now = self
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.level = self.seed = 0
+
+    def statistics(self) -> dict[str, Any]:
+        counts = {"generated": 0, "distinct": 0, "queue": 0, "diameter": 1, "duration": 0}
+        return counts | {"level": self.level} | dict(self.counts())
+
+
+Running.now = Running()
+
+
+def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
+    """Call `compute` while `TLCGet("level")` speaks of a state so many steps ahead."""
+    now = Running.now
+    now.level += ahead
+    try:
+        return compute(*arguments)
+    finally:
+        now.level -= ahead
+
+
+def some(values: Any) -> Any:
+    """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
+    dice = Running.now.dice
+    match values if is_large(values) else None:
+        case range():
+            return dice.randrange(values.start, values.stop)
+        case Functions():
+            return function({key: some(values.range) for key in ordered(values.domain)})
+        case Records():
+            return Function({name: some(kind) for name, kind in values.fields.items()})
+        case Tuples():
+            return tuple(map(some, values.factors))
+        case Subsets():
+            return frozenset(item for item in ordered(values.of) if dice.getrandbits(1))
+    return dice.choice(ordered(values) or no_value("RandomElement of an empty set"))
+
+
+def some_subset(count: Any, values: Any) -> frozenset[Any]:
+    """`RandomSubset(count, values)`"""
+    is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
+    if not (is_product and is_large(values)) or 2 * number(count) > size(values):
+        return frozenset(Running.now.dice.sample(ordered(values), min(count, size(values))))
+    found: set[Any] = set()
+    while len(found) < count:
+        found.add(some(values))
+    return frozenset(found)
+
+
+def text_of(value: Any) -> str:
+    return value if type(value) is str else written(value)
+
+
+def written(value: Any) -> str:
+    """`ToString(value)`"""
+    return show(value if type(value) is range else plain(value))
+
+
+CONFIGURATION = Function(mode="bfs", worker=1, deadlock=TRUE)
+
+
+def got(name: Any) -> Any:
+    now = Running.now
+    if name in now.registers:
+        return now.registers[name]
+    if name == "level":
+        return now.level
+    if name == "-Dtlc2.tool.impl.Tool.cdot":  # it makes TLC evaluate A \cdot B
+        return "true"
+    if name == "config":
+        return CONFIGURATION
+    if name == "stats":
+        return Function(now.statistics(), traces=0, behavior=Function(id=0))
+    if type(name) is str and name in (known := now.statistics()):
+        return known[name]
+    if name in ("spec", "action", "revision", "all"):
+        return beyond(f"Comitia cannot evaluate TLCGet({show(name)})")
+    return no_value(f"TLCGet({show(name)}): nothing was set")
+
+
+def got_or(name: Any, other: Any) -> Any:
+    """`TLCGetOrDefault(name, other)`"""
+    return Running.now.registers.get(name, other)
+
+
+def got_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, other: Any) -> Any:
+    """`TLCGetAndSet(name, rule, value, other)`"""
+    former = got_or(name, other)
+    stored(name, rule(former, value))
+    return former
+
+
+def counterexample() -> Function:
+    """`CounterExample`: the states of the run that breaks a property, with their numbers, and the
+    steps between them."""
+    found = Running.now.found
+    states = [(number, state) for number, (_, state) in enumerate(found, 1)]
+    steps = [
+        (before, Function(name=action), after)
+        for (action, _), (before, after) in zip(found[1:], pairwise(states), strict=True)
+    ]
+    return Function(state=frozenset(states), action=frozenset(steps))
+
+
+def stored(name: Any, value: Any) -> bool:
+    Running.now.registers[plain(name)] = plain(value)
+    return True
+
+
+def is_bag(value: Any) -> bool:
+    is_function = isinstance(plain(value), tuple | Function)
+    return is_function and all(type(n) is int and n > 0 for n in as_dict(value).values())
+
+
+def bag_sum(one: Any, other: Any, sign: int = 1) -> Any:
+    counts = dict(as_dict(one))
+    for item, count in as_dict(other).items():
+        counts[item] = counts.get(item, 0) + sign * count
+    return function({item: count for item, count in counts.items() if count > 0})
+
+
+def bag_within(one: Any, other: Any) -> bool:
+    whole = as_dict(other)
+    return all(count <= whole.get(item, 0) for item, count in as_dict(one).items())
+
+
+def sub_bags(bag: Any) -> frozenset[Any]:
+    counts = as_dict(bag)
+    return frozenset(
+        function({item: n for item, n in zip(counts, chosen, strict=True) if n})
+        for chosen in product(*(range(count + 1) for count in counts.values()))
+    )
+
+
+def as_json(value: Any) -> Any:
+    value = plain(value)
+    if isinstance(value, frozenset):
+        return [as_json(item) for item in ordered(value)]
+    if isinstance(value, tuple):
+        return [as_json(item) for item in value]
+    if isinstance(value, Function):
+        return {text_of(key): as_json(item) for key, item in value.items()}
+    if isinstance(value, Truth):
+        return bool(value)
+    return repr(value) if isinstance(value, ModelValue) else value
+
+
+def table(*rows: tuple[Any, ...]) -> dict[str, Builtin]:
+    return {row[0]: Builtin(row[1], row[2], *row[3:]) for row in rows}
+
+
+def constant(value: Any) -> Callable[[], Any]:
+    return lambda: value
+
+
+def unsupported(name: str) -> Callable[..., Any]:
+    return lambda *_: beyond(f"Comitia cannot evaluate {name}")
+
+
+def _of_numbers(rule: Callable[[int, int], Any]) -> Callable[[Any, Any], Any]:
+    def apply(one: Any, other: Any) -> Any:
+        if type(one) is int and type(other) is int:
+            return rule(one, other)
+        return rule(number(one), number(other))
+
+    return apply
+
+
+PRELUDE = table(
+    ("\\subset", lambda a, b: subset(a, b) and not same(a, b), 2),
+    ("\\supseteq", lambda a, b: subset(b, a), 2),
+    ("\\supset", lambda a, b: subset(b, a) and not same(a, b), 2),
+)
+"""TLA+ leaves these symbols to the author.  Until then they have their usual meaning."""
+ANY = Infinite("Any", lambda _: True)
+
+NATURALS = table(
+    ("Nat", constant(NAT), 0),
+    ("+", _of_numbers(operator.add), 2, "+"),
+    ("-", _of_numbers(operator.sub), 2, "-"),
+    ("*", _of_numbers(operator.mul), 2, "*"),
+    ("^", power, 2),
+    ("<", _of_numbers(operator.lt), 2, "<"),
+    (">", _of_numbers(operator.gt), 2, ">"),
+    ("=<", _of_numbers(operator.le), 2, "<="),
+    (">=", _of_numbers(operator.ge), 2, ">="),
+    ("\\div", divided, 2),
+    ("%", remainder, 2),
+    ("..", lambda a, b: range(number(a), number(b) + 1), 2),
+)
+INTEGERS = NATURALS | table(
+    ("Int", constant(INT), 0),
+    ("-.", lambda a: -number(a), 1, "neg"),
+)
+SEQUENCES = table(
+    ("Seq", Sequences, 1),
+    ("Len", length, 1, "len"),
+    ("\\o", joined, 2),
+    ("Append", lambda items, item: (*sequence(items), plain(item)), 2),
+    ("Head", head, 1),
+    ("Tail", tail, 1),
+    ("SubSeq", part, 3),
+    (
+        "SelectSeq",
+        lambda items, test: tuple([item for item in sequence(items) if true(test(item))]),
+        2,
+    ),
+)
+FINITE_SETS = table(
+    ("IsFiniteSet", is_finite, 1),
+    ("Cardinality", cardinality, 1, "len"),
+)
+TLC = table(
+    ("Print", printed, 2, "", IMPURE),
+    ("PrintT", printed, 1, "", IMPURE),
+    ("Assert", asserted, 2, "", None, True),
+    ("JavaTime", lambda: int(time.time()), 0, "", IMPURE),
+    ("TLCGet", got, 1, "", IMPURE),
+    ("TLCSet", stored, 2, "", IMPURE),
+    (":>", lambda key, value: function({plain(key): plain(value)}), 2),
+    ("@@", merged, 2),
+    ("Permutations", orders, 1),
+    ("SortSeq", sorted_by, 2),
+    ("RandomElement", some, 1, "", RANDOM),
+    ("Any", constant(ANY), 0),
+    ("ToString", written, 1),
+    ("TLCEval", plain, 1),
+)
+BAGS = table(
+    ("IsABag", is_bag, 1),
+    ("BagToSet", domain, 1),
+    ("SetToBag", lambda values: function(dict.fromkeys(elements(values), 1)), 1),
+    ("BagIn", lambda item, bag: plain(item) in as_dict(bag), 2),
+    ("EmptyBag", constant(()), 0),
+    ("\\oplus", bag_sum, 2),
+    ("\\ominus", lambda one, other: bag_sum(one, other, -1), 2),
+    ("BagUnion", lambda bags: reduce(bag_sum, ordered(bags), ()), 1),
+    ("\\sqsubseteq", bag_within, 2),
+    ("SubBag", sub_bags, 1),
+    (
+        "BagOfAll",
+        lambda rule, bag: reduce(
+            bag_sum, (function({rule(item): n}) for item, n in as_dict(bag).items()), ()
+        ),
+        2,
+    ),
+    ("BagCardinality", lambda bag: sum(as_dict(bag).values()), 1),
+    ("CopiesIn", lambda item, bag: as_dict(bag).get(plain(item), 0), 2),
+)
+STANDARD: dict[str, dict[str, Builtin]] = {
+    "Naturals": NATURALS,
+    "Integers": INTEGERS,
+    "Reals": INTEGERS
+    | table(
+        ("Real", constant(INT), 0),
+        ("/", unsupported("fractions"), 2),
+        ("Infinity", unsupported("Infinity"), 0),
+    ),
+    "Sequences": NATURALS | SEQUENCES,
+    "FiniteSets": NATURALS | SEQUENCES | FINITE_SETS,
+    "TLC": NATURALS | SEQUENCES | FINITE_SETS | TLC,
+    "Bags": NATURALS | BAGS,
+    "TLCExt": table(
+        ("AssertEq", asserted_equal, 2),
+        ("AssertError", fails, 2, "", None, True),
+        ("PickSuccessor", lambda _: True, 1, "", None, True),
+        *((name, unsupported(name), 1) for name in ("TLCDefer", "TLCFP", "TLCEvalDefinition")),
+        ("TLCModelValue", lambda text: ModelValue(text), 1),
+        ("TLCGetOrDefault", got_or, 2, "", IMPURE),
+        ("TLCGetAndSet", got_and_set, 4, "", IMPURE),
+        ("TLCNoOp", plain, 1),
+        ("TLCCache", lambda value, _: plain(value), 2),
+        ("CounterExample", counterexample, 0, "", IMPURE),
+        ("ToTrace", lambda found: function(dict(found["state"])), 1),
+        ("Trace", unsupported("Trace"), 0, "", IMPURE),
+    ),
+    "Randomization": table(
+        ("RandomSubset", some_subset, 2, "", RANDOM),
+        (
+            "RandomSetOfSubsets",
+            lambda n, average, values: frozenset(
+                frozenset(
+                    i for i in ordered(values) if Running.now.dice.random() * size(values) < average
+                )
+                for _ in range(n)
+            ),
+            3,
+            "",
+            RANDOM,
+        ),
+        (
+            "TestRandomSetOfSubsets",
+            unsupported("TestRandomSetOfSubsets"),
+            3,
+        ),
+    ),
+}

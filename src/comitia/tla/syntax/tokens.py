@@ -1,0 +1,154 @@
+"""Text of a TLA+ module as tokens with their places: columns decide what belongs to a list."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from comitia.text_files import undecoded
+from comitia.tla.errors import Place, SpecError
+
+KEYWORDS = {
+    "ASSUME", "ASSUMPTION", "AXIOM", "BY", "CASE", "CHOOSE", "CONSTANT", "CONSTANTS", "COROLLARY",
+    "DEF", "DEFINE", "DEFS", "DOMAIN", "ELSE", "ENABLED", "EXCEPT", "EXTENDS", "HAVE", "HIDE",
+    "IF", "IN", "INSTANCE", "LAMBDA", "LEMMA", "LET", "LOCAL", "MODULE", "NEW", "OBVIOUS",
+    "OMITTED", "OTHER", "PICK", "PROOF", "PROPOSITION", "PROVE", "QED", "RECURSIVE", "SF_",
+    "STATE", "SUBSET", "SUFFICES", "TAKE", "TEMPORAL", "THEN", "THEOREM", "UNCHANGED", "UNION",
+    "USE", "VARIABLE", "VARIABLES", "WF_", "WITH", "WITNESS",
+}  # fmt: skip
+
+SAME = {  # several ways to write one operator
+    "\\land": "/\\", "\\lor": "\\/", "\\lnot": "~", "\\neg": "~", "\\forall": "\\A",
+    "\\exists": "\\E", "<=": "=<", "\\leq": "=<", "\\geq": ">=", "/=": "#", "\\intersect": "\\cap",
+    "\\union": "\\cup", "\\circ": "\\o", "\\times": "\\X", "\\equiv": "<=>", "(+)": "\\oplus",
+    "(-)": "\\ominus", "(.)": "\\odot", "(/)": "\\oslash", "(\\X)": "\\otimes",
+    "∧": "/\\", "∨": "\\/", "¬": "~", "∀": "\\A", "∃": "\\E", "≤": "=<", "≥": ">=", "≠": "#",
+    "∈": "\\in", "∉": "\\notin", "∩": "\\cap", "∪": "\\cup", "∘": "\\o", "×": "\\X",
+    "≡": "<=>", "⇔": "<=>", "⇒": "=>", "≜": "==", "⟨": "<<", "⟩": ">>", "⟩_": ">>_", "□": "[]",
+    "◇": "<>", "⤳": "~>", "↝": "~>", "→": "->", "↦": "|->", "←": "<-", "⊆": "\\subseteq",
+    "⊂": "\\subset", "⊇": "\\supseteq", "⊃": "\\supset", "‥": "..", "…": "...", "′": "'",
+    "⊕": "\\oplus", "⊖": "\\ominus", "⊙": "\\odot", "⊘": "\\oslash", "⊗": "\\otimes",
+    "⊓": "\\sqcap", "⊔": "\\sqcup", "⊎": "\\uplus", "⊑": "\\sqsubseteq", "⊒": "\\sqsupseteq",
+    "≺": "\\prec", "≻": "\\succ", "≼": "\\preceq", "≽": "\\succeq", "÷": "\\div", "⋅": "\\cdot",
+    "⇸": "-+->", "●": "\\bullet", "★": "\\star", "∼": "\\sim", "≃": "\\simeq", "≈": "\\approx",
+    "≅": "\\cong",
+}  # fmt: skip
+
+SYMBOLS = [
+    "-+->", "<=>", "::=", "|->", "...", "]_", ">>_", "==", "=<", "=>", "=|", "<=", "<<",
+    "<-", "<:", "<>", ">>", ">=", "~>", "::", ":=", ":>", "..", "!!", "##", "$$", "%%", "&&",
+    "**", "++", "->", "-|", "-.", "--", "//", "/=", "/\\", "\\/", "??", "@@", "^^", "^+", "^*",
+    "^#", "||", "|-", "|=", "(+)", "(-)", "(.)", "(/)", "(\\X)", "[]", "=", "<", ">", "~", ":",
+    ".", "!", "#", "$", "%", "&", "*", "+", "-", "/", "\\", "?", "@", "^", "|", "(", ")", "[",
+    "]", "{", "}", ",", "'", "⟩_", ";",
+]  # fmt: skip
+SYMBOLS.sort(key=len, reverse=True)
+
+PART = re.compile(
+    r"""(?P<blank>[ \r\f\v\t]+)
+    |(?P<line>\n)
+    |(?P<remark>\\\*[^\n]*)
+    |(?P<comment>\(\*)
+    |(?P<string>"(?:\\.|[^"\\\n])*")
+    |(?P<step><[0-9*+]+>[A-Za-z0-9_]*\.*)
+    |(?P<rule>----+)
+    |(?P<end>====+)
+    |(?P<fairness>[WS]F_)
+    |(?P<name>[0-9_]*[A-Za-z][A-Za-z0-9_]*|_)
+    |(?P<number>\\[bB][01]+|\\[oO][0-7]+|\\[hH][0-9a-fA-F]+|[0-9]+)
+    |(?P<word>\\[A-Za-z]+)
+    |(?P<symbol>"""
+    + "|".join(map(re.escape, [*SYMBOLS, *(k for k in SAME if not k.isascii())]))
+    + ")",
+    re.X,
+)
+HEADER = re.compile(r"^[ \t]*-{4,}[ \t]*MODULE\b\s*(\w*)", re.M)
+BASES = {"b": 2, "o": 8, "h": 16}
+ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "f": "\f"}
+TAB = 8
+
+
+class Token(NamedTuple):
+    """One word of the text."""
+
+    kind: str
+    """name, keyword, number, string, symbol, step (of a proof), rule (four dashes or more), end
+    (====), or stop."""
+    text: str
+    place: Place
+
+    @property
+    def column(self) -> int:
+        return self.place.column
+
+
+def tokens(text: str, file: str) -> list[Token]:
+    """Return the tokens of `text`, comments left out.  Raises SpecError."""
+    found = list(_tokens(text, file))
+    last = found[-1].place if found else Place(file, 1, 1)
+    return [*found, Token("stop", "the end of the file", last)]
+
+
+def module_text(text: str) -> int:
+    """Return where the first module of a file begins: anything may stand before it."""
+    found = HEADER.search(text)
+    return found.start() if found else 0
+
+
+def _tokens(text: str, file: str) -> Iterator[Token]:
+    at = module_text(text)
+    line, column = text.count("\n", 0, at) + 1, 1
+    open_modules = 0
+    while at < len(text):
+        part = PART.match(text, at)
+        place = Place(file, line, column)
+        if part is None:
+            raise SpecError(undecoded(text[at]) or f"{text[at]!r} has no meaning in TLA+", place)
+        kind, word = str(part.lastgroup), part.group()
+        at = part.end()
+        if kind == "line":
+            line, column = line + 1, 1
+            continue
+        if kind == "comment":
+            end = _comment_end(text, at, place)
+            word = text[part.start() : end]
+            at = end
+        if "\t" in word or "\n" in word:
+            for character in word:
+                if character == "\n":
+                    line, column = line + 1, 1
+                else:
+                    column += TAB - (column - 1) % TAB if character == "\t" else 1
+        else:
+            column += len(word)
+        if kind in ("blank", "remark", "comment"):
+            continue
+        if kind == "fairness":
+            kind = "keyword"
+        elif kind == "name":
+            kind = "keyword" if word in KEYWORDS else "name"
+            open_modules += word == "MODULE"
+        elif kind == "word":
+            kind = "symbol"
+        elif kind == "number" and word.startswith("\\"):
+            word = str(int(word[2:], BASES[word[1].lower()]))
+        elif kind == "string":
+            if why := undecoded(word):
+                raise SpecError(why, place)
+            word = re.sub(r"\\(.)", lambda m: ESCAPED.get(m[1], m[1]), word[1:-1])
+        yield Token(kind, SAME.get(word, word) if kind == "symbol" else word, place)
+        if kind == "end":
+            open_modules -= 1
+            if open_modules <= 0:
+                return  # anything may follow
+
+
+def _comment_end(text: str, at: int, place: Place) -> int:
+    """Return where the comment whose inside begins at `at` ends; comments may be nested."""
+    depth = 1
+    for mark in re.compile(r"\(\*|\*\)").finditer(text, at):
+        depth += 1 if mark.group() == "(*" else -1
+        if not depth:
+            return mark.end()
+    raise SpecError("this comment has no end", place)

@@ -1,0 +1,1 @@
+"""Checks that a specification allows the steps that a program has recorded."""

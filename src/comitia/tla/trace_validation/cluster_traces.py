@@ -1,0 +1,67 @@
+"""Is every step that the processes of a real cluster have recorded a step of the specification?
+
+The steps of all nodes are put into the order of their clocks.  No other order is tried: a leader
+that commits too early would pass in an order that postpones this step.
+"""
+
+from __future__ import annotations
+
+import heapq
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from operator import attrgetter
+from pathlib import Path
+from typing import Any
+
+from comitia.kernel import Broken, Protocol
+from comitia.node.step_trace import Recording, TraceError
+from comitia.tla.checking.refinement import ONLY_MODELS, refinement, sees_messages
+
+
+@dataclass(frozen=True)
+class Compared:
+    """The result of a comparison."""
+
+    nodes: int
+    steps: int
+    """The steps that the specification allows; those that change none of its variables are not
+    counted.
+    """
+    refusal: str | None = None
+    """The first step that it does not allow, with the reasons."""
+
+    def __str__(self) -> str:
+        if self.refusal is None:
+            return f"the specification allows all {self.steps:,} steps of {self.nodes} nodes"
+        return f"after {self.steps:,} steps, {self.refusal}"
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the result for programs."""
+        return {"allowed": self.refusal is None, **asdict(self)}
+
+
+def compare(recording: Recording, protocol: Protocol, file: str | Path | None = None) -> Compared:
+    """Compare the recorded steps with the specification in `file`, by default the protocol's own.
+
+    Raises TraceError, SpecError.
+    """
+    if sees_messages(protocol):
+        raise TraceError(ONLY_MODELS)
+    invariant = refinement(protocol, file)()
+    nodes = recording.nodes(protocol)
+    try:
+        invariant.begin(nodes)
+    except ValueError as error:  # no specification describes these nodes
+        raise TraceError(str(error)) from error
+    count = 0
+    for step in heapq.merge(*map(recording.steps, nodes.values()), key=attrgetter("at_ns")):
+        before = invariant.state
+        try:
+            invariant.on_step(step.node, nodes)
+        except Broken as broken:
+            at = datetime.fromtimestamp(step.at_ns / 1e9, UTC)
+            return Compared(len(nodes), count, f"at {at:%H:%M:%S.%f} UTC in {step.path}: {broken}")
+        count += invariant.state != before
+    if not count:
+        raise TraceError("the nodes took no step that changes a variable of the specification")
+    return Compared(len(nodes), count)

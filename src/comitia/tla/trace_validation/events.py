@@ -1,0 +1,319 @@
+"""The events that a trace may name: every action that `Next` uses, also below a condition.
+
+An event has one route for each place at which `Next` uses it.  A recorded argument binds the
+variable of its `\\E` on this route, so that the set of this variable may be large or infinite.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import zip_longest
+from textwrap import shorten
+from typing import Any, NamedTuple
+
+from comitia.tla.compiler.explanations import Reasons, Refusal, nearest
+from comitia.tla.compiler.expressions import ACTION
+from comitia.tla.errors import Place
+from comitia.tla.named_steps import Part, label_of
+from comitia.tla.spec import Spec, State
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import ByName, Local, Operator
+from comitia.tla.trace_validation.json_values import as_written, equals, members
+from comitia.tla.values import EvalError, Function, is_infinite, ordered, show
+
+Conjuncts = tuple[ByName, ...]
+SHOWN = 80
+"""A refusal shows so many characters of a set."""
+
+
+class Binder(NamedTuple):
+    """The `\\E` of a choice, and the conjuncts that precede it."""
+
+    place: Place
+    guards: Conjuncts
+
+
+class DeadEnd(NamedTuple):
+    """A choice that has no value, given the `known` values of those before it."""
+
+    binder: Binder
+    known: tuple[Any, ...]
+    needs: str
+
+
+@dataclass(frozen=True)
+class Way:
+    """How `Next` leads to a formula: the choices on the way, and the conjuncts around it."""
+
+    part: Part
+    before: Conjuncts = ()
+    after: Conjuncts = ()
+    binders: tuple[Binder, ...] = ()
+    """One for each choice; none if no conjunct can precede a choice."""
+
+
+class Events(Reasons):
+    """The routes of all events of a specification."""
+
+    def __init__(self, spec: Spec) -> None:
+        self.spec, self._lines = spec, {}
+        self.actions, self.compiler = spec.actions, spec.compiler
+        action = spec.behaviour.steps[0][0]
+        self.unnamed = [self._route(Way(part), node) for part, node in self.parts_of(action)]
+        """Routes that together allow all steps, for a line without an event."""
+        found: dict[str, list[Route]] = {}
+        for route in self._named(action.node, Way(Part("Next", action.scope))):
+            found.setdefault(route.name, []).append(route)
+        names = dict.fromkeys(route.name for route in self.unnamed)
+        self.routes = {name: [r for r in self.unnamed if r.name == name] for name in names} | found
+        self.names = [name for name in self.routes if name in names or name != "Next"]
+
+    def _route(self, way: Way, node: s.Node, parameters: tuple[str, ...] | None = None) -> Route:
+        if parameters is None:
+            parameters = _parameters(way.part.scope.get(way.part.name))
+        return Route(self, way, node, parameters)
+
+    def _is_action(self, node: s.Node, way: Way) -> bool:
+        return bool(self.compiler.traits(node, way.part.scope) & ACTION)
+
+    def _named(self, node: s.Node, way: Way) -> Iterator[Route]:
+        """Yield the routes to all definitions that the action `node` uses."""
+        if not self._is_action(node, way):
+            return
+        part = way.part
+        if isinstance(node, s.Apply) and (opened := self._opened(node, part)) is not None:
+            body, inner = opened
+            meaning = self.compiler.meaning(node, part.scope)[0]
+            way = replace(way, part=inner)
+            if node.name == inner.name and not _is_parameter(node, part, meaning):
+                for each, formula in self._alternatives(body, way):
+                    yield self._route(each, formula, _parameters(meaning))
+            yield from self._named(body, way)
+        else:
+            for inner_way, formula in self._inside(node, way):
+                yield from self._named(formula, inner_way)
+
+    def _alternatives(self, node: s.Node, way: Way) -> Iterator[tuple[Way, s.Node]]:
+        """Take the body of an action apart at `\\/`, and at `\\E` also after conditions."""
+        inside = []
+        if isinstance(node, s.Junction | s.Quantified):
+            inside = list(self._inside(node, way))
+        if isinstance(node, s.Junction) and node.conjunction and len(inside) > 1:
+            first = [each for each in inside if self._is_action(each[1], way)][:1]
+            inside = [each for each in first if isinstance(each[1], s.Quantified)]
+        if not inside:
+            yield way, node
+        for inner, formula in inside:
+            yield from self._alternatives(formula, inner)
+
+    def _inside(self, node: s.Node, way: Way) -> Iterator[tuple[Way, s.Node]]:
+        """Yield the formulas directly in `node` that a step may fulfil."""
+        scope = way.part.scope
+
+        def given(*tests: s.Node) -> Way:
+            return replace(way, before=(*way.before, *(ByName(test, scope) for test in tests)))
+
+        match node:
+            case s.Junction(conjunction=False):
+                yield from ((way, item) for item in node.items)
+            case s.Junction():
+                # Each conjunct keeps its text, for the reasons of a refusal.
+                alone = [
+                    s.Junction(item.place, True, [item], (span,) if span else ())
+                    for item, span in zip_longest(node.items, node.spans)
+                ]
+                for at, item in enumerate(node.items):
+                    after = (*(ByName(each, scope) for each in alone[at + 1 :]), *way.after)
+                    yield replace(given(*alone[:at]), after=after), item
+            case s.Quantified(universal=False) if all(
+                bound.over is not None and not self._is_action(bound.over, way)
+                for bound in node.bounds
+            ):
+                part = self._chosen(node, way.part)
+                more = (Binder(node.place, way.before),) * (len(part.choices) - len(way.binders))
+                yield replace(way, part=part, binders=way.binders + more), node.body
+            case s.If():
+                yield given(node.test), node.then
+                yield given(_negated(node.test)), node.other
+            case s.Case():
+                passed: list[s.Node] = []
+                for test, arm in node.arms:
+                    yield given(*passed, test), arm
+                    passed.append(_negated(test))
+                if node.other is not None:
+                    yield given(*passed), node.other
+            case s.Let() if all(isinstance(each.body, s.Node) for each in node.definitions):
+                inner = scope.within({})
+                inner.names |= {each.name: Operator(each, inner) for each in node.definitions}
+                yield replace(way, part=replace(way.part, scope=inner)), node.body
+
+    # The code of a route.
+
+    def successors(self, part: Part, conjuncts: Conjuncts) -> Callable[..., list[State]]:
+        whole = _joined(part, conjuncts)
+        return self._function(part, self.actions.searched(whole.node, whole.scope))
+
+    def shown(self, part: Part) -> Callable[..., Any]:
+        return self._shown(part)
+
+    def false_guards(
+        self, part: Part, binder: Binder, state: State, known: tuple[Any, ...]
+    ) -> Refusal:
+        """Return the conditions before a choice that are false."""
+        part = replace(part, locals=part.locals[: len(known)], chosen=())
+        return self._judge(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
+
+    def _asked(
+        self, part: Part, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
+    ) -> Iterator[tuple[Any, ...]]:
+        """Yield the questions, as `Reasons` asks them, that do not depend on the next state."""
+        for each in conjuncts:
+            key = each, len(part.locals)
+            if key not in self._questions:
+                self._questions[key] = self._code(replace(part, scope=each.scope), each.node)
+            yield from (q for q in self._questions[key](state, state, *chosen) if not q[1])
+
+    @cached_property
+    def _questions(self) -> dict[tuple[ByName, int], Callable[..., Any]]:
+        return {}
+
+    def refusals(
+        self, routes: list[Route], state: State, recorded: Mapping[str, Any]
+    ) -> list[Refusal]:
+        """Return the conditions that are false in `state`, for the nearest routes."""
+        found, stuck = dict[str, Refusal](), dict[str, Refusal]()
+        for route in routes:
+            part = route.way.part
+            ends: list[DeadEnd] = []
+            for chosen in route.choices(state, recorded, ends):
+                try:
+                    arguments, values = route.shown(state, *chosen)
+                except EvalError:  # a false condition guards an argument that has no value
+                    arguments, values = ("?",) * len(part.arguments), ("?",) * len(part.chosen)
+                else:
+                    if not route.is_meant(recorded, arguments, values):
+                        continue
+                asked = tuple(self._asked(part, route.conjuncts, state, chosen))
+                refusal, known = self._judge(part, asked, arguments, values), found.get(part.name)
+                if refusal.false and (known is None or len(refusal.false) < len(known.false)):
+                    found[part.name] = refusal
+            for binder, known_, needs in ends[:1]:
+                refusal = self.false_guards(part, binder, state, known_)
+                false = refusal.false or ((needs, binder.place),)
+                stuck.setdefault(part.name, refusal._replace(false=false))
+        return nearest(list((stuck | found).values()))
+
+
+class Route:
+    """The steps that `Next` allows through one use of an action."""
+
+    def __init__(self, events: Events, way: Way, node: s.Node, parameters: tuple[str, ...]) -> None:
+        part = way.part
+        self.events, self.way, self.name = events, way, part.name
+        self.conjuncts = (*way.before, ByName(node, part.scope), *way.after)
+        self.parameters, self._variables = parameters, [name for name, _ in part.chosen]
+        self.fields = {*parameters, *self._variables}
+        """The names under which a line may record arguments."""
+        passed = zip(parameters, map(_local, part.arguments), strict=False)
+        self._binding = {python: name for name, python in (*passed, *part.chosen) if python}
+        """For variables of `\\E`, by their names in Python: the field that records them."""
+
+    @cached_property
+    def shown(self) -> Callable[..., Any]:
+        return self.events.shown(self.way.part)
+
+    @cached_property
+    def _successors(self) -> Callable[..., list[State]]:
+        return self.events.successors(self.way.part, self.conjuncts)
+
+    def steps(self, state: State, recorded: Mapping[str, Any]) -> Iterator[tuple[Any, State]]:
+        """Yield the successors for the recorded arguments, each with what `label` needs."""
+        for chosen in self.choices(state, recorded, None):
+            if found := self._successors(state, *chosen):
+                given = self.shown(state, *chosen)
+                if self.is_meant(recorded, *given):
+                    yield from ((given, after) for after in found)
+
+    def label(self, given: tuple[Any, Any]) -> str:
+        return label_of(self.name, given[0], Function(zip(self._variables, given[1], strict=True)))
+
+    def is_meant(self, recorded: Mapping[str, Any], arguments: Any, values: Any) -> bool:
+        given = dict(zip(self.parameters, arguments, strict=False))
+        given.update(zip(self._variables, values, strict=True))
+        return all(equals(given[name], recorded[name]) for name in recorded if name in given)
+
+    def choices(
+        self,
+        state: State,
+        recorded: Mapping[str, Any],
+        ends: list[DeadEnd] | None,
+        at: int = 0,
+        known: tuple[Any, ...] = (),
+    ) -> Iterator[tuple[Any, ...]]:
+        """Yield values for the variables of all `\\E`; `known` are those before choice `at`.
+
+        `ends` gets the choices that have no value.
+        """
+        part, binders = self.way.part, self.way.binders
+        if at == len(part.choices):
+            yield known
+            return
+        over, split = part.choices[at]
+        field = "" if split else self._binding.get(part.locals[len(known)], "")
+        of: Any = frozenset()
+        try:
+            of = over(state, *known)
+            if field and field in recorded:
+                values: Any = members(of, recorded[field])
+            elif field and is_infinite(of):
+                raise EvalError(f"{of!r} is infinite: record the argument {field} of {self.name}")
+            else:
+                values = ordered(of)
+        except EvalError:  # as in TLC, it does not count below a false condition
+            if not binders or not self.events.false_guards(part, binders[at], state, known).false:
+                raise
+            values = ()
+        if not values and binders and ends is not None:
+            needs = "a member of this set, which is empty"
+            if field and field in recorded:
+                needs = f"{field} = {as_written(recorded[field])} in {shorten(show(of), SHOWN)}"
+            ends.append(DeadEnd(binders[at], known, needs))
+        for value in values:
+            more = value if split else (value,)
+            yield from self.choices(state, recorded, ends, at + 1, known + more)
+
+
+def _parameters(meaning: object) -> tuple[str, ...]:
+    if not isinstance(meaning, Operator):
+        return ()
+    return tuple(parameter.name for parameter in meaning.definition.parameters)
+
+
+def _is_parameter(node: s.Apply, part: Part, meaning: object) -> bool:
+    """Is `node` the name under which an operator has got an action as its argument?"""
+    return isinstance(meaning, ByName) and meaning is part.scope.get(node.name)
+
+
+def _local(argument: ByName) -> str | None:
+    """Return Python's name for the variable of `\\E` that `argument` is, if it is one."""
+    found: object = argument
+    while isinstance(found, ByName):
+        node = found.node
+        if not isinstance(node, s.Apply) or node.arguments or node.path:
+            return None
+        found = found.scope.get(node.name)
+    return found.python if isinstance(found, Local) else None
+
+
+def _negated(test: s.Node) -> s.Node:
+    return s.Apply(test.place, "~", [test])
+
+
+def _joined(part: Part, conjuncts: Conjuncts) -> ByName:
+    """Return the conjunction of formulas that have different scopes."""
+    names = {f"conjunct {at}": each for at, each in enumerate(conjuncts)}
+    place = conjuncts[0].node.place
+    whole = s.Junction(place, True, [s.Apply(place, name) for name in names])
+    return ByName(whole, part.scope.within(names))

@@ -1,0 +1,301 @@
+"""Traces of programs in any language: does a specification allow what a program has recorded?
+
+Each line of a trace is one step, as JSON:
+
+    {"event": "Send", "m": "a", "state": {"sending": ["a"]}}
+
+`event` names an action, and the other fields its arguments.  `state` holds variables after the
+step.  Everything may be missing; `Follower` then keeps every state that is possible.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from comitia.tla.errors import SpecError
+from comitia.tla.spec import Spec, State
+from comitia.tla.stdlib.standard import as_json
+from comitia.tla.trace_validation.events import Events, Route
+from comitia.tla.trace_validation.json_values import equals
+from comitia.tla.values import Function, show, true
+
+EVENT, STATE = "event", "state"
+MOST = 10_000
+"""A trace that leaves more states possible at once says too little."""
+
+
+@dataclass(frozen=True)
+class Line:
+    """One line of a trace."""
+
+    number: int
+    event: str | None
+    arguments: Mapping[str, Any]
+    state: Mapping[str, Any]
+    unit: str = "line"
+    """The unit that `number` counts: lines, or the elements of an array."""
+
+    @property
+    def place(self) -> str:
+        return f"{self.unit} {self.number}"
+
+    def __str__(self) -> str:
+        told = ", ".join(f"{name} = {json.dumps(value)}" for name, value in self.arguments.items())
+        return f"{self.event or 'a step'}({told})" if told else self.event or "a step"
+
+
+class Breach(NamedTuple):
+    """An invariant that is false in a state."""
+
+    invariant: str
+    state: State
+    line: Line | None
+    """The line that leads there; None for an initial state before the first line."""
+
+    def __str__(self) -> str:
+        if self.line is None:
+            return f"{self.invariant} is false in the initial state"
+        return f"{self.line.place}: {self.invariant} is false after {self.line}"
+
+
+Possible = dict[State, Breach | None]
+"""The states that the trace allows so far, each with the breach that every run to it has."""
+
+
+@dataclass
+class Followed:
+    """How far a specification allows a trace."""
+
+    lines: int = 0
+    """The lines that are allowed."""
+    refused: Line | None = None
+    """The first line that is not."""
+    state: Function | None = None
+    """A state before that line, or the one that breaks an invariant."""
+    reasons: list[str] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    """Fields of lines that are neither arguments nor variables, and were not compared."""
+    broken: Breach | None = None
+    invariants: list[str] = field(default_factory=list)
+    """Those that were checked."""
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def holds(self) -> bool:
+        return self.refused is None and self.broken is None
+
+    def __str__(self) -> str:
+        shown = "\n".join(f"    {name} = {show(v)}" for name, v in (self.state or {}).items())
+        if self.broken is not None:
+            return f"{self.broken}\n{shown}"
+        if self.refused is None:
+            kept = f", and they keep {', '.join(self.invariants)}" if self.invariants else ""
+            return f"{self.lines:,} lines: the specification allows all of them{kept}"
+        reasons = "\n".join(self.reasons)
+        return (
+            f"{self.refused.place}: the specification does not allow {self.refused}\n"
+            f"  the state before it\n{shown}\n  why\n{reasons}"
+        )
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the result for programs: sets are lists there."""
+        broken = self.broken and {
+            "invariant": self.broken.invariant,
+            "line": self.broken.line.number if self.broken.line else 0,
+        }
+        return {
+            "allowed": self.holds,
+            "lines": self.lines,
+            "refused": None if self.refused is None else self.refused.number,
+            "broken": broken,
+            "state": None if self.state is None else as_json(self.state),
+            "reasons": [line.strip() for text in self.reasons for line in text.splitlines()],
+            "invariants": self.invariants,
+            "unknown": self.unknown,
+            "notes": self.notes,
+        }
+
+
+def read_trace(lines: Iterable[str]) -> Iterator[Line]:
+    """Yield the steps of a trace: one on each line, or one array of all.  Raises SpecError."""
+    rest, first = iter(lines), True
+    for number, text in enumerate(rest, 1):
+        if not text.strip():
+            continue
+        if first and text.lstrip().startswith("["):
+            whole = "\n".join(each.rstrip("\n") for each in (text, *rest))
+            for count, element in enumerate(_decoded(whole, number), 1):
+                yield _line(element, count, "element")
+            return
+        first = False
+        yield _line(_decoded(text.rstrip(), number), number, "line")
+
+
+def _decoded(text: str, first_line: int) -> Any:
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:
+        line = first_line + error.lineno - 1
+        raise SpecError(
+            f"line {line} of the trace is no JSON: {error.msg}, at column {error.colno}"
+        ) from error
+    except (ValueError, RecursionError) as error:  # too many digits or brackets
+        raise SpecError(f"line {first_line} of the trace cannot be read: {error}") from error
+
+
+def _line(found: Any, number: int, unit: str) -> Line:
+    if not isinstance(found, dict):
+        raise SpecError(f"{unit} {number} of the trace is no JSON object")
+    event, state = found.pop(EVENT, None), found.pop(STATE, None) or {}
+    if not (event is None or isinstance(event, str)) or not isinstance(state, dict):
+        raise SpecError(
+            f'{unit} {number} of the trace: "event" is a name, and "state" an object of variables'
+        )
+    return Line(number, event, found, state, unit)
+
+
+def follow(spec: Spec, lines: Iterable[Line]) -> Followed:
+    """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
+    return Follower(spec).follow(lines)
+
+
+class Reading(NamedTuple):
+    """The content of a line, in the terms of the specification."""
+
+    line: Line
+    routes: list[Route]
+    values: list[tuple[int, Any]]
+    """The recorded variables, by their positions in a state."""
+    is_step: bool
+    """Does it name an action, or hold nothing to compare but the arguments of one?"""
+    unknown: list[str]
+
+    def differences(self, state: State) -> list[tuple[int, Any]]:
+        return [(at, told) for at, told in self.values if not equals(state[at], told)]
+
+
+class Follower:
+    """Follows a trace through the states of a specification."""
+
+    def __init__(self, spec: Spec) -> None:
+        if not spec.variables or not spec.behaviour.steps:
+            raise SpecError(f"{spec.module.name} has no steps that a trace could take")
+        if len(spec.behaviour.steps) > 1:
+            place = spec.behaviour.steps[1][0].node.place
+            raise SpecError("a trace can follow only one [][Next]_vars: join the actions", place)
+        self.spec, self.events = spec, Events(spec)
+
+    def follow(self, lines: Iterable[Line]) -> Followed:
+        """Return how far the specification allows `lines`."""
+        spec = self.spec
+        possible: Possible = {state: self._breach(state, None) for state in spec.first()}
+        if not possible:
+            raise SpecError("no state fulfils the initial predicate", spec.module.place)
+        found, unknown = Followed(invariants=list(spec.invariants)), dict[str, None]()
+        told = False
+        for line in lines:
+            reading = self._read(line)
+            unknown |= dict.fromkeys(reading.unknown)
+            told = told or reading.is_step or bool(reading.values)
+            begins = found.lines == 0 and not reading.is_step
+            try:
+                after = spec.run(self._after, reading, possible, begins)
+                if not after:
+                    state = next(iter(possible))
+                    found.refused, found.state = line, spec.shown(state)
+                    found.reasons = spec.run(self._why, reading, state, begins)
+                    break
+            except SpecError as error:
+                raise SpecError(f"{error.text} ({line.place} of the trace)", error.place) from error
+            if len(after) > MOST:
+                raise SpecError(
+                    f"{line.place}: {len(after):,} states are possible; record more variables"
+                )
+            possible = after
+            found.lines += 1
+            if all(possible.values()):
+                found.broken = breach = next(filter(None, possible.values()))
+                found.state = spec.shown(breach.state)
+                break
+        if not told and found.holds:
+            raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
+        found.unknown = list(unknown)
+        found.notes = [note for algorithm in spec.algorithms for note in algorithm.notes]
+        if found.holds:
+            self._add_limits(found, possible)
+        return found
+
+    def _add_limits(self, found: Followed, possible: Possible) -> None:
+        """Say what a success does not cover."""
+        for breach in {each.invariant: each for each in possible.values() if each}.values():
+            found.invariants.remove(breach.invariant)
+            found.notes.append(f"in one of the runs that fit the trace, {breach}; record more")
+        if not self.spec.invariants:
+            found.notes.append("no invariant was given: only the steps were checked")
+        if properties := self.spec.config.properties:
+            found.notes.append(f"a trace is not checked against PROPERTY {', '.join(properties)}")
+
+    def _read(self, line: Line) -> Reading:
+        """Raises SpecError for a name that the specification does not have."""
+        module, variables = self.spec.module.name, self.spec.variables
+        if line.event is not None and line.event not in self.events.routes:
+            raise SpecError(
+                f"{line.place}: {module} has no action {line.event}; "
+                f"it has {', '.join(self.events.names)}"
+            )
+        for name in line.state:
+            if name not in variables:
+                raise SpecError(
+                    f"{line.place}: {module} has no variable {name}; it has {', '.join(variables)}"
+                )
+        routes = self.events.unnamed if line.event is None else self.events.routes[line.event]
+        others = [name for name in line.arguments if not any(name in r.fields for r in routes)]
+        beside = [(name, line.arguments[name]) for name in others if name in variables]
+        values = [(variables.index(name), told) for name, told in (*line.state.items(), *beside)]
+        is_step = line.event is not None or (not values and len(others) < len(line.arguments))
+        return Reading(line, routes, values, is_step, [n for n in others if n not in variables])
+
+    def _breach(self, state: State, line: Line | None) -> Breach | None:
+        for name, holds in self.spec.invariants.items():
+            if not self.spec.run(lambda test: true(test(state)), holds):
+                return Breach(name, state, line)
+        return None
+
+    def _after(self, reading: Reading, possible: Possible, begins: bool) -> Possible:
+        """Return the states in which a line may end; with `begins`, it is an initial state."""
+        found: Possible = {}
+        # The runs without a breach come first, so a state keeps one only if all its runs have one.
+        for state, breach in sorted(possible.items(), key=lambda item: item[1] is not None):
+            if not reading.is_step and not reading.differences(state):
+                found.setdefault(state, breach)  # a line may tell that nothing has changed
+            for route in () if begins else reading.routes:
+                for _, after in route.steps(state, reading.line.arguments):
+                    if after not in found and not reading.differences(after):
+                        found[after] = breach or self._breach(after, reading.line)
+        return found
+
+    def _why(self, reading: Reading, state: State, begins: bool) -> list[str]:
+        """Say why a line is not possible in `state`: each action is impossible there, or leads to
+        other values."""
+        if begins:
+            return self._other_values(reading, "the specification begins with", state)
+        line, nearest = reading.line, dict[str, list[str]]()
+        for route in reading.routes:
+            for given, after in route.steps(state, line.arguments):
+                said = self._other_values(reading, f"{route.label(given)} leads to", after)
+                if route.name not in nearest or len(said) < len(nearest[route.name]):
+                    nearest[route.name] = said
+        found = [text for said in sorted(nearest.values(), key=len) for text in said]
+        impossible = [route for route in reading.routes if route.name not in nearest]
+        found += map(str, self.events.refusals(impossible, state, line.arguments))
+        return found or [f"    no action has the arguments of {line}"]
+
+    def _other_values(self, reading: Reading, how: str, state: State) -> list[str]:
+        names = self.spec.variables
+        return [f"    {how}"] + [
+            f"      {names[at]} = {show(state[at])}, and the trace has {json.dumps(told)}"
+            for at, told in reading.differences(state)
+        ]

@@ -1,0 +1,405 @@
+"""Atomic commitment as a library: the parts of a transaction in several processes commit together,
+or none does.
+
+    class Shop:                                # the owner of the parts in this process
+        async def prepare(self, name, part):   # can you commit `part`?  True is a promise
+            ...
+        async def commit(self, name): ...
+        async def abort(self, name): ...
+
+    party = Party(1, {1: "127.0.0.1:7601", 2: "127.0.0.1:7602", 3: "127.0.0.1:7603"}, data, Shop())
+    await party.start()
+    committed = await party.commit({1: b"one ticket", 2: b"30 euros"})
+
+Every process is coordinator of the transactions that it begins, and acceptor of all: with Paxos
+Commit, the default, a transaction ends even if its coordinator or a minority of the processes is
+dead.  With `two_phase` it waits for its coordinator.  In both cases all parts have the same
+outcome.
+
+An owner that answers `prepare` with True has made its part durable: it can commit the part even
+after a restart, and keeps it until it learns the outcome.  After a restart, `commit` and `abort`
+may be called again, `abort` also for a part whose `prepare` never finished: a repetition must
+change nothing.  Both are repeated until they do not raise.
+
+With Consus, every process is a data centre that holds all data, and a majority of them commits:
+
+    centre = Centre(1, members, data)
+    await centre.start()
+    transaction = centre.begin()
+    transaction.put(b"tickets", b"%d" % (int(await transaction.get(b"tickets")) - 1))
+    committed = await transaction.commit()
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import logging
+import socket
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Protocol
+
+from comitia import kernel
+from comitia.errors import Error
+from comitia.kernel import Request
+from comitia.node.application import Application
+from comitia.node.assembly import assemble
+from comitia.node.listen_addresses import listening
+from comitia.node.transport.address_book import Address, Place
+from comitia.protocols.commit import CONSUS, TRANSACTIONS
+from comitia.protocols.commit.consus.messages import Look, Transact
+from comitia.protocols.commit.consus.state import CONFLICT
+from comitia.protocols.commit.messages import (
+    COMMITTED,
+    Attend,
+    Finished,
+    Latest,
+    Start,
+    Task,
+    Willing,
+)
+from comitia.system.logging import Journal
+
+PART_BYTES = 16 << 20
+"""The most bytes of a part, so that it fits into a message."""
+RECORD_BYTES = 256 << 10
+"""The most bytes of keys and values in a transaction of Consus, whose messages all carry them."""
+REPEAT_S = 0.5
+"""The pause before `commit` or `abort` of an owner is tried again after an exception."""
+
+log = logging.getLogger("comitia.transactions")
+
+
+class Owner(Protocol):
+    """Holds this process's parts of transactions, which it knows by name."""
+
+    async def prepare(self, name: str, part: bytes) -> bool:
+        """Make `part` durable and return True, or return False if it cannot be committed."""
+
+    async def commit(self, name: str) -> None:
+        """The transaction is committed: commit its part."""
+
+    async def abort(self, name: str) -> None:
+        """The transaction is aborted: undo its part."""
+
+
+class NotCommitted(Error):
+    """The outcome is unknown here: this process had to stop.  It will be the same for all."""
+
+
+class NotBegun(NotCommitted):
+    """Nothing was begun: the disk is full, or too many transactions begun here have not ended."""
+
+
+def _checked(name: str, value: Any) -> Any:
+    """Return an option as a node takes it: a time is a span, and the number n means n to 2n.
+
+    Raises ValueError.
+    """
+    if not name.endswith("_ms"):
+        return value
+    match (value, 2 * value) if type(value) is int else value:
+        case (int(least), int(most)) if 0 < least <= most:
+            return least, most
+    raise ValueError(f"{name}: want whole milliseconds above 0, or (least, most), not {value!r}")
+
+
+class Process(Application):
+    """A process that runs one node of `protocol`, and awaits its answers."""
+
+    def __init__(
+        self,
+        protocol: kernel.Protocol,
+        node: int,
+        members: Mapping[int, str],
+        directory: Path | str,
+        cluster: str,
+        options: Mapping[str, Any],
+    ) -> None:
+        super().__init__()
+        if node not in members:
+            raise ValueError(f"{node!r} is none of the members {sorted(members)}")
+        addresses = {id: Address.parse(at) for id, at in members.items()}
+        options = {name: _checked(name, value) for name, value in options.items()}
+        Journal.to_logging = True
+        made = protocol.make(node, tuple(sorted(addresses)), **options)
+        places = [Place(id, at) for id, at in sorted(addresses.items())]
+        with contextlib.ExitStack() as opened:
+            self._listen: socket.socket = opened.enter_context(listening("members", members[node]))
+            self.host = assemble(made, protocol, cluster, Path(directory), places, self)
+            opened.pop_all()
+        self._tokens = itertools.count(1)
+        self._awaited: dict[int, asyncio.Future[Any]] = {}
+        self._asked: list[Request] = []  # for the next turn
+        self._closed = False
+
+    async def start(self) -> None:
+        """Continue where the last process with this directory stopped, and serve.
+
+        Raises the exceptions of `Host.start`; no resource stays open then.
+        """
+        try:
+            await self.host.start(self._listen)
+        except BaseException:
+            self._closed = True
+            self._listen.close()
+            await self.host.close()
+            raise
+
+    async def close(self) -> None:
+        """Stop cleanly; callers that wait for an outcome get NotCommitted.  May be repeated."""
+        if self._closed:
+            return
+        self._closed = True
+        for answer in self._awaited.values():
+            if not answer.done():
+                answer.set_exception(NotCommitted("the process stops"))
+        await self._stop_tasks()
+        await self.host.close()
+
+    async def _stop_tasks(self) -> None:
+        """End the tasks that this process has started besides its host."""
+
+    async def _answer_to(self, request: Start | Look | Transact) -> Any:
+        """Return the node's answer.  Raises NotBegun if it refuses, and NotCommitted."""
+        if self._closed:
+            raise NotBegun("the process has stopped")
+        answer = self._awaited[request.token] = asyncio.get_running_loop().create_future()
+        try:
+            self._ask(request)
+            await asyncio.wait([answer, self.host.failure], return_when=asyncio.FIRST_COMPLETED)
+            if not answer.done():
+                raise NotCommitted(f"the process stops: {self.host.failure.exception()}")
+            return answer.result()
+        finally:
+            del self._awaited[request.token]
+
+    def _awaiting(self, request: Request) -> asyncio.Future[Any] | None:
+        """Return the future of a caller that still waits for the answer to `request`."""
+        assert isinstance(request, Start | Look | Transact)
+        answer = self._awaited.get(request.token)
+        return None if answer is None or answer.done() else answer
+
+    def _ask(self, request: Request) -> None:
+        self._asked.append(request)
+        self.host.wake()
+
+    # The host's side: see `Application`.
+
+    def requests(self) -> list[Request]:
+        """Return the requests made since the last turn."""
+        asked, self._asked = self._asked, []
+        return asked
+
+    def answered(self, request: Request, result: object) -> None:
+        """Hand `result` to the caller that waits for it."""
+        if (answer := self._awaiting(request)) is not None:
+            answer.set_result(result)
+
+    def refused(self, request: Request, reason: str) -> None:
+        """Tell the caller that its request had no effect."""
+        if (answer := self._awaiting(request)) is not None:
+            answer.set_exception(NotBegun(reason))
+
+
+class Party(Process):
+    """One process that takes part in two-phase commit or Paxos Commit."""
+
+    def __init__(
+        self,
+        node: int,
+        members: Mapping[int, str],
+        directory: Path | str,
+        owner: Owner,
+        cluster: str = "transactions",
+        **options: Any,
+    ) -> None:
+        """`members`: the addresses of all processes by number, the same everywhere; `directory`
+        holds the durable data of this one; `options` are those of `Transactions`: two_phase, ...
+
+        Raises PortTaken, Locked, BookError, ValueError.
+        """
+        self._owner = owner
+        self._at: dict[tuple[int, int], asyncio.Task[None]] = {}
+        self._on_begin: dict[int, Callable[[str], object]] = {}  # by the token of a `Start`
+        self._put_off: list[Request] = []  # by a full disk
+        super().__init__(TRANSACTIONS, node, members, directory, cluster, options)
+
+    async def start(self) -> None:
+        """Start the process, and let the owner finish what it has left."""
+        await super().start()
+        self._ask(Attend(next(self._tokens)))
+
+    async def _stop_tasks(self) -> None:
+        for task in self._at.values():
+            task.cancel()
+        await asyncio.gather(*self._at.values(), return_exceptions=True)
+
+    async def commit(
+        self, parts: Mapping[int, bytes], on_begin: Callable[[str], object] | None = None
+    ) -> bool:
+        """Commit `parts`, by process; return True if they are committed, and False if all are
+        aborted.  The owners may learn the outcome later than the caller.
+
+        `on_begin` receives the name by which the owners know the transaction, once it is on disk.
+
+        If the call is cancelled, the outcome is unknown here.  Raises NotBegun, NotCommitted,
+        ValueError, and TypeError for a part that is not bytes.
+        """
+        if not parts or not set(parts) <= {place.id for place in self.host.links.book.places}:
+            raise ValueError(f"parts for {sorted(parts)}: want some of the members")
+        for member, part in parts.items():
+            if not isinstance(part, bytes | bytearray | memoryview):
+                raise TypeError(f"the part of {member} is {type(part).__name__}, not bytes")
+        if max(map(len, parts.values())) > PART_BYTES:
+            raise ValueError(f"a part of more than {PART_BYTES} bytes")
+        start = Start(next(self._tokens), tuple((id, bytes(parts[id])) for id in sorted(parts)))
+        if on_begin is not None:
+            self._on_begin[start.token] = on_begin
+        try:
+            return bool(await self._answer_to(start) == COMMITTED)
+        finally:
+            self._on_begin.pop(start.token, None)
+
+    def _ask(self, request: Request) -> None:
+        super()._ask(request)
+        if isinstance(request, Start) and request.token in self._on_begin:
+            super()._ask(Latest(request.token))  # in the same turn, before any other `Start`
+
+    async def _do(self, task: Task, before: asyncio.Task[None] | None) -> None:
+        if before is not None:  # an abort may overtake the question
+            await asyncio.wait([before])
+        name = f"{task.coordinator}.{task.number}"
+        if task.do == "prepare":
+            willing = False
+            try:
+                willing = await self._owner.prepare(name, task.part)
+            except Exception:
+                log.exception("the part of %s cannot be prepared, so it aborts", name)
+            self._ask(Willing(task.coordinator, task.number, willing))
+            return
+        while True:
+            try:
+                await (self._owner.commit if task.do == "commit" else self._owner.abort)(name)
+                break
+            except Exception:
+                log.exception("%s of %s is to be tried again", task.do, name)
+                await asyncio.sleep(REPEAT_S)
+        self._ask(Finished(task.coordinator, task.number))
+
+    # The host's side: see `Application`.
+
+    def answered(self, request: Request, result: object) -> None:
+        """A transaction has ended, or the owner has something to do."""
+        if isinstance(request, Start):
+            super().answered(request, result)
+        elif isinstance(request, Latest):
+            if (on_begin := self._on_begin.pop(request.token, None)) is not None:
+                asyncio.get_running_loop().call_soon(on_begin, f"{self.host.id}.{result}")
+        elif isinstance(result, Task):
+            key = result.transaction
+            doing = asyncio.get_running_loop().create_task(self._do(result, self._at.get(key)))
+            self._at[key] = doing
+            doing.add_done_callback(lambda done: self._done(key, done))
+            self._ask(Attend(next(self._tokens)))
+
+    def _done(self, key: tuple[int, int], done: asyncio.Task[None]) -> None:
+        if self._at.get(key) is done:
+            del self._at[key]
+        if not done.cancelled() and (error := done.exception()) is not None:
+            self.host.fail(error)
+
+    def refused(self, request: Request, reason: str) -> None:
+        """Nothing was begun.  Only a full disk refuses an owner's answer: it is then repeated."""
+        if isinstance(request, Start):
+            self._on_begin.pop(request.token, None)
+            super().refused(request, reason)
+        elif not isinstance(request, Latest):
+            self._put_off.append(request)
+
+    def write_refused(self, reason: str | None) -> None:
+        """Requests are refused one by one; the postponed ones may be taken again."""
+        put_off, self._put_off = self._put_off, []
+        for request in put_off:
+            self._ask(request)
+
+
+class Centre(Process):
+    """One data centre of Consus, with a copy of all keys."""
+
+    def __init__(
+        self,
+        node: int,
+        members: Mapping[int, str],
+        directory: Path | str,
+        cluster: str = "consus",
+        **options: Any,
+    ) -> None:
+        """`members`: the addresses of all centres by number, the same everywhere; `directory`
+        holds the durable data of this one; `options` are those of `Consus`: patience_ms, tidy_ms.
+
+        Raises PortTaken, Locked, BookError, ValueError.
+        """
+        super().__init__(CONSUS, node, members, directory, cluster, options)
+
+    def begin(self) -> Transaction:
+        """Return a new transaction.  It holds nothing until it commits, so it may be dropped."""
+        return Transaction(self._answer_to, self._tokens)
+
+
+class Transaction:
+    """Reads a centre's copy, and collects writes.  Its reads are valid only if it commits."""
+
+    def __init__(
+        self, ask: Callable[[Look | Transact], Awaitable[Any]], tokens: Iterator[int]
+    ) -> None:
+        self._ask, self._tokens = ask, tokens
+        self._read: dict[bytes, tuple[int, bytes | None]] = {}
+        self._written: dict[bytes, bytes | None] = {}
+        self._over = False
+
+    async def get(self, key: bytes) -> bytes | None:
+        """Return the value of `key`, or None if it has none.  Raises NotCommitted."""
+        self._admit(key)
+        if key not in self._written and key not in self._read:
+            self._read.setdefault(key, await self._ask(Look(next(self._tokens), key)))
+        return self._written[key] if key in self._written else self._read[key][1]
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Give `key` this value when the transaction commits."""
+        self._admit(key, value)
+        self._written[key] = value
+
+    def delete(self, key: bytes) -> None:
+        """Remove `key` when the transaction commits."""
+        self._admit(key)
+        self._written[key] = None
+
+    async def commit(self) -> bool:
+        """Return True if the transaction is committed, and False if it is aborted.
+
+        The call waits while no majority of the centres answers.  If it is cancelled, the outcome
+        is unknown here.  Raises NotBegun, NotCommitted, and ValueError for too many bytes.
+        """
+        self._admit()
+        self._over = True
+        size = sum(map(len, {*self._read, *self._written}))
+        if size + sum(len(value or b"") for value in self._written.values()) > RECORD_BYTES:
+            raise ValueError(f"a transaction of more than {RECORD_BYTES} bytes")
+        reads = tuple((key, version) for key, (version, _) in self._read.items())
+        try:
+            await self._ask(Transact(next(self._tokens), reads, tuple(self._written.items())))
+        except NotBegun as refusal:
+            if refusal.args != (CONFLICT,):
+                raise
+            return False
+        return True
+
+    def _admit(self, *given: bytes) -> None:
+        if self._over:
+            raise ValueError("this transaction is over: begin another")
+        for each in given:
+            if not isinstance(each, bytes):
+                raise TypeError(f"keys and values are bytes, not {type(each).__name__}")

@@ -1,0 +1,1 @@
+"""The formats of etcd: its protobuf messages and its snapshot files."""

@@ -1,0 +1,1 @@
+"""The formats of ZooKeeper: its frames, SASL, and its data files."""

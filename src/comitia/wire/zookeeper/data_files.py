@@ -1,0 +1,289 @@
+"""The snapshots and transaction logs of ZooKeeper 3.4 to 3.9, and the tree that they lead to.
+
+A server goes on writing while it takes a snapshot, so the snapshot is *fuzzy*: it has all
+transactions up to the zxid in its name, and parts of later ones.  A transaction holds results, not
+requests, so repeating all later ones leads to the exact tree.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
+
+from comitia.machines.zookeeper import records
+from comitia.machines.zookeeper.acl import OPEN, read_acl
+from comitia.machines.zookeeper.bulk_import import RESERVED, Znode
+from comitia.machines.zookeeper.records import FAULTS, INT, LONG, read_string, string
+from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, parent_of
+from comitia.wire.zookeeper import snappy
+
+SNAPSHOT, LOG = b"ZKSN", b"ZKLG"
+"""The first bytes of the files; a version and a number of the database follow."""
+GZIP: Final = b"\x1f\x8b"
+_HEADER: Final = 16
+_VERSION: Final = INT.pack(2)
+
+_NODE: Final = struct.Struct(">qqqqqiiiqq")
+"""Follows a node's data: the number of its ACL, and the stored part of its Stat."""
+_RECORD: Final = struct.Struct(">qi")
+"""Begins a record of a log: its checksum and its length."""
+_TRANSACTION: Final = struct.Struct(">qiqqi")
+"""The session, the client's number for the request, the zxid, the time and the operation."""
+_DIGEST: Final = struct.Struct(">iq")
+"""Ends a transaction since 3.6: the version of the formula, and the digest of the tree after it."""
+_DIGESTED: Final = struct.Struct(">qqqqqiiiq")
+_END_OF_RECORD: Final = b"B"
+_SEAL: Final = string(b"/")
+
+_DELETE_CONTAINER, _OPEN_SESSION, _ERROR = 20, -10, -1
+_CREATES: Final = (records.CREATE, records.CREATE2, records.CREATE_CONTAINER, records.CREATE_TTL)
+_CONTAINER_OWNER, _TTL_OWNER = -(1 << 63), -(1 << 56)
+"""A container, and a node with a time to live, are marked in the field for their owner."""
+UNKNOWN_ACL: Final = b"?"
+"""A snapshot lacks an ACL that was first used while it was taken; a transaction supplies it."""
+
+
+class Damaged(Exception):
+    """A file is unreadable; the text gives the reason."""
+
+
+class Transaction(NamedTuple):
+    """A record of a log."""
+
+    session: int
+    zxid: int
+    time_ms: int
+    operation: int
+    body: bytes
+
+
+def transactions(log: bytes) -> Iterator[Transaction]:
+    """Yield the records of a log.  Raises Damaged.
+
+    The server fills a log with zeros in advance.  A record that ends in them was being written when
+    the server stopped, and was never acknowledged.
+    """
+    used = len(log.rstrip(b"\0"))
+    if used and not log.startswith(LOG + _VERSION):
+        raise Damaged("it does not begin as a transaction log of ZooKeeper does")
+    at = _HEADER
+    while at < used:
+        checksum, size = _RECORD.unpack(log[at : at + _RECORD.size].ljust(_RECORD.size, b"\0"))
+        begin = at + _RECORD.size
+        end = begin + size
+        if end >= len(log):
+            raise Damaged(f"it is cut off or damaged at byte {at:,}")
+        record = log[begin:end]
+        sound = size >= _TRANSACTION.size and zlib.adler32(record) == checksum
+        if not sound or log[end : end + 1] != _END_OF_RECORD:
+            if used <= end and _is_last(log, begin, used):
+                return
+            raise Damaged(f"the record at byte {at:,} does not match its checksum")
+        session, _, zxid, time_ms, operation = _TRANSACTION.unpack_from(record)
+        yield Transaction(session, zxid, time_ms, operation, record[_TRANSACTION.size :])
+        at = end + 1
+
+
+def _is_last(log: bytes, begin: int, used: int) -> bool:
+    """Return whether a record is unfinished, and does not merely have a damaged length."""
+    (checksum,), summed = LONG.unpack_from(log, begin - _RECORD.size), 1
+    while (end := log.find(_END_OF_RECORD, begin, used)) >= 0:
+        if (summed := zlib.adler32(log[begin:end], summed)) == checksum:
+            return False
+        summed, begin = zlib.adler32(_END_OF_RECORD, summed), end + 1
+    return True
+
+
+def _data(content: bytes, at: int) -> tuple[bytes | None, int]:
+    """Read the data of a node, which may be missing."""
+    return (None, at + 4) if INT.unpack_from(content, at)[0] < 0 else read_string(content, at)
+
+
+def _unpacked(snapshot: bytes) -> bytes:
+    try:
+        if snapshot.startswith(GZIP):
+            return zlib.decompress(snapshot, wbits=31)
+        return snappy.unpacked(snapshot) if snapshot.startswith(snappy.MAGIC) else snapshot
+    except (zlib.error, ValueError) as error:
+        raise Damaged(f"it cannot be unpacked: {error}") from error
+
+
+class Database:
+    """The nodes of a snapshot, and of the transactions since."""
+
+    def __init__(self, snapshot: bytes) -> None:
+        """Raises Damaged."""
+        self.nodes: dict[bytes, Znode] = {}
+        """By path; ephemeral nodes are among them."""
+        self.owners: dict[bytes, int] = {}
+        """The session of each ephemeral node."""
+        self.newest = 0
+        """The highest zxid of which the snapshot shows a trace."""
+        self._owned: defaultdict[int, set[bytes]] = defaultdict(set)
+        self._acls: dict[bytes, bytes] = {}  # so that equal ACLs share one object
+        self._digest: int | None = None  # that the server noted in the last transaction
+        content = _unpacked(snapshot)
+        if not content.startswith(SNAPSHOT + _VERSION):
+            raise Damaged("it does not begin as a snapshot of ZooKeeper does")
+        try:
+            at = self._read_nodes(content, *self._read_tables(content))
+        except FAULTS as fault:
+            raise Damaged("it is cut off or damaged") from fault
+        if content[at : at + 8 + len(_SEAL)] != LONG.pack(zlib.adler32(content[:at])) + _SEAL:
+            raise Damaged("it is cut off, or does not match its checksum")
+
+    def _read_tables(self, content: bytes) -> tuple[set[int], dict[int, bytes], int]:
+        """Return the sessions, the ACLs by number, and the position of the first node."""
+        at, sessions, acls = _HEADER + 4, set(), {-1: OPEN}
+        for _ in range(INT.unpack_from(content, _HEADER)[0]):
+            sessions.add(LONG.unpack_from(content, at)[0])
+            at += 12  # with its timeout
+        count, at = INT.unpack_from(content, at)[0], at + 4
+        for _ in range(count):
+            (number,) = LONG.unpack_from(content, at)
+            acls[number], at = read_acl(content, at + 8)
+        return sessions, acls, at
+
+    def _read_nodes(
+        self, content: bytes, sessions: set[int], acls: dict[int, bytes], at: int
+    ) -> int:
+        """Return the position behind the nodes."""
+        while True:
+            path, at = read_string(content, at)
+            if path == b"/":  # the root has the empty path
+                return at
+            data, at = _data(content, at)
+            acl, czxid, mzxid, ctime, mtime, version, counter, aversion, owner, pzxid = (
+                _NODE.unpack_from(content, at)
+            )
+            at += _NODE.size
+            life = 0
+            if owner == _CONTAINER_OWNER:
+                life, owner = CONTAINER, 0
+            elif 0 < owner - _TTL_OWNER <= MAX_TTL_MS and owner not in sessions:
+                life, owner = owner - _TTL_OWNER, 0
+            node = Znode(
+                path or b"/", data, acls.get(acl, UNKNOWN_ACL), life, czxid, mzxid, ctime, mtime,
+                version, counter, aversion, pzxid,
+            )  # fmt: skip
+            self._add(node, owner)
+            self.newest = max(self.newest, mzxid, pzxid)
+
+    def _add(self, node: Znode, owner: int) -> None:
+        self.nodes[node.path] = node
+        if owner:
+            self.owners[node.path] = owner
+            self._owned[owner].add(node.path)
+
+    def _drop(self, path: bytes) -> None:
+        self.nodes.pop(path, None)
+        if (owner := self.owners.pop(path, None)) is not None:
+            self._owned[owner].discard(path)
+
+    # -- transactions: a node that one of them misses is deleted by a later one --
+
+    def apply(self, transaction: Transaction) -> None:
+        """Repeat a transaction.  Raises Damaged."""
+        try:
+            end = self._apply(transaction)
+        except FAULTS as fault:
+            raise Damaged(f"the transaction {transaction.zxid:#x} is malformed") from fault
+        rest = transaction.body[end:]
+        version, digest = _DIGEST.unpack(rest) if len(rest) == _DIGEST.size else (0, 0)
+        self._digest = digest if version == 2 else None
+
+    def _apply(self, transaction: Transaction) -> int:
+        """Return the position behind the fields of the transaction."""
+        operation, body = transaction.operation, transaction.body
+        if operation in _CREATES:
+            return self._create(transaction)
+        if operation == records.MULTI:
+            return self._multi(transaction)
+        if operation in (_OPEN_SESSION, _ERROR):
+            return 4
+        if operation == records.CLOSE:
+            for path in [*self._owned.get(transaction.session, ())]:
+                self._delete(path, transaction.zxid)
+            self._owned.pop(transaction.session, None)
+            return max(len(body) - _DIGEST.size, 0) if self._digest is not None else len(body)
+        path, at = read_string(body, 0)
+        node = self.nodes.get(path) or Znode(path)
+        if operation in (records.DELETE, _DELETE_CONTAINER):
+            self._delete(path, transaction.zxid)
+            return at
+        if operation in (records.SET_DATA, records.RECONFIG):
+            node.data, at = _data(body, at)
+            (node.version,) = INT.unpack_from(body, at)
+            node.mzxid, node.mtime = transaction.zxid, transaction.time_ms
+        elif operation == records.SET_ACL:
+            node.acl, at = self._acl(body, at)
+            (node.aversion,) = INT.unpack_from(body, at)
+        elif operation != records.CHECK:
+            raise Damaged(f"the transaction {transaction.zxid:#x} has the unknown type {operation}")
+        return at + 4
+
+    def _acl(self, body: bytes, at: int) -> tuple[bytes, int]:
+        acl, at = read_acl(body, at)
+        return self._acls.setdefault(acl, acl), at
+
+    def _create(self, transaction: Transaction) -> int:
+        session, zxid, time_ms, operation, body = transaction
+        path, at = read_string(body, 0)
+        data, at = _data(body, at)
+        acl, at = self._acl(body, at)
+        ephemeral, life = False, CONTAINER if operation == records.CREATE_CONTAINER else 0
+        if operation in (records.CREATE, records.CREATE2):
+            ephemeral, at = body[at : at + 1] == b"\1", at + 1
+        (counter,), at = INT.unpack_from(body, at), at + 4
+        if operation == records.CREATE_TTL:
+            (life,), at = LONG.unpack_from(body, at), at + 8
+        self._drop(path)  # the snapshot may show it, or a later node of this name
+        node = Znode(path, data, acl, life, zxid, zxid, time_ms, time_ms, pzxid=zxid)
+        self._add(node, session if ephemeral else 0)
+        if (parent := self.nodes.get(parent_of(path))) is not None and counter > parent.counter:
+            parent.counter, parent.pzxid = counter, zxid
+        return at
+
+    def _delete(self, path: bytes, zxid: int) -> None:
+        self._drop(path)
+        if (parent := self.nodes.get(parent_of(path))) is not None:
+            parent.pzxid = max(parent.pzxid, zxid)
+
+    def _multi(self, transaction: Transaction) -> int:
+        at, steps = 4, []
+        for _ in range(INT.unpack_from(transaction.body)[0]):
+            (operation,) = INT.unpack_from(transaction.body, at)
+            body, at = read_string(transaction.body, at + 4)
+            steps.append(Transaction(*transaction[:3], operation, body))
+        if all(step.operation != _ERROR for step in steps):
+            for step in steps:
+                self._apply(step)
+        return at
+
+    def matches_digest(self) -> bool:
+        """Return False if the server noted another tree in the last transaction than this one."""
+        return self._digest is None or any(
+            self._digest == (self._summed(spelled) + (1 << 63)) % (1 << 64) - (1 << 63)
+            for spelled in (bytes, _in_ascii)
+        )
+
+    def _summed(self, spelled: Callable[[bytes], bytes]) -> int:
+        total, crc = 0, zlib.crc32
+        for path, node in self.nodes.items():
+            if path.startswith(RESERVED + b"/"):
+                continue
+            owner = _CONTAINER_OWNER if node.life < 0 else node.life and _TTL_OWNER + node.life
+            stat = _DIGESTED.pack(
+                node.czxid, node.mzxid, node.pzxid, node.ctime, node.mtime, node.version,
+                node.counter, node.aversion, self.owners.get(path, owner),
+            )  # fmt: skip
+            total += crc(stat, crc(node.data or b"", crc(spelled(path.rstrip(b"/")))))
+        return total
+
+
+def _in_ascii(path: bytes) -> bytes:
+    """Return a path as Java spells it for the digest if its locale knows no other letters."""
+    return path.decode(errors="replace").encode("ascii", "replace")
