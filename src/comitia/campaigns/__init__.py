@@ -40,7 +40,7 @@ __all__ = [
 ]
 
 _MODULES = {
-    "Bundle": "bundle",
+    "Bundle": "code_bundle",
     "CampaignError": "errors",
     "Results": "results",
     "SparkJobs": "engines",
