@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from statistics import median
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "coordination"))
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
 
 from kazoo.client import KazooClient
 from lock_servers import ZooKeeper

@@ -16,7 +16,6 @@ from zlib import crc32
 
 import pytest
 from hypothesis import settings
-
 from slowness import PATIENT, steady_variables
 
 # A busy machine is no finding.  CI judges a change, so it tries the same examples each time.

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import redis
 from served_member import Stage
+from slowness import wait_for_port
 
 import comitia
 from comitia.coordination import lease
 from comitia.coordination.session import Session
 from comitia.system.ports import free_ports
-from slowness import wait_for_port
 
 
 class Masters:

@@ -126,7 +126,7 @@ SHOWN = {
         "test_a_change_between_looking_and_waiting_is_not_missed",
     ),
     "python-zk/kazoo #732: who gave up waiting stands in the way": (
-        "machines/test_coordination.py",
+        "machines/test_lock_machine.py",
         "test_who_does_not_wait_leaves_nothing_behind",
     ),
     "python-zk/kazoo #213: a semaphore has more holders than places": (

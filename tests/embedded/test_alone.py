@@ -14,13 +14,13 @@ import threading
 import time
 
 import pytest
+from slowness import copy_in_use
 from stock import Order, SoldOut, Stock
 from time_limit import struck_everywhere
 
 import comitia
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.proxy import access_to
-from slowness import copy_in_use
 
 
 @pytest.fixture(scope="module")

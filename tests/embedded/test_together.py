@@ -8,6 +8,7 @@ import threading
 import time
 
 import pytest
+from slowness import copy_in_use
 from stock import SoldOut, Stock
 
 import comitia
@@ -19,7 +20,6 @@ from comitia.node.storage.identity import Outdated
 from comitia.node.tls.certificate_authority import Authority
 from comitia.ops.local_cluster import Ports
 from comitia.torture.partition_proxy import Relay
-from slowness import copy_in_use
 
 
 def opened(data, members, node, **more):

@@ -6,11 +6,11 @@ import dataclasses
 import time
 
 import pytest
+from slowness import copy_in_use
 
 import comitia
 from comitia.embedded.proxy import access_to
 from comitia.ops.local_cluster import Ports
-from slowness import copy_in_use
 
 
 class First:

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 import redis
+from slowness import wait
 from test_released import VERSIONS, extract
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
-from slowness import wait
 
 ROOT = Path(__file__).parents[2]
 OLD = "import sys; sys.path.insert(0, {!r}); from comitia.cli import main; main()"

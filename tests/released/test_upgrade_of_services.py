@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
+from slowness import wait
 from test_rolling_upgrade import program_of
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
-from slowness import wait
 
 RELEASES = ["1dfa304"]
 """The released commits that serve both."""

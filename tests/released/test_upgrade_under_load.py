@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 import redis
+from slowness import wait
 from test_rolling_upgrade import older
 
 from comitia import __version__
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports
-from slowness import wait
 
 __all__ = ["older"]
 

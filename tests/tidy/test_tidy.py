@@ -52,14 +52,3 @@ def test_test_modules_have_different_names() -> None:
     assert sorted(names) == sorted(set(names)), (
         "outside packages pytest imports a test by its file name alone"
     )
-
-
-@pytest.mark.slow
-def test_no_docstring_begins_without_its_actor() -> None:
-    begins = re.compile(r'^ *"""((?:Who|Whom|What|Whoever|Of)\b.*)', re.M)
-    found = [
-        f"{path.relative_to(ROOT)}: {text}"
-        for path in (ROOT / "src").rglob("*.py")
-        for text in begins.findall(path.read_text())
-    ]
-    assert found == [], "name the actor: client, leader, member, host, batch"

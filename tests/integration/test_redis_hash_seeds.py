@@ -1,0 +1,42 @@
+"""Python hashes differently in each process: no member may show it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+LOG = """
+from hashlib import blake2b
+from redis_calls import CALLS, calls
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.reply import pack_replies
+
+for kind in CALLS:
+    machine, replies = Redis(LEVEL), blake2b()
+    every = calls(kind, 3000, 4)
+    for start in range(0, len(every), 100):
+        replies.update(pack_replies(machine.apply(every[start : start + 100], start)))
+    print(kind, machine.digest().hex(), replies.hexdigest())
+"""
+
+
+@pytest.mark.slow
+def test_the_same_log_gives_the_same_state_and_replies_in_every_process() -> None:
+    folder = Path(__file__).parents[1] / "support"
+    told = {
+        subprocess.run(
+            [sys.executable, "-c", LOG],
+            env=os.environ
+            | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join([*sys.path, str(folder)])},
+            check=True,
+            capture_output=True,
+        ).stdout
+        for seed in "123"
+    }
+    assert len(told) == 1
+    assert told != {b""}

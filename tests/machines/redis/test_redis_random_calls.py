@@ -1,0 +1,204 @@
+"""The machine answers whatever is drawn at random as redis-server does, byte for byte.
+
+    pytest -m campaign tests/machines/redis/test_redis_random_calls.py
+
+sends 2,000 commands of each type for each of 50 seeds, 1,400,000 in all, in place of some thousand.
+`-k seed7-` sends those of one seed, and `--stepwise` goes on where the last run found a difference.
+1,008,000 others go through the leader of a cluster.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+import hiredis
+import pytest
+from redis_calls import CALLS, PICKS, UNORDERED, calls
+from redis_peer import Peer
+
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.ops.local_cluster import LocalCluster
+from comitia.wire.redis.encoder import ENCODERS, bulk_command
+
+pytestmark = pytest.mark.peer("redis-server")
+
+AT_ONCE = 200
+TIED = 84
+"""With this seed COUNT has to choose among places at one distance, and either is right."""
+Calls = list[list[bytes]]
+Asked = Callable[[Calls], list[bytes]]
+"""Returns the replies to calls, unparsed."""
+
+
+class Difference(NamedTuple):
+    """The last of these calls was answered otherwise."""
+
+    calls: list[list[bytes]]
+    got: bytes
+    want: bytes
+
+    def __str__(self) -> str:
+        lines = [" ".join(repr(word)[1:] for word in call) for call in self.calls]
+        return "\n".join([*lines, f"comitia: {self.got!r}", f"redis-server: {self.want!r}"])
+
+
+def parsed(data: bytes) -> Any:
+    reader = hiredis.Reader()
+    reader.feed(data)
+    return reader.gets()
+
+
+def flat(reply: Any) -> list[str]:
+    """Return everything in a reply, in an order of its own."""
+    if isinstance(reply, dict):
+        reply = [*reply.items()]
+    if isinstance(reply, list | tuple | set):
+        return sorted(word for each in reply for word in flat(each))
+    return [repr(reply)]
+
+
+def timeless(reply: Any) -> Any:
+    """Return what XINFO or XPENDING said, but for the time."""
+    if isinstance(reply, dict):
+        reply = [each for pair in reply.items() for each in pair]
+    if not isinstance(reply, list):
+        return 0 if isinstance(reply, int) and reply > 10**12 else reply
+    shown = [timeless(each) for each in reply]
+    if len(shown) == 4 and isinstance(shown[2], int):
+        shown[2] = 0
+    if b"idle" in shown:
+        shown[shown.index(b"idle") + 1] = 0
+    return shown
+
+
+def alike(args: Sequence[bytes], got: bytes, want: bytes) -> bool:
+    """Are these replies to `args` the same, as far as Redis promises anything?"""
+    if got == want:
+        return True
+    name = args[0].decode().upper()
+    if name == "OBJECT" and {parsed(got), parsed(want)} <= {b"int", b"embstr", b"raw"}:
+        return True  # Redis remembers how a string came about
+    if got[:1] in b"-" or want[:1] in b"-":
+        return False
+    if name.endswith("SCAN") and (args[2] != b"0" or parsed(want)[0] != b"0"):
+        return True  # cursors are its own, and it returns less than a row at a time
+    if name in ("XINFO", "XPENDING"):
+        return timeless(parsed(got)) == timeless(parsed(want))
+    if name in UNORDERED or (name == "SORT" and args[1] == b"set"):
+        return flat(parsed(got)) == flat(parsed(want))
+    if name == "SPOP" and want[:1] == b":":
+        return want == b":%d\r\n" % (len(parsed(got)) if got[:1] in b"*~" else 1)
+    if name in PICKS:
+        mine, theirs = parsed(got), parsed(want)
+        return type(mine) is type(theirs) and (
+            not isinstance(mine, list) or len(mine) == len(theirs)
+        )
+    return False
+
+
+def followed(args: list[bytes], got: bytes) -> list[bytes]:
+    """Return what makes the other server pick the members of SPOP, or the ID of XADD, as here."""
+    if args[0] == b"XADD" and got[:1] == b"$":
+        return [parsed(got) if each == b"*" else each for each in args]
+    if args[0] != b"SPOP" or got[:1] not in (b"$", b"*", b"~"):
+        return args
+    picked = parsed(got)
+    picked = [picked] if isinstance(picked, bytes) else list(picked or ())
+    return [b"SREM", args[1], *picked] if picked else args
+
+
+def machine(version: int) -> Asked:
+    """Return a new machine."""
+    made, now_ms = Redis(LEVEL), time.time_ns() // 1_000_000
+    return lambda some: [ENCODERS[version](reply) for reply in made.apply(some, now_ms)]
+
+
+def emptied(server: Peer, version: int) -> Asked:
+    """Return a server without data."""
+    server.call(bulk_command([b"HELLO", b"%d" % version]))
+    server.call(bulk_command([b"FLUSHALL"]))
+
+    def ask(some: Calls) -> list[bytes]:
+        server.socket.sendall(b"".join(map(bulk_command, some)))
+        return [server.reply() for _ in some]
+
+    return ask
+
+
+def difference(
+    peer: Peer, every: Calls, version: int, ours: Callable[[int], Asked] = machine
+) -> Difference | None:
+    """Return the first of these calls that the two answer differently, and what led there."""
+    here, there = ours(version), emptied(peer, version)
+    for start in range(0, len(every), AT_ONCE):
+        some = every[start : start + AT_ONCE]
+        replies = here(some)
+        wanted = there([followed(args, got) for args, got in zip(some, replies, strict=True)])
+        for at, (args, got, want) in enumerate(zip(some, replies, wanted, strict=True), start):
+            if not alike(args, got, want):
+                return Difference(every[: at + 1], got, want)
+    return None
+
+
+def assert_alike(peer: Peer, kind: str, count: int, seed: int, version: int) -> None:
+    """Compare `count` calls; a difference is told with as few of them as it takes."""
+    found = difference(peer, calls(kind, count, seed), version)
+    step = len(found.calls) // 2 if found else 0
+    while found and step:
+        at = 0
+        while at < len(found.calls) - 1:
+            less = difference(peer, found.calls[:at] + found.calls[at + step :], version)
+            if less is None:
+                at += step
+            else:
+                found = less
+        step //= 2
+    assert found is None, f"{kind}, seed {seed}, RESP{version}:\n{found}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [2, 3])
+@pytest.mark.parametrize("kind", CALLS)
+def test_calls_drawn_at_random_are_answered_alike(
+    kind: str, version: int, peer: Callable[[], Peer]
+) -> None:
+    assert_alike(peer(), kind, 3000, 1, version)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("seed", range(50), ids="seed{}-".format)
+def test_many_calls_drawn_at_random_are_answered_alike(
+    kind: str, seed: int, peer: Callable[[], Peer]
+) -> None:
+    assert_alike(peer(), kind, 2000, seed, 2 + seed % 2)
+
+
+def assert_cluster_alike(peer: Peer, cluster: LocalCluster, count: int, seed: int) -> None:
+    """The same for a cluster, which would take long to find the fewest calls."""
+    leader = Peer(cluster.ports[cluster.leader()].redis)
+    version = 2 + seed % 2
+    for kind in CALLS:
+        every = calls(kind, count, seed)
+        found = difference(peer, every, version, lambda version: emptied(leader, version))
+        assert found is None, f"{kind}: {found.calls[-20:]}\n{found.got!r}\n{found.want!r}"
+    leader.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_cluster_answers_alike(
+    seed: int, peer: Callable[[], Peer], cluster: LocalCluster
+) -> None:
+    assert_cluster_alike(peer(), cluster, 1000, seed)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", [seed for seed in range(50, 87) if seed != TIED])
+def test_a_cluster_answers_many_calls_alike(
+    seed: int, peer: Callable[[], Peer], cluster: LocalCluster
+) -> None:
+    assert_cluster_alike(peer(), cluster, 2000, seed)

@@ -1,0 +1,131 @@
+"""Streams: what keeps entries by ID, and what a clock, a copy or a script makes of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+from redis_peer import Peer
+
+from comitia.machines.redis import Redis
+from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.redis.types import stream_index
+from comitia.machines.redis.types.stream_index import HIGHEST, Timeline
+from comitia.machines.redis.types.streams import Group
+from comitia.machines.reply import NULL_ARRAY, Failure, Reply
+from comitia.wire.redis.encoder import ENCODERS, bulk_command
+
+
+def call(machine: Redis, line: str, time_ms: int = 0) -> Reply:
+    return machine.apply([line.encode().split()], time_ms)[0]
+
+
+def test_values_stay_in_order_in_a_copy_and_in_its_original(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(stream_index, "ROW", 4)
+    dice = Random(1)
+    pairs: list[tuple[Timeline[int], dict[int, int]]] = [(Timeline(), {})]
+    for step in range(4000):
+        values, want = dice.choice(pairs)
+        id = dice.randrange(60)
+        if dice.random() < 0.5:
+            values.put(id, step)
+            want[id] = step
+        else:
+            assert values.discard(id) == (want.pop(id, None) is not None)
+        if step % 50 == 0:
+            pairs = [*pairs[-2:], (values.copy(), want.copy())]
+            for each, have in pairs:
+                inside = sorted(have.items())
+                assert len(each) == len(inside)
+                assert [*each.between(0)] == inside
+                assert [*each.backwards(0, HIGHEST)] == inside[::-1]
+                some = [item for item in inside if 20 <= item[0] <= 40]
+                assert [*each.between(20, 40)] == some
+                assert [*each.backwards(20, 40)] == some[::-1]
+                assert (each.lowest, each.highest) == (min(have, default=0), max(have, default=0))
+                assert [each.get(id) for id in range(60)] == [have.get(id) for id in range(60)]
+
+
+def test_no_clock_that_goes_back_makes_an_id_that_is_not_higher() -> None:
+    machine = Redis(LEVEL)
+    assert call(machine, "XADD s * f 1", 1000) == b"1000-0"
+    assert call(machine, "XADD s * f 1", 900) == b"1000-1"
+    assert call(machine, "XADD s 5000-7 f 1", 900) == b"5000-7"
+    assert call(machine, "XADD s * f 1", 2000) == b"5000-8"
+    assert call(machine, "XTRIM s MAXLEN 0") == 4
+    assert call(machine, "XADD s * f 1", 3000) == b"5000-9"
+    restored = Redis()
+    restored.restore([*machine.snapshot()])
+    assert call(restored, "XADD s * f 1", 4000) == b"5000-10"
+    assert call(machine, "XADD s 18446744073709551615-18446744073709551615 f 1")
+    assert isinstance(call(machine, "XADD s * f 1"), Failure)
+
+
+def test_no_script_waits_for_entries() -> None:
+    machine = Redis(LEVEL)
+    script = b"return redis.call('xread', 'BLOCK', '0', 'STREAMS', 's', '0')"
+    reply = machine.apply([[b"EVAL", script, b"0"]])[0]
+    assert isinstance(reply, Failure)
+    assert "xread command is not allowed with BLOCK option from scripts" in reply.text
+
+
+@pytest.mark.peer("redis-server")
+@pytest.mark.parametrize("size", [1, 10, 1000, 5000])
+def test_trimming_by_rows_leaves_as_many_entries(size: int, peer: Callable[[], Peer]) -> None:
+    machine, server = Redis(LEVEL), peer()
+    for number in range(1, 1001):
+        call = f"XADD s MAXLEN ~ 555 {number} name {'x' * size}".encode().split()
+        machine.apply([call])
+        server.call(bulk_command(call))
+        if number % 100 == 0:
+            (reply,) = machine.apply([[b"XLEN", b"s"]])
+            assert ENCODERS[2](reply) == server.call(b"XLEN s\r\n")
+
+
+def test_what_a_group_does_fails_no_transaction() -> None:
+    machine = Redis(LEVEL)
+    call(machine, "XADD s 1 f 1")
+    call(machine, "WATCH 7 s")
+    call(machine, "XGROUP CREATE s g 0")
+    call(machine, "XREADGROUP GROUP g one STREAMS s >")
+    assert call(machine, "XACK s g 1") == 1
+    assert call(machine, "EXEC 7 2 XLEN s") == [1]
+    call(machine, "WATCH 7 s")
+    call(machine, "XADD s 2 f 1")
+    assert call(machine, "EXEC 7 2 XLEN s") == NULL_ARRAY
+
+
+def test_a_copy_has_consumers_of_its_own() -> None:
+    machine = Redis(LEVEL)
+    call(machine, "XADD s 1 f 1")
+    call(machine, "XGROUP CREATE s g 0")
+    call(machine, "XREADGROUP GROUP g one STREAMS s >")
+    call(machine, "COPY s t")
+    assert call(machine, "XACK s g 1") == 1
+    assert call(machine, "XPENDING s g - + 9 one") == []
+    assert call(machine, "XPENDING t g - + 9 one") == [[b"1-0", b"one", 0, 1]]
+    assert call(machine, "XGROUP DELCONSUMER t g one") == 1
+    assert call(machine, "XINFO CONSUMERS s g") == [{b"name": b"one", b"pending": 0, b"idle": 0}]
+
+
+@pytest.mark.parametrize("others", [0, 1, 2, 20])
+def test_a_consumer_leaves_with_all_it_has_and_nothing_else(others: int) -> None:
+    group = Group(0, 0)
+    names = [b"gone", *(b"%d" % number for number in range(others))]
+    for name in names:
+        group.see(name, 1)
+    for id in range(1, 2001):
+        group.assign(id << 64, (names[id % len(names)], 1, 1))
+    copy = group.copy()
+    had = len([id for id in range(1, 2001) if id % len(names) == 0])
+    assert group.dismiss(b"gone") == had
+    assert group.dismiss(b"gone") == 0
+    assert len(group.pending) == 2000 - had
+    left = {each: [*one.pending.between(0)] for each, one in copy.consumers() if each != b"gone"}
+    assert {each: [*one.pending.between(0)] for each, one in group.consumers()} == left
+    kept = [item for item in copy.pending.between(0) if item[1][0] != b"gone"]
+    assert [*group.pending.between(0)] == kept
+    assert len(copy.pending) == 2000

@@ -1,0 +1,192 @@
+"""Alerts and dashboard are about metrics that exist, and Prometheus takes them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from net_cluster import Cluster
+
+from comitia.frontends.registry import front_of
+from comitia.node.admin.metrics import Metrics
+from comitia.node.config import Config
+from comitia.protocols.raft import PROTOCOL
+from comitia.service.member_process import Member
+from comitia.system.ports import free_ports
+
+FOLDER = Path(__file__).parents[3] / "docs" / "monitoring"
+ALERTS, BOARD = FOLDER / "alerts.yml", FOLDER / "grafana.json"
+
+
+def rules() -> list[dict[str, Any]]:
+    return [
+        rule
+        for group in yaml.safe_load(ALERTS.read_text())["groups"]
+        for rule in group["rules"]
+        if "alert" in rule
+    ]
+
+
+def expressions() -> Iterator[str]:
+    yield from (rule["expr"] for rule in rules())
+    for panel in json.loads(BOARD.read_text())["panels"]:
+        yield from (target["expr"] for target in panel["targets"])
+
+
+def test_every_metric_that_is_named_exists(tmp_path: Path) -> None:
+    async def life() -> str:
+        cluster = Cluster(tmp_path)
+        await cluster.start_all()
+        await cluster.leader()
+        text = Metrics(cluster.hosts[1]).text().decode()
+        await cluster.stop_all()
+        ports = zip(("redis", "zookeeper", "etcd", "peer", "http"), free_ports(5), strict=True)
+        addresses: dict[str, Any] = {name: f"127.0.0.1:{port}" for name, port in ports}
+        member = Member(Config(data=str(tmp_path / "served"), **addresses), *front_of(PROTOCOL))
+        await member.open()
+        text += Metrics(member.host).text().decode()
+        await member.close()
+        return text
+
+    text = asyncio.run(life())
+    assert 'comitia_peer_dropped_total{peer="n2"} 0.0' in text  # so that the first one is seen
+    there = set(re.findall(r"^# TYPE (\w+)", text, flags=re.M))
+    there |= {f"{name}_bucket" for name in re.findall(r"^# TYPE (\w+) histogram", text, flags=re.M)}
+    named = {
+        name for each in expressions() for name in re.findall(r"\b(?:comitia|process)_\w+", each)
+    }
+    assert len(named) > 15
+    assert named - there == set()
+
+
+def test_every_alert_says_what_is_wrong_and_what_to_do() -> None:
+    for rule in rules():
+        assert rule["annotations"].keys() == {"summary", "action"}, rule["alert"]
+
+
+@pytest.mark.peer("promtool")
+def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path: Path) -> None:
+    subprocess.run(["promtool", "check", "rules", ALERTS], check=True, capture_output=True)
+    panels = [
+        {"record": f"panel:{number}", "expr": re.sub(r"\$\w+", "demo", each)}
+        for number, each in enumerate(expressions())
+    ]
+    written = tmp_path / "panels.yml"
+    written.write_text(yaml.safe_dump({"groups": [{"name": "panels", "rules": panels}]}))
+    subprocess.run(["promtool", "check", "rules", written], check=True, capture_output=True)
+
+
+NODE = {"comitia_build_info": 1, "comitia_failures_tolerated": 1, "scrape_samples_scraped": 200}
+"""What Prometheus stores about a node that answers, beside `up`."""
+
+
+def series(
+    until: int, job: str = "demo", *, instances: str = "abc", **metrics: int
+) -> dict[str, str]:
+    """Metrics of a job, one sample every 15 s; its targets stop answering after `until` samples."""
+    found = {}
+    for instance in instances:
+        labels = f'{{job="{job}",instance="{instance}"}}'
+        found[f"up{labels}"] = f"1x{until - 1} 0x300" if until else "0x300"
+        for name, value in metrics.items() if until else ():
+            found[name + labels] = f"{value}x{until - 1} stale"
+    return found
+
+
+def firing(folder: Path, at: str, values: dict[str, str]) -> set[str]:
+    """Return the alerts, with their jobs, that fire at a moment when these were the `values`."""
+    written = folder / "test.yml"
+    written.write_text(
+        yaml.safe_dump(
+            {
+                "rule_files": [str(ALERTS)],
+                "evaluation_interval": "15s",
+                "tests": [
+                    {
+                        "interval": "15s",
+                        "input_series": [{"series": s, "values": v} for s, v in values.items()],
+                        "promql_expr_test": [
+                            {"expr": 'ALERTS{alertstate="firing"}', "eval_time": at}
+                        ],
+                    }
+                ],
+            }
+        )
+    )
+    words = ["promtool", "test", "rules", str(written)]
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    found = re.findall(r'alertname=\\?"(\w+)\\?".*?job=\\?"([\w-]+)\\?"', done.stdout + done.stderr)
+    assert found or "SUCCESS" in done.stdout, done.stdout + done.stderr
+    return {f"{job}: {name}" for name, job in found}
+
+
+@pytest.mark.slow
+@pytest.mark.peer("promtool")
+def test_a_cluster_that_is_down_as_a_whole_raises_an_alert_within_a_minute_and_for_good(
+    tmp_path: Path,
+) -> None:
+    values = series(20, **NODE)
+    assert firing(tmp_path, "4m45s", values) == set()
+    assert firing(tmp_path, "6m", values) == {"demo: ComitiaNotServing"}
+    assert firing(tmp_path, "1h", values) == {"demo: ComitiaNotServing"}
+
+
+@pytest.mark.peer("promtool")
+def test_a_cluster_that_prometheus_never_reached_raises_an_alert(tmp_path: Path) -> None:
+    assert firing(tmp_path, "1m", series(0)) == {"demo: ComitiaNotServing"}
+
+
+@pytest.mark.peer("promtool")
+def test_other_jobs_of_the_same_prometheus_raise_no_alert_when_they_are_down(
+    tmp_path: Path,
+) -> None:
+    values = series(200, **NODE) | series(20, "mail", scrape_samples_scraped=50)
+    assert firing(tmp_path, "30m", values) == set()
+
+
+@pytest.mark.peer("promtool")
+def test_one_node_that_is_down_is_no_outage(tmp_path: Path) -> None:
+    values = series(200, instances="ab", **NODE | {"comitia_failures_tolerated": 0})
+    values |= series(20, instances="c", **NODE)
+    assert firing(tmp_path, "10m", values) == {"demo: ComitiaNodeDown", "demo: ComitiaNoSpare"}
+
+
+@pytest.mark.peer("promtool")
+def test_nodes_that_all_run_and_serve_nobody_raise_an_alert(tmp_path: Path) -> None:
+    assert firing(tmp_path, "2m", series(200, **NODE, comitia_ready=1)) == set()
+    found = firing(tmp_path, "2m", series(200, **NODE, comitia_ready=0))
+    assert found == {"demo: ComitiaNotServing"}
+
+
+@pytest.mark.slow
+@pytest.mark.peer("promtool")
+@pytest.mark.parametrize(
+    ("alert", "metric", "labels", "well", "unwell"),
+    [
+        ("ServiceAlarm", "comitia_service_alarm", 'service="etcd",alarm="NOSPACE"', "_", "1x50"),
+        ("QuotaNearlyFull", "comitia_service_size_bytes", 'service="etcd"', "70x50", "90x50"),
+        ("RequestsFail", "comitia_service_failures_total", 'service="etcd"', "0+1x50", "0+50x50"),
+        ("MemoryScarce", "process_resident_memory_bytes", "", "70x50", "90x50"),
+        ("BudgetNearlyUsed", "comitia_budget_used", 'resource="connections"', "70x50", "90x50"),
+        ("ClientsRefused", "comitia_budget_refused_total", "", "3x50", "3x40 4x10"),
+    ],
+)
+def test_a_service_in_need_raises_its_alert_and_a_well_one_does_not(
+    tmp_path: Path, alert: str, metric: str, labels: str, well: str, unwell: str
+) -> None:
+    node = 'job="demo",instance="a"'
+    values = series(50, **NODE, comitia_memory_limit_bytes=100) | {
+        f'comitia_service_quota_bytes{{{node},service="etcd"}}': "100x50",
+        f'comitia_service_requests_total{{{node},service="etcd"}}': "0+1000x50",
+        f'comitia_budget_limit{{{node},resource="connections"}}': "100x50",
+    }
+    name = f"{metric}{{{node},{labels}}}"
+    assert firing(tmp_path, "12m", values | {name: well}) == set()
+    assert firing(tmp_path, "12m", values | {name: unwell}) == {f"demo: Comitia{alert}"}

@@ -1,0 +1,234 @@
+"""Members that look at each other's papers: real disks and sockets, in one event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+from net_cluster import Cluster, eventually
+from slowness import copy_in_use
+
+from comitia.kernel.admission import Disk, Introduction
+from comitia.node.storage.identity import NAME, Gate, Outdated, read
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.storage.wal_segment import Identity
+
+pytestmark = pytest.mark.usefixtures("quick_disk")
+
+
+def run(directory: Path, scene: Callable[[Cluster], Awaitable[None]]) -> None:
+    async def play() -> None:
+        cluster = Cluster(directory)
+        cluster.gated = True
+        try:
+            await scene(cluster)
+        finally:
+            await cluster.stop_all()
+
+    asyncio.run(play())
+
+
+async def start_together(cluster: Cluster, ids: tuple[int, ...] = (1, 2, 3)) -> None:
+    await asyncio.gather(*(cluster.start(id) for id in ids))
+
+
+def refusal(cluster: Cluster, by: int, of: int) -> str:
+    return cluster.hosts[by].links.refusals.get(of, "")
+
+
+def test_a_cluster_begins_when_its_last_founder_comes(tmp_path: Path) -> None:
+    async def scene(cluster: Cluster) -> None:
+        two = asyncio.create_task(start_together(cluster, (1, 2)))
+        await eventually(lambda: len(cluster.hosts) == 2)
+        await eventually(lambda: "n3" in str(cluster.hosts[1].waiting))
+        assert not two.done()
+        await cluster.start(3)
+        await two
+        await cluster.propose([b"one"])
+
+    run(tmp_path, scene)
+
+
+@pytest.mark.slow
+def test_empty_disks_found_nothing_beside_a_survivor(tmp_path: Path) -> None:
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        await cluster.stop_all()
+        for id in (2, 3):
+            shutil.rmtree(tmp_path / f"n{id}")
+        empty = asyncio.create_task(start_together(cluster, (2, 3)))
+        await eventually(lambda: len(cluster.hosts) == 2)
+        await asyncio.sleep(0.5)
+        await cluster.start(1)
+        for id in (2, 3):
+            for by, of in ((1, id), (id, 1)):  # both say it
+                named = f"comitia members replace n{id}"
+                await eventually(
+                    lambda by=by, of=of, named=named: named in refusal(cluster, by, of)
+                )
+        assert not empty.done()
+        assert cluster.ledger(1).values == []
+        empty.cancel()
+
+    run(tmp_path, scene)
+
+
+def test_a_node_stops_that_runs_on_an_older_copy_of_its_disk(tmp_path: Path) -> None:
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        copy_in_use(tmp_path / "n2", tmp_path / "copy")  # while it runs
+        await cluster.propose([b"two"])
+        for id in (1, 3):  # told once a second, and whenever two meet
+            cluster.hosts[2].links.tell()
+            marks = cluster.hosts[id].links.reports
+            mark = cluster.hosts[2].storage.mark
+            await eventually(lambda marks=marks, mark=mark: marks[2].introduction.disk.mark >= mark)
+        await cluster.stop(2)
+        shutil.rmtree(tmp_path / "n2")
+        (tmp_path / "copy").rename(tmp_path / "n2")
+        host = await cluster.start(2)
+        with pytest.raises(Outdated, match="older copy"):
+            await asyncio.wait_for(host.failure, 20)
+        await cluster.stop(2)
+        with pytest.raises(Outdated, match="older copy"):  # it remembers, also alone
+            await cluster.start(2)
+
+    run(tmp_path, scene)
+
+
+def test_a_member_whose_log_is_gone_does_not_begin_with_an_empty_one(tmp_path: Path) -> None:
+    """Its disk may not be mounted.  If all did so, the cluster would forget everything."""
+
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        await cluster.stop_all()
+        for id in cluster.voters:
+            shutil.rmtree(tmp_path / f"n{id}" / "wal")
+            with pytest.raises(SnapshotError, match=r"wal is empty.* is its disk mounted"):
+                await cluster.start(id)
+
+    run(tmp_path, scene)
+
+
+@pytest.mark.slow
+def test_a_second_process_with_a_copied_disk_is_sent_away_while_the_first_runs(
+    tmp_path: Path,
+) -> None:
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        await cluster.stop(2)
+        twin = Cluster(tmp_path / "twins")
+        twin.gated, twin.addresses = True, dict(cluster.addresses)
+        twin.addresses.pop(2)
+        shutil.copytree(tmp_path / "n2", tmp_path / "twins" / "n2")
+        await cluster.start(2)
+        await cluster.propose([b"two"])
+        twin.sockets.clear()
+        second = asyncio.create_task(twin.start(2))
+        await eventually(lambda: 2 in twin.hosts)
+        links = twin.hosts[2].links
+        await eventually(lambda: bool(links.refusals.get(1) and links.refusals.get(3)))
+        await second
+        await cluster.propose([b"three"])
+        await twin.stop_all()
+
+    run(tmp_path, scene)
+
+
+@pytest.mark.slow
+def test_a_node_that_starts_again_in_its_process_is_not_taken_for_a_second_one(
+    tmp_path: Path,
+) -> None:
+    """As it does when a large snapshot has come."""
+
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        refused: list[str] = []
+        for id in (1, 3):
+            cluster.hosts[id].links.on_refusing = (  # type: ignore[method-assign]
+                lambda src, address, reason: refused.append(reason)
+            )
+        await cluster.stop(2)
+        await cluster.start(2)
+        await eventually(lambda: cluster.hosts[2].links.connected == [1, 3])
+        assert not refused
+
+    run(tmp_path, scene)
+
+
+@pytest.mark.slow
+def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path: Path) -> None:
+    async def scene(cluster: Cluster) -> None:
+        await start_together(cluster)
+        await cluster.propose([b"one"])
+        await cluster.stop_all()
+        await asyncio.sleep(0.1)  # a link that closes has others' marks written down
+        for id in cluster.voters:
+            (tmp_path / f"n{id}" / NAME).unlink()
+        await start_together(cluster)
+        await cluster.propose([b"two"])
+
+        def clusters() -> set[bytes]:
+            papers = [read(tmp_path / f"n{id}") for id in cluster.voters]
+            return {each.cluster for each in papers if each is not None and each.settled}
+
+        for host in cluster.hosts.values():
+            host.links.tell()
+        await eventually(lambda: len(clusters()) == 1)
+
+    run(tmp_path, scene)
+
+
+@pytest.mark.parametrize(
+    ("told", "lost"),
+    [
+        ((b"", b""), False),  # a new cluster
+        ((b"old", b""), False),  # one liar among them
+        ((b"old", b"old"), True),
+    ],
+)
+def test_more_than_may_lie_say_that_a_member_had_another_disk(
+    tmp_path: Path, told: tuple[bytes, ...], lost: bool
+) -> None:
+    async def play() -> None:
+        identity = Identity("one", 4, "pbft", 1)
+        gate = Gate(tmp_path, identity, (1, 2, 3, 4), proved=True, liars=1)
+        gate.start(0, new=True)
+        for peer, disk in enumerate(told, 1):
+            assert not gate.admitted.is_set()
+            assert "empty disk" in str(gate.waiting)
+            known = ((4, Disk(disk)),) if disk else ()
+            assert gate.heard(peer, Introduction(Disk(b"%d" % peer), known=known)) is None
+        assert gate.admitted.is_set()
+        assert gate.rejoins == lost
+        gate.close()
+
+    asyncio.run(play())
+
+
+def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path: Path) -> None:
+    async def play() -> None:
+        gate = Gate(tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), proved=True, liars=1)
+        gate.start(5)
+        told: list[str] = []
+        gate.on_outdated = told.append
+        own = gate.admission.introduction().disk
+        for peer, disk, ends in (
+            (1, Disk(b"other"), False),
+            (2, own, False),
+            (3, Disk(b"x"), True),
+        ):
+            gate.heard(peer, Introduction(Disk(b"%d" % peer), known=((4, disk),)))
+            assert bool(told) == ends
+        assert "empty data folder" in told[0]
+        gate.close()
+
+    asyncio.run(play())

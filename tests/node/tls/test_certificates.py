@@ -1,0 +1,270 @@
+"""Certificates as files, connections that they encrypt, and what people are told about them."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shutil
+import ssl
+import subprocess
+import time
+from collections.abc import Sequence
+from datetime import date, datetime, timedelta, tzinfo
+from pathlib import Path
+
+import pytest
+
+from comitia.clients.admin import call, entry
+from comitia.node.storage.wal_segment import Identity
+from comitia.node.tls import certificate_authority as authority
+from comitia.node.tls import certificates
+from comitia.node.tls.certificate_authority import Authority
+from comitia.node.tls.certificates import CertificateError, Certificates
+from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.links import Links
+
+DAY_S = 86400
+PAGE = Path(__file__).parents[3] / "docs" / "operations.md"
+USAGE = "keyUsage = critical, keyCertSign, cRLSign"
+HOSTS = "subjectAltName = IP:127.0.0.1"
+
+
+def certified(folder: Path, ids: Sequence[int], days: int = 30) -> Path:
+    Authority(folder).certify(dict.fromkeys(ids, ("db.example", "10.0.0.1")), days)
+    return folder
+
+
+def test_an_authority_is_made_once_and_remembers_the_hosts_of_its_nodes(tmp_path: Path) -> None:
+    certified(tmp_path, [1, 2])
+    before = (tmp_path / "ca.crt").read_text()
+    authority = Authority(tmp_path)
+    assert authority.known == dict.fromkeys(
+        (1, 2), ("localhost", "127.0.0.1", "::1", "db.example", "10.0.0.1")
+    )
+    assert (tmp_path / "ca.crt").read_text() == before
+    assert (tmp_path / "n1" / "tls.key").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_certificate_that_cannot_be_used_is_refused_with_what_to_do(tmp_path: Path) -> None:
+    certified(tmp_path, [1, 2])
+    with pytest.raises(CertificateError, match=r"n3.*comitia tls init"):
+        Certificates(tmp_path / "n3", {3})
+    with pytest.raises(CertificateError, match="the certificate of n2, and this is n1"):
+        Certificates(tmp_path / "n2", {1})
+    shutil.copy(tmp_path / "n1" / "tls.crt", tmp_path / "n2" / "tls.crt")
+    with pytest.raises(CertificateError, match=r"tls\.crt and tls\.key are no certificate"):
+        Certificates(tmp_path / "n2", {1, 2})
+    (tmp_path / "n1" / "tls.key").chmod(0o644)
+    with pytest.raises(CertificateError, match="chmod 600"):
+        Certificates(tmp_path / "n1", {1})
+
+
+def test_one_that_ends_soon_or_ended_is_told_and_a_new_one_is_taken_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own = Certificates(certified(tmp_path, [1]) / "n1", {1})
+    assert own.care is own.trouble is None
+    now_s = time.time()
+    monkeypatch.setattr(certificates.time, "time", lambda: now_s + 20 * DAY_S)
+    assert own.trouble is None
+    assert own.care is not None and "ends on" in own.care and "comitia tls init" in own.care
+    monkeypatch.setattr(certificates.time, "time", lambda: now_s + 31 * DAY_S)
+    assert own.trouble is not None and "ended on" in own.trouble
+    certified(tmp_path, [1], days=300)
+    own.renew()
+    assert own.care is None
+    own.optional = True
+    assert own.care is not None and "without tls_optional" in own.care
+
+
+def test_files_that_do_not_fit_leave_the_certificate_before_them_in_use(tmp_path: Path) -> None:
+    own = Certificates(certified(tmp_path, [1, 2]) / "n1", {1})
+    shutil.copy(tmp_path / "n2" / "tls.crt", tmp_path / "n1" / "tls.crt")
+    own.renew()
+    assert own.trouble is None
+    assert own.care is not None and own.care.endswith("the one before is still used")
+
+
+class Deaf:
+    def on_frame(self, src: int, kind: int, payload: bytes) -> None:
+        """Hear nothing."""
+
+    def on_linked(self, peer: int) -> None:
+        """Hear nothing."""
+
+
+def links(
+    directory: Path,
+    id: int,
+    ring: Certificates | None,
+    port: int = 0,
+    listed: int = 0,
+) -> Links:
+    own = Place(id, Address("127.0.0.1", 9), listed=listed)
+    places = [own, *([Place(1, Address("127.0.0.1", port))] if port else [Place(2, own.peer)])]
+    book = Book(directory / f"{id}-{listed}", places)
+    return Links(Identity("one", id, "raft", 1), book, None, ring)
+
+
+async def until(condition: object) -> None:
+    async with asyncio.timeout(20):
+        while not condition():  # type: ignore[operator]
+            await asyncio.sleep(0.01)
+
+
+def test_a_peer_is_who_its_certificate_says(tmp_path: Path) -> None:
+    certs = certified(tmp_path / "certs", [1, 2, 3])
+    of_others = certified(tmp_path / "others", [2])
+
+    async def play() -> None:
+        member = links(tmp_path, 1, Certificates(certs / "n1", {1}))
+        await member.start(Address("127.0.0.1", 0), Deaf())
+        assert member._server is not None
+        port = member._server.sockets[0].getsockname()[1]
+        peer = links(tmp_path, 3, Certificates(certs / "n3", {3}), port)
+        heir = links(tmp_path, 4, Certificates(certs / "n3", {3, 4}), port, listed=3)
+        liar = links(tmp_path, 2, Certificates(certs / "n3", {3}), port, listed=3)
+        stranger = links(tmp_path, 5, Certificates(of_others / "n2", {2}), port)
+        plain = links(tmp_path, 6, None, port)
+        for each in (peer, heir, liar, stranger, plain):
+            each.dial(Deaf())
+        await until(lambda: [1] == peer.connected == heir.connected)
+        await until(lambda: 1 in liar.refusals and 1 in stranger.refusals)
+        assert "n2 has the key of n3" in liar.refusals[1]
+        assert "shows a certificate that is not accepted" in stranger.refusals[1]
+        assert not (liar.connected or stranger.connected or plain.connected)
+        for each in (peer, heir, liar, stranger, plain, member):
+            await each.close()
+
+    asyncio.run(play())
+
+
+@pytest.mark.parametrize("days", [-400, 3])
+def test_a_clock_is_doubted_before_a_certificate_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int
+) -> None:
+    """It was made `days` later than the clock here shows, or that is ahead by as much."""
+
+    class Clock(datetime):
+        @classmethod
+        def now(cls, tz: tzinfo | None = None) -> datetime:
+            return datetime.now(tz) + timedelta(days=days)
+
+    monkeypatch.setattr(authority, "datetime", Clock)
+    certs = certified(tmp_path / "certs", [1, 3])
+
+    async def play() -> None:
+        member = links(tmp_path, 1, Certificates(certs / "n1", {1}))
+        await member.start(Address("127.0.0.1", 0), Deaf())
+        assert member._server is not None
+        port = member._server.sockets[0].getsockname()[1]
+        peer = links(tmp_path, 3, Certificates(certs / "n3", {3}), port)
+        peer.dial(Deaf())
+        await until(lambda: 1 in peer.refusals)
+        assert f"the clock shows {date.today()}" in peer.refusals[1]
+        entry.tls = certificates.trusting(certs)
+        with pytest.raises(OSError, match="the clock shows"):
+            await asyncio.to_thread(call, "GET", f"127.0.0.1:{port}", "/status")
+        for each in (peer, member):
+            await each.close()
+
+    try:
+        asyncio.run(play())
+    finally:
+        entry.tls = None
+
+
+def test_clients_know_a_node_by_the_authority_and_its_host(tmp_path: Path) -> None:
+    own = Certificates(certified(tmp_path, [1]) / "n1", {1})
+
+    async def play() -> None:
+        server = await asyncio.start_server(
+            lambda reader, writer: writer.close(), "127.0.0.1", 0, ssl=own.clients
+        )
+        port = server.sockets[0].getsockname()[1]
+        trusting = certificates.trusting(tmp_path)
+        for host in ("127.0.0.1", "db.example"):
+            _, writer = await asyncio.open_connection(
+                "127.0.0.1", port, ssl=trusting, server_hostname=host
+            )
+            writer.close()
+        with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
+            await asyncio.open_connection(
+                "127.0.0.1", port, ssl=trusting, server_hostname="else.example"
+            )
+        server.close()
+
+    asyncio.run(play())
+
+
+def type_in(folder: Path, text: str) -> None:
+    """Type `text` in a shell; it makes its keys in less time than people would."""
+    quick = re.sub(r"rsa:\d+", "ec -pkeyopt ec_paramgen_curve:prime256v1", text)
+    words = ["bash", "-euo", "pipefail", "-c", quick]
+    subprocess.run(words, cwd=folder, check=True, capture_output=True)
+
+
+def of_the_page(mark: str) -> str:
+    (found,) = re.findall(rf"<!-- {mark} -->\n```sh\n(.*?)```", PAGE.read_text(), re.S)
+    return str(found)
+
+
+def signed(folder: Path, authority: str = USAGE, node: str = HOSTS) -> Path:
+    """Return the folder of n1, made as the page does, with these extensions instead."""
+    text = of_the_page("certificates").replace(USAGE, authority).replace("in 1 2 3", "in 1")
+    type_in(folder, re.sub(r'"subjectAltName[^"]*"', f'"{node}"', text))
+    return folder / "certs" / "n1"
+
+
+@pytest.mark.slow
+@pytest.mark.peer("openssl")
+def test_the_page_makes_certificates_with_openssl_that_everybody_accepts(tmp_path: Path) -> None:
+    type_in(tmp_path, of_the_page("certificates"))
+    for id in (1, 2, 3):
+        own = Certificates(tmp_path / "certs" / f"n{id}", {id})
+        assert own.refusal() is own.refusal(f"127.0.0.{id}") is own.care is None
+        assert "refuse it: name db.example in" in str(own.refusal("db.example"))
+
+
+@pytest.mark.peer("openssl")
+def test_an_authority_that_new_clients_refuse_is_refused_and_the_page_mends_it(
+    tmp_path: Path,
+) -> None:
+    folder = signed(tmp_path, authority="basicConstraints = critical, CA:TRUE")
+    with pytest.raises(CertificateError, match=r"Python 3\.13.*keyUsage = critical, keyCertSign"):
+        Certificates(folder, {1})
+    type_in(tmp_path, of_the_page("authority"))
+    shutil.copy(tmp_path / "certs" / "ca.crt", folder)
+    assert Certificates(folder, {1}).care is None
+
+
+@pytest.mark.peer("openssl")
+def test_a_node_that_has_served_with_such_an_authority_goes_on_and_says_so(tmp_path: Path) -> None:
+    folder = signed(tmp_path, authority="basicConstraints = critical, CA:TRUE")
+    (tmp_path / "identity").touch()
+    own = Certificates(folder, {1}, data=tmp_path)
+    assert own.trouble is None
+    assert "Python 3.13" in str(own.care)
+
+
+@pytest.mark.peer("openssl")
+@pytest.mark.parametrize(
+    ("node", "reason"),
+    [
+        ("keyUsage = digitalSignature", "names no host"),
+        (f"{HOSTS}\nextendedKeyUsage = serverAuth", "needs both purposes"),
+    ],
+)
+def test_a_certificate_that_some_refuse_is_refused_at_the_first_start(
+    tmp_path: Path, node: str, reason: str
+) -> None:
+    folder = signed(tmp_path, node=node.replace("\n", '" -addext "'))
+    with pytest.raises(CertificateError, match=reason):
+        Certificates(folder, {1})
+
+
+def test_an_authority_without_its_root_is_refused(tmp_path: Path) -> None:
+    certified(tmp_path, [1])
+    shutil.copy(tmp_path / "n1" / "tls.crt", tmp_path / "n1" / "ca.crt")
+    with pytest.raises(CertificateError, match="up to the root"):
+        Certificates(tmp_path / "n1", {1})

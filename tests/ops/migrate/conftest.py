@@ -1,0 +1,52 @@
+"""A cluster of one node with all front doors, and the `comitia` command beside it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from redis_fixtures import peer, port, redis_server, stage
+
+from comitia.cli import main
+from comitia.clients.admin import entry
+from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.ports import free_ports
+
+__all__ = ["peer", "port", "redis_server", "stage"]
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LocalCluster]]:
+    """Starts a node with one further front door, and with settings."""
+    started: list[LocalCluster] = []
+    for name in ("tls", "user", "password"):  # commands set them for the whole process
+        monkeypatch.setattr(entry, name, getattr(entry, name))
+
+    def start(door: str, **settings: str) -> LocalCluster:
+        settings["timeout_ms"] = "30000"  # a write that timed out would be repeated
+        cluster = LocalCluster(tmp_path / f"cluster{len(started)}", Ports.free(1), settings)
+        cluster.doors = {door: free_ports(1)[0]}
+        started.append(cluster)
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        return cluster
+
+    yield start
+    for cluster in started:
+        cluster.stop()
+
+
+@pytest.fixture
+def move() -> Callable[..., Any]:
+    """Runs a command that must end with `code`, if given; returns its JSON, or else its error."""
+
+    def run(*words: object, code: int | None = 0) -> Any:
+        result = CliRunner().invoke(main, [*map(str, words), "-o", "json"], catch_exceptions=False)
+        assert code in (None, result.exit_code), result.output
+        return json.loads(result.stdout) if result.stdout.startswith("{") else result.output
+
+    return run

@@ -1,0 +1,76 @@
+"""In an upgrade nobody is handed what it does not know: see
+`comitia.machines.redis.command_spec`."""
+
+from __future__ import annotations
+
+import runpy
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from redis_peer import Peer
+from served_member import Stage
+
+from comitia.frontends import redis
+from comitia.machines.redis import command_spec, commands
+from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
+
+
+def test_the_door_refuses_what_some_member_does_not_know(
+    stage: Stage, connect: Callable[[], Peer]
+) -> None:
+    stage.set(lambda cluster: cluster.knows.update({3: 0}))
+    client = connect()
+    refused = b"-%b\r\n" % TOO_NEW.text.encode()
+    assert client.call(b"SELECT 1\r\n") == refused
+    assert client.call(b"SWAPDB 0 1\r\n") == refused
+    client.call(b"MULTI\r\n")
+    assert client.call(b"SWAPDB 0 1\r\n") == refused
+    assert client.call(b"EXEC\r\n").startswith(b"-EXECABORT")
+    assert client.call(b"COPY a b DB 1\r\n") == b"-ERR DB index is out of range\r\n"
+    assert stage.cluster.names() == [b"COPY"]
+    stage.set(lambda cluster: cluster.knows.update({3: 1}))
+    # The first thing asked for may be a read: it waits until the log says that all know it.
+    assert client.call(b"SELECT 1\r\n") == b"+OK\r\n"
+    assert client.call(b"GET k\r\n") == b"$-1\r\n"
+    assert client.call(b"GET k\r\n") == b"$-1\r\n"
+    assert stage.cluster.names() == [b"COPY", b"LEVEL", b"1"]
+
+
+def test_select_in_a_transaction_counts_from_there_on_and_stays(
+    connect: Callable[[], Peer],
+) -> None:
+    client, other = connect(), connect()
+    client.socket.sendall(
+        b"MULTI\r\nSET k 0\r\nSELECT 1\r\nSET k 1\r\nSELECT 99\r\nGET k\r\nEXEC\r\nGET k\r\n"
+    )
+    for _ in range(6):
+        client.reply()
+    out_of_range = b"-ERR DB index is out of range\r\n"
+    assert client.reply() == b"*5\r\n+OK\r\n+OK\r\n+OK\r\n" + out_of_range + b"$1\r\n1\r\n"
+    assert client.reply() == b"$1\r\n1\r\n"
+    assert other.call(b"GET k\r\n") == b"$1\r\n0\r\n"
+    # One that is not executed chooses nothing.
+    client.call(b"WATCH k\r\n")
+    other.call(b"SELECT 1\r\n")
+    other.call(b"SET k 2\r\n")
+    client.socket.sendall(b"MULTI\r\nSELECT 0\r\nEXEC\r\nGET k\r\n")
+    assert [client.reply() for _ in range(4)][2:] == [b"*-1\r\n", b"$1\r\n2\r\n"]
+
+
+def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def levels() -> dict[str, int]:
+        found = {}
+        for package in (commands, redis):
+            for path in Path(package.__path__[0]).glob("[a-z]*.py"):
+                table = runpy.run_path(str(path)).get("commands")
+                if isinstance(table, CommandTable):
+                    found |= {each.name: each.level for each in table.everything()}
+        return found
+
+    now = levels()
+    assert (now["GET"], now["RESTORE"], now["SUBSCRIBE"]) == (0, 1, 1)
+    monkeypatch.setattr(command_spec, "LEVEL", command_spec.LEVEL + 1)
+    assert levels() == now
