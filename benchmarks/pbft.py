@@ -25,7 +25,7 @@ from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.ops.temporary_cluster import fresh
+from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.protocols.pbft import PROTOCOL, Ed25519, PbftReplica, make, public_key
 from comitia.protocols.pbft import keys as crypto
 from comitia.protocols.pbft.keys import signed
@@ -188,7 +188,7 @@ def through_a_gateway(seconds: float, rounds: int) -> None:
     )
     for authenticator in AUTHENTICATORS:
         with tempfile.TemporaryDirectory() as directory:
-            cluster = fresh(Path(directory), "pbft", {"log-level": "warning"})
+            cluster = temporary_cluster(Path(directory), "pbft", {"log-level": "warning"})
             cluster.settings["options"] += f",authenticator={authenticator}"
             cluster.start_all()
             assert cluster.gateway is not None

@@ -17,7 +17,7 @@ from comitia import protocols
 from comitia.cli import main
 from comitia.cli.support.bench_charts import draw, table
 from comitia.cli.support.bench_protocols import Compared, Under, chosen
-from comitia.ops.temporary_cluster import options_of
+from comitia.ops.temporary_cluster import protocol_options
 
 
 def bench(*options: str, code: int = 2) -> str:
@@ -99,9 +99,9 @@ def test_options_are_those_of_the_protocol_and_refused_before_anything_starts() 
 
 def test_where_members_may_lie_none_writes_by_itself_unless_that_is_chosen() -> None:
     pbft = protocols.load("pbft")
-    assert options_of(pbft, "authenticator=macs") == "authenticator=macs,members_ask=false"
-    assert options_of(pbft, "members_ask=true") == "members_ask=true"
-    assert options_of(protocols.load("raft"), "") == ""
+    assert protocol_options(pbft, "authenticator=macs") == "authenticator=macs,members_ask=false"
+    assert protocol_options(pbft, "members_ask=true") == "members_ask=true"
+    assert protocol_options(protocols.load("raft"), "") == ""
 
 
 @pytest.mark.slow

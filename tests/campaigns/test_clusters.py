@@ -19,7 +19,7 @@ from engines import local_dask
 from comitia import campaigns
 from comitia.campaigns import CampaignError, disk_search, engines, worker_pool
 from comitia.check import Limits, breadth_first
-from comitia.cli.support.history_verification import How, judge
+from comitia.cli.support.history_verification import VerifyOptions, verify_file
 from comitia.history import Register
 
 from .own import (
@@ -113,7 +113,9 @@ def test_a_resumed_search_has_the_report_of_one_process(on, line, tmp_path, monk
 def test_one_wrong_key_among_fifty_is_found(on, tmp_path):
     path = write_history(tmp_path / "history", registers(1, 2000, wrong=17))
     verdict = campaigns.histories(Register, path, tmp_path / "parts", on=on, jobs=2)
-    whole = judge(str(path), How("register", "linearizable", 250, None, False, None, False))
+    whole = verify_file(
+        str(path), VerifyOptions("register", "linearizable", 250, None, False, None, False)
+    )
     assert (verdict.broken.key, str(verdict)) == (17, whole.text)
 
 

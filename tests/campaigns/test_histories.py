@@ -15,7 +15,7 @@ from comitia import campaigns
 from comitia.campaigns import CampaignError, Unsplittable, history_check
 from comitia.cli.commands.test.history import command
 from comitia.cli.support import large_histories
-from comitia.cli.support.history_verification import How, judge, model_of
+from comitia.cli.support.history_verification import VerifyOptions, make_model, verify_file
 from comitia.history import HistoryError, Register
 
 from .own import Inline, event, registers, write_history
@@ -25,7 +25,7 @@ def in_parts(path, how, folder, engine=None):
     """Return the answer in the words of the command."""
     try:
         verdict = campaigns.histories(
-            partial(model_of, how),
+            partial(make_model, how),
             path,
             folder,
             on=engine or Inline(),
@@ -38,12 +38,12 @@ def in_parts(path, how, folder, engine=None):
 
 
 def as_a_whole(path, how):
-    judged = judge(str(path), how)
+    judged = verify_file(str(path), how)
     return judged.ok, judged.error or judged.text, judged.operations, judged.notes
 
 
 def how(model="register", independent=False):
-    return How(model, "linearizable", 250, None, independent, None, False)
+    return VerifyOptions(model, "linearizable", 250, None, independent, None, False)
 
 
 @pytest.fixture
@@ -255,7 +255,9 @@ def test_the_command_explains_what_it_cannot_split(options, said, tmp_path, monk
 @pytest.mark.parametrize(("size", "large"), [(5000, False), (5001, True)])
 def test_a_file_is_as_large_as_its_unpacked_lines(pack, size, large, tmp_path, monkeypatch):
     (tmp_path / "h").write_bytes(pack(b"\n" * size))
-    monkeypatch.setattr(large_histories, "free_memory", lambda: 5000 * large_histories.GROWTH)
+    monkeypatch.setattr(
+        large_histories, "free_memory", lambda: 5000 * large_histories.MEMORY_PER_FILE_BYTE
+    )
     assert large_histories.too_large(str(tmp_path / "h")) is large
 
 
@@ -264,7 +266,7 @@ def test_a_file_beyond_the_memory_is_split_without_being_asked(tmp_path, monkeyp
     path, page = write_history(tmp_path / "h", registers(2, 300, wrong=9)), tmp_path / "page.html"
     expected = as_a_whole(path, how())[1]
     monkeypatch.setattr(large_histories, "free_memory", lambda: path.stat().st_size)
-    monkeypatch.setattr(large_histories, "judge", None)  # nothing is judged as a whole
+    monkeypatch.setattr(large_histories, "verify_file", None)  # nothing is judged as a whole
     result = CliRunner().invoke(command, ["verify", str(path), "--jobs", "1", "--html", str(page)])
     assert (result.exit_code, expected in result.output) == (1, True), result.output
     assert "not linearizable: key 9" in page.read_text()

@@ -21,8 +21,8 @@ def test_the_command_asks_again_up_to_four_times(monkeypatch, lost, asked, code,
 
     clock = SimpleNamespace(monotonic=count(step=0.5).__next__, sleep=lambda seconds: None)
     monkeypatch.setattr(leader, "time", clock)
-    monkeypatch.setattr(leader, "leader_of", leader_of)
-    monkeypatch.setattr(leader, "operate", lambda at, path, body: requests.append(body))
+    monkeypatch.setattr(leader, "find_leader", leader_of)
+    monkeypatch.setattr(leader, "request_change", lambda at, path, body: requests.append(body))
     result = CliRunner().invoke(leader.command, ["transfer", "n2"])
     assert (result.exit_code, said in result.output) == (code, True), result.output
     assert requests == [{"to": 2}] * asked

@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.cli.support.trace_directory import traces_folder
+from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.node.config import ConfigError, invisible_in, load, passwords_in
 from comitia.ops.local_cluster import COMITIA
 from comitia.text_files import TextError, decode, encode_like, lines_in, text_in
@@ -176,11 +176,11 @@ def test_each_user_has_a_folder_for_traces_even_if_its_name_is_taken(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    usual = traces_folder()
-    assert usual == traces_folder() == tmp_path / f"comitia-traces-{os.getuid()}"
+    usual = default_trace_directory()
+    assert usual == default_trace_directory() == tmp_path / f"comitia-traces-{os.getuid()}"
     usual.rmdir()
     usual.touch()
-    assert traces_folder().is_dir() and traces_folder().parent == tmp_path
+    assert default_trace_directory().is_dir() and default_trace_directory().parent == tmp_path
 
 
 def test_up_names_the_option_for_a_folder_that_cannot_hold_data(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 from test_locks import ATTENTIVE
 
 from comitia.cli import main
-from comitia.cli.support.locked_process import Program
+from comitia.cli.support.locked_process import LockedProcess
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]
@@ -140,7 +140,7 @@ def test_a_signal_that_comes_while_the_command_is_being_started_reaches_it(
             os.kill(os.getpid(), signal.SIGTERM)
         return process
 
-    program = Program(["sleep", "20"])
+    program = LockedProcess(["sleep", "20"])
     monkeypatch.setattr(
         "comitia.cli.support.locked_process.subprocess", SimpleNamespace(**vars(subprocess))
     )

@@ -18,7 +18,7 @@ from comitia.explorer.cluster_contents import Contents, contents
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listening, server
 from comitia.node.service_reports import Excerpt, Held, Summary, string_key
-from comitia.ops.cluster_status import survey
+from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
 
 __all__ = ["browser", "tab"]
@@ -198,7 +198,7 @@ def test_contents_say_types_sizes_times_and_who_holds_a_lock(cluster: LocalClust
 
 def test_nodes_count_as_many_commands_as_a_look_at_the_contents_says(cluster: LocalCluster) -> None:
     def counted() -> int:
-        return sum(status.commands for status in survey([cluster.http(1)], 60).found.values())
+        return sum(status.commands for status in poll_nodes([cluster.http(1)], 60).found.values())
 
     at = str(cluster.addresses([1])[0])
     ask(at, *([b"SET", b"k%d" % n, b"v"] for n in range(60)), [b"RPUSH", b"a", b"1"])

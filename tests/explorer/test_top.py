@@ -6,14 +6,14 @@ from io import StringIO
 
 from rich.console import Console
 
-from comitia.cli.commands.operate.top import shown, spark
+from comitia.cli.commands.operate.top import render, sparkline
 from comitia.explorer.cluster_monitor import Change, Member, Picture
 from comitia.node.admin.service_summary import Service
 
 
 def text_of(picture: Picture) -> str:
     console = Console(file=StringIO(), width=120)
-    console.print(shown(picture))
+    console.print(render(picture))
     return console.file.getvalue()  # type: ignore[attr-defined]
 
 
@@ -52,5 +52,5 @@ def test_nobody_answers_while_that_is_so() -> None:
 
 
 def test_the_highest_rate_is_the_highest_bar() -> None:
-    assert spark([0, 50, 100]) == " ▄█"
-    assert spark([]) == ""
+    assert sparkline([0, 50, 100]) == " ▄█"
+    assert sparkline([]) == ""

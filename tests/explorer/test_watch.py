@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from comitia.explorer.cluster_monitor import Change, Watch
 from comitia.node.admin.status import Peer, Status
 from comitia.node.service_reports import Summary, Usage
-from comitia.ops.cluster_status import Survey
+from comitia.ops.cluster_status import ClusterStatus
 
 
 def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status:
@@ -46,11 +46,11 @@ def peer(id: int, connected: bool = True) -> Peer:
     )
 
 
-def told(*found: Status, failed: dict[int, str] | None = None) -> Survey:
-    return Survey({status.node: status for status in found}, failed or {}, {})
+def told(*found: Status, failed: dict[int, str] | None = None) -> ClusterStatus:
+    return ClusterStatus({status.node: status for status in found}, failed or {}, {})
 
 
-def new(watch: Watch, now_ms: int, survey: Survey) -> list[Change]:
+def new(watch: Watch, now_ms: int, survey: ClusterStatus) -> list[Change]:
     """What is told now and was not before."""
     before = len(watch.picture.changes)
     watch.note(now_ms, survey)
@@ -68,7 +68,7 @@ def test_who_leads_is_told_once_in_a_term() -> None:
 
 
 def test_what_needs_care_is_told_when_it_begins_and_when_it_ends_not_at_other_amounts() -> None:
-    def late(text: str) -> Survey:
+    def late(text: str) -> ClusterStatus:
         return told(said(1, troubles={"n3": text} if text else {}), said(2), said(3))
 
     watch = Watch([])

@@ -15,7 +15,7 @@ from comitia.explorer.page import FOLDER
 from comitia.explorer.session import Scenario, Session
 from comitia.frontends.etcd.status_report import ADVICE
 from comitia.node.service_reports import Summary, Usage
-from comitia.ops.cluster_health import judge
+from comitia.ops.cluster_health import assess_health
 
 
 def words(name: str) -> dict[str, str]:
@@ -60,7 +60,7 @@ def test_what_is_wrong_with_a_cluster_is_said_in_chinese() -> None:
     budget = {"connections": Usage(used=9, limit=10, refused=0)}
     more: dict[str, Any] = {"clocks": late, "services": services, "budget": budget}
     found = [said(id, syncs={"n2": 900.0}, version=f"{id}", level=id, **more) for id in (1, 2)]
-    notes = judge(told(*found).found, {3: "refused"}).notes
+    notes = assess_health(told(*found).found, {3: "refused"}).notes
     assert len(notes) >= 3
     for note in notes:
         text = note

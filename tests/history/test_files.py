@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.cli.support.history_files import histories
+from comitia.cli.support.history_files import find_histories
 from comitia.history import HistoryError, events, read
 from comitia.history.formats.decoding import text_of
 from comitia.history.formats.readers import recorded
@@ -383,14 +383,14 @@ def test_of_a_folder_of_jepsens_store_every_run_is_judged_once(tmp_path: Path) -
             (run / name).write_text(EDN)
     (store / "latest").symlink_to(run)
     expected = [store / "my test" / day / "history.edn" for day in ("20260101", "20260102")]
-    assert list(histories(store)) == expected
+    assert list(find_histories(store)) == expected
     assert verify(store / "latest").output.startswith(f"✘ {store / 'latest' / 'history.edn'}")
     done = verify(store)
     assert done.exit_code == 1
     assert "2 files: 0 right, 2 wrong" in done.output
     (tmp_path / "empty").mkdir()
     with pytest.raises(HistoryError, match=r"no history\.edn"):
-        list(histories(tmp_path / "empty"))
+        list(find_histories(tmp_path / "empty"))
     assert verify(tmp_path / "empty").exit_code == 2
 
 

@@ -265,8 +265,10 @@ def test_who_needs_the_leader_waits_out_an_election_and_not_for_a_lost_majority(
         cluster.signal(other, signal.SIGKILL)
         wait(lambda: (found := cluster.status(one)) and not found.leader, "the leader to step down")
         monkeypatch.setattr(node_options, "PAUSE_S", -1)  # to wait would be an error
-        with pytest.raises(node_options.Unreachable, match=rf"no leader answers \(n{one} does, "):
-            node_options.chief_of((at,))
+        with pytest.raises(
+            node_options.ClusterUnreachable, match=rf"no leader answers \(n{one} does, "
+        ):
+            node_options.find_coordinator((at,))
 
 
 def get(url: str, data: bytes | None = None, host: str | None = None) -> tuple[int, str]:

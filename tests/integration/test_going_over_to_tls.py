@@ -13,8 +13,8 @@ from processes import wait
 from comitia.clients.admin import entry
 from comitia.node.tls.certificate_authority import Authority
 from comitia.node.tls.certificates import trusting
-from comitia.ops.cluster_health import judge
-from comitia.ops.cluster_status import survey
+from comitia.ops.cluster_health import assess_health
+from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster, Ports
 
 
@@ -80,7 +80,9 @@ def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
         writer.ended.set()
         writer.join()
         asked = [cluster.http(1)]
-        wait(lambda: judge(*survey(asked)[:2]).verdict == "HEALTHY", "a healthy cluster")
+        wait(
+            lambda: assess_health(*poll_nodes(asked)[:2]).verdict == "HEALTHY", "a healthy cluster"
+        )
         client = writer.client(ports[0])
         assert client.mget(writer.acknowledged) == [each.encode() for each in writer.acknowledged]
         writer.authority = ""

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from comitia.cli import main
 from comitia.cli.commands.run import up
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.ops.temporary_cluster import fresh
+from comitia.ops.temporary_cluster import temporary_cluster
 
 
 @pytest.mark.slow
@@ -39,7 +39,7 @@ def test_nodes_outlive_the_thread_that_started_them_and_end_cleanly_when_hung_up
 def test_options_that_nobody_chose_leave_the_word_to_a_variable(
     tmp_path: Path, options: str
 ) -> None:
-    cluster = fresh(tmp_path, "raft", {"options": options})
+    cluster = temporary_cluster(tmp_path, "raft", {"options": options})
     cluster.programs[1] = ("-c", "import sys; print(sys.argv)")
     cluster.start(1)
     assert cluster.processes[1].wait(30) == 0
@@ -54,12 +54,12 @@ def test_up_reads_the_variable_too_where_it_adds_options_of_its_own(tmp_path: Pa
 
 
 def test_up_stops_although_the_exception_of_its_signal_was_dropped(tmp_path: Path) -> None:
-    before = {number: signal.getsignal(number) for number in up.STOPPING}
+    before = {number: signal.getsignal(number) for number in up.STOP_SIGNALS}
     try:
-        with pytest.raises(up.Stop):
+        with pytest.raises(up.StopRequested):
             up._stop(signal.SIGINT, None)
-        with pytest.raises(up.Stop):
-            up.Keeper(LocalCluster(tmp_path, {})).watch()
+        with pytest.raises(up.StopRequested):
+            up.Supervisor(LocalCluster(tmp_path, {})).watch()
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)

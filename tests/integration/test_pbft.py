@@ -33,7 +33,7 @@ from test_redis_py import differences
 
 from comitia.bft.client import Client, Refused
 from comitia.bft.gateway_process import Settings
-from comitia.cli.commands.run.up import held_in
+from comitia.cli.commands.run.up import stored_identities
 from comitia.node.tls.keyring import CLIENT, Keyring
 from comitia.node.transport.address_book import Address
 from comitia.ops.local_cluster import LocalGateway
@@ -275,7 +275,7 @@ def test_a_backup_makes_a_new_cluster_that_goes_on(tmp_path: Path) -> None:
         comitia("backup", str(file), "--node", f"127.0.0.1:{cluster.http[2]}")
     comitia("restore", str(file), "--data", str(made), "--yes")
     again = patient(made)
-    again._local.settings["cluster"] = next(iter(held_in(made).values())).cluster
+    again._local.settings["cluster"] = next(iter(stored_identities(made).values())).cluster
     with serving(again):
         assert again.client(1).incr("x") == 2
         again.assert_equal_replicas()

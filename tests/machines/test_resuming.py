@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from comitia import __version__, protocols
 from comitia.cli import main
-from comitia.cli.support.backup import read_back
+from comitia.cli.support.backup import verify_backup
 from comitia.frontends.registry import front_of
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
@@ -85,7 +85,7 @@ def restore(tmp_path: Path, service, *options: str):
     )  # fmt: skip
     write(file := tmp_path / "backup", header, service.snapshot())
     with Backup(file, sealed=False) as backup:
-        read_back(backup)
+        verify_backup(backup)
     return CliRunner().invoke(
         main, ["restore", str(file), "--data", str(tmp_path / "new"), *options]
     )

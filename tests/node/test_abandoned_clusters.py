@@ -12,7 +12,7 @@ from net_cluster import Cluster, eventually
 from comitia.kernel.admission import Origin
 from comitia.node.storage.identity import SUCCESSOR, Gate, Outdated, read
 from comitia.node.storage.wal_segment import Identity
-from comitia.ops.bootstrap import identify
+from comitia.ops.bootstrap import write_identities
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
@@ -34,7 +34,7 @@ def run(directory: Path, lost: bool, scene: Callable[[Cluster, Cluster], Awaitab
             (directory / "new" / f"n{id}").mkdir(parents=True)
         new.name = "successor"
         origins = (Origin(papers.cluster, old.name, lost),)
-        identify(directory / "new", new.name, new.voters, origins)
+        write_identities(directory / "new", new.name, new.voters, origins)
         new.sockets.pop(1).close()
         new.addresses[1] = old.addresses[1]
         try:

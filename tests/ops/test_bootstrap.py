@@ -14,7 +14,7 @@ import pytest
 
 from comitia.frontends.registry import keeps_log, served
 from comitia.kernel import Node, Propose, View
-from comitia.ops.bootstrap import Founder, Founding
+from comitia.ops.bootstrap import Bootstrap, BootstrapApplication
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
 
@@ -39,13 +39,13 @@ def test_a_founding_that_fails_half_way_leaves_no_socket_open(
         (tmp_path / "n2" / "wal").mkdir(parents=True)
         (tmp_path / "n2" / "wal" / f"{1:016x}.wal").write_bytes(bytes(4096))
     monkeypatch.setattr(socket, "create_server", listening)
-    made = Founding(dataclasses.replace(PROTOCOL, make=make), "new", (1, 2, 3), tmp_path)
+    made = Bootstrap(dataclasses.replace(PROTOCOL, make=make), "new", (1, 2, 3), tmp_path)
     with pytest.raises(Exception, match=r"no such member|wal"):
         asyncio.run(made.run(lambda: iter([b"state"]), b"mark"))
     assert [sock.fileno() for sock in sockets] == [-1, -1, -1]
 
 
-class Led(Founding):
+class Led(Bootstrap):
     """Members whose leaders are told by the test; those that are asked for the mark note it."""
 
     def __init__(self, tmp_path: Path, **leaders: int | None) -> None:
@@ -62,7 +62,7 @@ class Led(Founding):
             self.asked.append(id)
 
         self._hosts[id] = SimpleNamespace(
-            view=view, applied=7, application=Founder(b"mark"), request=ask
+            view=view, applied=7, application=BootstrapApplication(b"mark"), request=ask
         )
 
     async def decide(self) -> None:
@@ -118,7 +118,7 @@ def test_no_member_is_told_again_what_was_before_the_state(tmp_path: Path, name:
         time.sleep(len(written) / 4)
         yield b"state"
 
-    made = Founding(load(name), "new", (1, 2, 3, 4), tmp_path)
+    made = Bootstrap(load(name), "new", (1, 2, 3, 4), tmp_path)
     asyncio.run(made.run(state, b"mark"))
     assert len(written) == len(made._hosts) == 4
     assert {host.applied - host.snapshot_slot for host in made._hosts.values()} == {0}

@@ -22,7 +22,7 @@ from comitia.node.admin.passwords import marks
 from comitia.node.admin.status import Status, status, unready
 from comitia.node.transport.address_book import Place
 from comitia.node.transport.peer_status import Report
-from comitia.ops.cluster_health import Outlook, judge, slow_disks
+from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
 from comitia.protocols import load
 
 
@@ -39,8 +39,8 @@ def test_a_node_that_was_never_added_is_no_member_and_told_how_to_become_one(
         await cluster.start_all()
         await cluster.start(4)
         await eventually(lambda: 4 in cluster.hosts[1].links.connected)
-        await eventually(lambda: judge(seen(cluster), {}).verdict == "HEALTHY")
-        outlook = judge(seen(cluster), {})
+        await eventually(lambda: assess_health(seen(cluster), {}).verdict == "HEALTHY")
+        outlook = assess_health(seen(cluster), {})
         assert outlook.notes == ["n4 is not a member, and serves nobody: comitia members add n4"]
         assert "n4 is not a member: comitia members add n4" in unready(cluster.hosts[4])
         await cluster.stop_all()
@@ -58,12 +58,12 @@ def test_members_with_other_versions_are_named(tmp_path: Path) -> None:
         return found, metrics
 
     found, metrics = asyncio.run(life())
-    assert not [note for note in judge(found, {}).notes if "version" in note]
+    assert not [note for note in assess_health(found, {}).notes if "version" in note]
     version = found[1].version
     assert f'comitia_build_info{{version="{version}"}} 1.0' in metrics
     found[2].version = "0.1.0"
     told = f"versions differ (n1, n3: {version}; n2: 0.1.0): "
-    assert any(note.startswith(told) for note in judge(found, {}).notes)
+    assert any(note.startswith(told) for note in assess_health(found, {}).notes)
 
 
 def test_terms_are_shown_whole_in_a_terminal_of_80_columns(
@@ -84,7 +84,7 @@ def test_terms_are_shown_whole_in_a_terminal_of_80_columns(
         each.epoch, each.committed, each.applied = 2_000_000_003, 1_234_567, 1_234_567
         each.role, each.sync_p99_ms, each.version = "rejoining", 104.8, "0.2.0.dev0"
     monkeypatch.setenv("COLUMNS", "80")
-    _table(judge(found, {}), found, {})
+    _table(assess_health(found, {}), found, {})
     shown = capsys.readouterr().out
     assert shown.count(" 2000000003 ") == shown.count("0.2.0.dev0") == 3
 
@@ -138,7 +138,7 @@ def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_n
 ) -> None:
     now_s = time.time()
 
-    async def life(end_s: float) -> Outlook:
+    async def life(end_s: float) -> ClusterHealth:
         cluster = Cluster(tmp_path / f"{end_s:.0f}")
         await cluster.start_all()
         leader = await cluster.leader()
@@ -152,7 +152,9 @@ def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_n
         await eventually(lambda: leader.links.reports[other.id].certified_s == end_s)
         metrics = Metrics(leader).text().decode()
         assert f'comitia_certificate_end_seconds{{member="n{other.id}"}}' in metrics
-        outlook = judge({leader.id: status(leader, {})}, {other.id: "its certificate has ended"})
+        outlook = assess_health(
+            {leader.id: status(leader, {})}, {other.id: "its certificate has ended"}
+        )
         await cluster.stop_all()
         (note,) = (note for note in outlook.notes if f"n{other.id}: its certificate " in note)
         assert "replace tls.crt and tls.key on its machine (comitia tls init" in note
@@ -175,13 +177,13 @@ def test_who_refuses_the_others_says_why(tmp_path: Path) -> None:
         found[leader.id].troubles[f"n{other}"] = f"n{other} does not answer"
         for peer in found[other].peers:
             peer.refused = f"n{peer.node} shows a certificate"
-        assert judge(found, {}).troubles[other] == f"n{leader.id} shows a certificate"
+        assert assess_health(found, {}).troubles[other] == f"n{leader.id} shows a certificate"
         for peer in found[other].peers:
             peer.refused = None
         apart = f"n{other} and n{leader.id} do not reach each other"
-        assert judge(found, {}).troubles[other] == apart
+        assert assess_health(found, {}).troubles[other] == apart
         del found[other]
-        assert judge(found, {}).troubles[other] == f"n{other} does not answer"
+        assert assess_health(found, {}).troubles[other] == f"n{other} does not answer"
         await cluster.stop_all()
 
     asyncio.run(life())
@@ -246,7 +248,7 @@ def test_a_cluster_is_judged_by_the_leader_that_most_follow_whoever_is_asked_fir
         found[apart].leader = None
         for epoch in (found[apart].epoch, found[apart].epoch + 5):  # it may have asked for votes
             found[apart].epoch = epoch
-            outlook = judge({id: found[id] for id in (apart, *found)}, {})
+            outlook = assess_health({id: found[id] for id in (apart, *found)}, {})
             assert outlook.lookout.node == leader.id
             assert outlook.verdict == "DEGRADED"
         await cluster.stop_all()
@@ -277,7 +279,7 @@ def test_nodes_that_want_different_passwords_of_clients_are_named(tmp_path: Path
                     for id, report in leader.links.reports.items()
                 )
             )
-            outlook = judge({leader.id: status(leader, {})}, {})
+            outlook = assess_health({leader.id: status(leader, {})}, {})
             notes = [note.partition(":")[0] for note in outlook.notes if "password" in note]
             assert notes == ([told] if told else [])
         await cluster.stop_all()

@@ -12,12 +12,12 @@ from net_cluster import Cluster, eventually
 from replicated_logs import LOGS
 from slowness import copy_in_use
 
-from comitia.cli.support.surviving_data import Remains
+from comitia.cli.support.surviving_data import SurvivingData
 from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.transport.address_book import Place
-from comitia.ops.rescue.electorates import missing
-from comitia.ops.rescue.merge_logs import merged, replaced
+from comitia.ops.rescue.electorates import missing_voters
+from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
 from comitia.protocols.raft import Entry
@@ -58,7 +58,7 @@ OPTIONS: dict[str, dict[str, int]] = {"multipaxos": {"window": 4}}
 
 def found(directory: Path, making: Path) -> list[str]:
     making.mkdir()
-    return Remains((directory,), making).lines()
+    return SurvivingData((directory,), making).lines()
 
 
 @pytest.mark.slow
@@ -134,7 +134,7 @@ def test_what_different_acceptors_hold_is_put_together() -> None:
         nodes[id] = protocol.make(id, (1, 2, 3))
         for slot, (ballot, value) in slots.items():
             nodes[id].put(slot, (PValue(ballot, slot, Command(value)),))
-    accepted = merged(protocol, nodes).accepted
+    accepted = merge_logs(protocol, nodes).accepted
     assert [pvalue.command.value for pvalue in accepted] == [b"a", b"b", b"c", b"d"]
 
 
@@ -143,9 +143,9 @@ def test_what_a_later_leader_has_replaced_is_counted() -> None:
     older, newer = protocol.make(1, (1, 2, 3)), protocol.make(2, (1, 2, 3))
     older.log = older.log.append([Entry(1, b"a"), Entry(1, b"b"), Entry(1), Entry(1, b"c")])
     newer.log = newer.log.append([Entry(1, b"a"), Entry(2, b"d")])
-    assert merged(protocol, {1: older, 2: newer}) is newer
-    assert replaced(protocol, newer, older) == 2
-    assert replaced(protocol, newer, newer) == 0
+    assert merge_logs(protocol, {1: older, 2: newer}) is newer
+    assert count_overwritten(protocol, newer, older) == 2
+    assert count_overwritten(protocol, newer, newer) == 0
 
 
 def test_folders_of_two_clusters_with_one_name_are_told_apart(tmp_path: Path) -> None:
@@ -159,11 +159,11 @@ def test_folders_of_two_clusters_with_one_name_are_told_apart(tmp_path: Path) ->
         asyncio.run(life(tmp_path / name))
     folders = tmp_path / "one" / "n1", tmp_path / "other" / "n2"
     with pytest.raises(ClickException, match="are of different clusters"):
-        Remains(folders, tmp_path)
+        SurvivingData(folders, tmp_path)
 
 
 def test_so_many_stand_in_that_each_majority_is_there_and_no_more() -> None:
-    assert missing([(1, 2, 3)], [2]) == (1,)
-    assert missing([(1, 2, 3)], [2, 3]) == ()
-    assert missing([(1, 8, 9), (1, 2, 3)], [3]) == (1, 8)
-    assert missing([(1, 2, 3)], [4]) == (1, 2)
+    assert missing_voters([(1, 2, 3)], [2]) == (1,)
+    assert missing_voters([(1, 2, 3)], [2, 3]) == ()
+    assert missing_voters([(1, 8, 9), (1, 2, 3)], [3]) == (1, 8)
+    assert missing_voters([(1, 2, 3)], [4]) == (1, 2)

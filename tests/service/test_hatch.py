@@ -15,7 +15,7 @@ from hatch import Hatch
 from pantry import Pantry
 
 from comitia.cli.commands.run.up import command as up
-from comitia.cli.commands.run.up import doors_of, usual_doors
+from comitia.cli.commands.run.up import default_frontend_ports, parse_frontend_ports
 from comitia.frontends import registry
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.node.config import Config, ConfigError
@@ -137,13 +137,16 @@ def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
 def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:
     port = free_block([300, 301, 400, 401])
     both = ["zookeeper", "etcd"]
-    assert usual_doors(both, port, 2, []) == {"zookeeper": port + 300, "etcd": port + 400}
-    assert usual_doors(both, port, 2, [port + 401]) == {"zookeeper": port + 300}
+    assert default_frontend_ports(both, port, 2, []) == {
+        "zookeeper": port + 300,
+        "etcd": port + 400,
+    }
+    assert default_frontend_ports(both, port, 2, [port + 401]) == {"zookeeper": port + 300}
     with socket.create_server(("127.0.0.1", port + 301)):
-        assert usual_doors(both, port, 2, []) == {"etcd": port + 400}
+        assert default_frontend_ports(both, port, 2, []) == {"etcd": port + 400}
     assert f"no zookeeper: port {port + 301} is not free" in capsys.readouterr().out
-    assert usual_doors(both, 65280, 3, []) == {}
-    assert doors_of("etcd=off,hatch=5", ["hatch"]) == {"etcd": None, "hatch": 5}
+    assert default_frontend_ports(both, 65280, 3, []) == {}
+    assert parse_frontend_ports("etcd=off,hatch=5", ["hatch"]) == {"etcd": None, "hatch": 5}
 
 
 def test_a_door_has_a_setting_of_its_own_which_a_protocol_without_it_refuses() -> None:

@@ -18,7 +18,7 @@ import click
 from comitia import __version__
 from comitia.system import gc as collector
 
-SUMMARY = 63
+SUMMARY_WIDTH = 63
 """The most characters of a verb's summary: this many fit beside its name on a terminal of 80."""
 
 TASKS = {
@@ -49,7 +49,7 @@ TASKS = {
 _PACKAGES = {name: task.lower() for task, names in TASKS.items() for name in names}
 
 
-class Verbs(click.Group):
+class SubcommandGroup(click.Group):
     """A click group that finds its commands in the packages below `commands`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -73,7 +73,7 @@ class Verbs(click.Group):
             with formatter.section(task):
                 formatter.write_dl(
                     [
-                        (name.ljust(longest), verb.get_short_help_str(limit=SUMMARY))
+                        (name.ljust(longest), verb.get_short_help_str(limit=SUMMARY_WIDTH))
                         for name, verb in verbs
                         if verb
                     ],
@@ -134,7 +134,7 @@ def _choose_hashes(words: list[str]) -> None:
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=SubcommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="comitia")
 def main() -> None:
     """Consensus, from the paper to production.

@@ -13,8 +13,8 @@ import msgspec
 
 from comitia.node.admin.service_summary import Service
 from comitia.node.admin.status import Status
-from comitia.ops.cluster_health import Outlook, judge
-from comitia.ops.cluster_status import Survey, survey
+from comitia.ops.cluster_health import ClusterHealth, assess_health
+from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 
 WATCHED_S: Final = 1.0
 """The pause between two looks while somebody watches the page."""
@@ -93,7 +93,7 @@ class Watch:
         self._nodes = tuple(nodes)
         self._changes: deque[Change] = deque(maxlen=CHANGES)
         self._rates: deque[tuple[int, float]] = deque(maxlen=RATES)
-        self._before: tuple[int, Survey, Outlook] | None = None
+        self._before: tuple[int, ClusterStatus, ClusterHealth] | None = None
         self._asked: deque[int] = deque()
         self._own = 0
         """Commands of the page itself that no node has counted yet."""
@@ -132,7 +132,7 @@ class Watch:
     def look(self, now_ms: int) -> None:
         """Ask all nodes, and note the changes."""
         try:
-            told = survey(self._nodes, PATIENCE_S)
+            told = poll_nodes(self._nodes, PATIENCE_S)
         except ConnectionError as error:
             self.picture = msgspec.structs.replace(
                 self.picture, at_ms=now_ms, unreachable=str(error)
@@ -141,9 +141,9 @@ class Watch:
         self.note(now_ms, told)
         self._nodes = tuple(dict.fromkeys((*told.where.values(), *self._nodes)))
 
-    def note(self, now_ms: int, told: Survey) -> None:
+    def note(self, now_ms: int, told: ClusterStatus) -> None:
         """Make the next picture from the statuses `told` by the nodes."""
-        outlook = judge(told.found, told.failed)
+        outlook = assess_health(told.found, told.failed)
         service_rates = {}
         if self._before is not None:
             before_ms, before, was = self._before
@@ -200,7 +200,7 @@ def _rates(
     }
 
 
-def _leads(now_ms: int, outlook: Outlook) -> list[Change]:
+def _leads(now_ms: int, outlook: ClusterHealth) -> list[Change]:
     lookout = outlook.lookout
     if not lookout.led:
         return []
@@ -209,7 +209,7 @@ def _leads(now_ms: int, outlook: Outlook) -> list[Change]:
     return [Change(at_ms=now_ms, kind="leads", who=lookout.leader, epoch=lookout.epoch)]
 
 
-def _changes(now_ms: int, was: Outlook, now: Outlook) -> list[Change]:
+def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[Change]:
     found = []
     before, after = was.lookout, now.lookout
     if (before.leader, before.epoch) != (after.leader, after.epoch):
@@ -234,7 +234,7 @@ def _kind_of(note: str) -> str:
     return _amounts.sub("", note)
 
 
-def _members(told: Survey, outlook: Outlook) -> list[Member]:
+def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[Member]:
     lookout = outlook.lookout
     last = max(status.committed for status in told.found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}

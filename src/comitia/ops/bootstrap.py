@@ -28,17 +28,17 @@ from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.address_book import Address, Place
 
-WITHIN_S = 120.0
-LOOK_S = 0.01
-KEYS = 10_000
+TIMEOUT_S = 120.0
+POLL_S = 0.01
+KEYS_PER_RECORD = 10_000
 """The number of keys written at once."""
 
 
-class NotFounded(Error):
+class BootstrapError(Error):
     """The members reached no agreement; their files are useless."""
 
 
-class Founder(Application):
+class BootstrapApplication(Application):
     """The application of a member during the founding: it waits for the mark."""
 
     def __init__(self, mark: bytes) -> None:
@@ -60,7 +60,7 @@ class Founder(Application):
         self.marked = True
 
 
-class Founding:
+class Bootstrap:
     """The founding of one new cluster."""
 
     def __init__(
@@ -84,7 +84,7 @@ class Founding:
         """
         try:
             await self._start(mark)
-            async with asyncio.timeout(WITHIN_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
                 hosts = self._hosts.values()
                 written = await asyncio.gather(*(self._write(host, state) for host in hosts))
@@ -93,10 +93,12 @@ class Founding:
                 await asyncio.gather(*(host.links.close() for host in hosts))
                 await asyncio.gather(*map(self._begin, hosts, written))
         except TimeoutError as error:
-            raise NotFounded(f"the new members agreed on nothing in {WITHIN_S:.0f} s") from error
+            raise BootstrapError(
+                f"the new members agreed on nothing in {TIMEOUT_S:.0f} s"
+            ) from error
         finally:
             await self._close()
-        identify(self._directory, self._cluster, self._ids, origins)
+        write_identities(self._directory, self._cluster, self._ids, origins)
 
     async def _close(self) -> None:
         for id, host in self._hosts.items():
@@ -124,7 +126,7 @@ class Founding:
 
     def _host(self, id: NodeId, places: list[Place], mark: bytes) -> Host:
         node = self._protocol.make(id, self._ids)
-        return self._carry(node, places, Founder(mark))
+        return self._carry(node, places, BootstrapApplication(mark))
 
     def _carry(self, node: Node, places: list[Place], application: Application) -> Host:
         directory = self._directory / f"n{node.id}"
@@ -147,15 +149,15 @@ class Founding:
         A later leader that has decided everything it found, but not the mark, proves this.
         """
         view, founder = leader.view, leader.application
-        marked = isinstance(founder, Founder) and founder.marked
+        marked = isinstance(founder, BootstrapApplication) and founder.marked
         return view.epoch > asked and not marked and leader.applied == view.committed == view.last
 
     def _decided(self) -> bool:
         return all(founder.marked for founder in self._founders())
 
-    def _founders(self) -> list[Founder]:
+    def _founders(self) -> list[BootstrapApplication]:
         applications = [host.application for host in self._hosts.values()]
-        return [founder for founder in applications if isinstance(founder, Founder)]
+        return [founder for founder in applications if isinstance(founder, BootstrapApplication)]
 
     def _leader(self) -> Host | None:
         """Return the member that all consider the leader, if it runs here.
@@ -183,15 +185,15 @@ class Founding:
 
     async def _pause(self) -> None:
         """Let the members work.  Raises the exception that stopped one of them."""
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         for host in self._hosts.values():
             if host.failure.done():
                 host.failure.result()
             if host.storage.full or host.storage.low is not None:
-                raise NotFounded(host.storage.stuck or host.storage.low)
+                raise BootstrapError(host.storage.stuck or host.storage.low)
 
 
-def identify(
+def write_identities(
     directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[Origin, ...] = ()
 ) -> None:
     """Introduce the members' disks to each other: founders have met.  Raises OSError."""
@@ -203,7 +205,7 @@ def identify(
         papers.write(directory / f"n{id}", founded)
 
 
-async def found_with(
+async def bootstrap_registers(
     nodes: Collection[Node],
     protocol: Protocol,
     cluster: str,
@@ -214,24 +216,26 @@ async def found_with(
 
     Raises NotFounded, OSError.
     """
-    await keep(nodes, protocol, cluster, directory)
-    identify(directory, cluster, [node.id for node in nodes], origins)
+    await write_stable_state(nodes, protocol, cluster, directory)
+    write_identities(directory, cluster, [node.id for node in nodes], origins)
 
 
-def _growing(values: Values) -> Iterator[Values]:
+def _partial_states(values: Values) -> Iterator[Values]:
     """Yield states that lead to `values`: no record holds too many keys of a table."""
     state: Values = tuple(Table() if isinstance(value, Table) else value for value in values)
     yield state
     for index, value in enumerate(values):
         if isinstance(value, Table):
             keys = value.keys()
-            for at in range(0, len(keys), KEYS):
-                some = [(key, value[key]) for key in keys[at : at + KEYS]]
+            for at in range(0, len(keys), KEYS_PER_RECORD):
+                some = [(key, value[key]) for key in keys[at : at + KEYS_PER_RECORD]]
                 state = (*state[:index], state[index].apply((), some), *state[index + 1 :])
                 yield state
 
 
-async def keep(nodes: Collection[Node], protocol: Protocol, cluster: str, directory: Path) -> None:
+async def write_stable_state(
+    nodes: Collection[Node], protocol: Protocol, cluster: str, directory: Path
+) -> None:
     """Write the stable attributes of `nodes`, each to its own folder in `directory`.
 
     Raises NotFounded, OSError.
@@ -242,13 +246,13 @@ async def keep(nodes: Collection[Node], protocol: Protocol, cluster: str, direct
         storage = Storage(directory / f"n{node.id}", identity, codec)
         try:
             storage.recover()
-            for values in _growing(codec.values(node)):
+            for values in _partial_states(codec.values(node)):
                 storage.commit(values, lambda: None)
-                async with asyncio.timeout(WITHIN_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     while storage.in_flight:
                         if storage.full:
-                            raise NotFounded(storage.stuck)
-                        await asyncio.sleep(LOOK_S)
+                            raise BootstrapError(storage.stuck)
+                        await asyncio.sleep(POLL_S)
         finally:
             storage.close()
 

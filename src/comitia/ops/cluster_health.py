@@ -11,14 +11,14 @@ from comitia.node.admin.fault_tolerance import silent, spare
 from comitia.node.admin.service_summary import Service, services
 from comitia.node.admin.status import Status
 
-SLOW_MS = 50.0
+SLOW_SYNC_MS = 50.0
 """A disk is slow if at least one in ten syncs takes longer."""
-NEARLY = 0.8
+WARNING_RATIO = 0.8
 """Operators are warned when this part of a limit is used."""
 
 
 @dataclass(frozen=True)
-class Outlook:
+class ClusterHealth:
     """The condition of a cluster, as seen by its leader or, without one, by a member."""
 
     lookout: Status
@@ -57,11 +57,11 @@ class Outlook:
         return self.serves and not self.troubles and not self.revenants
 
 
-def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
+def assess_health(found: Mapping[int, Status], failed: Mapping[int, str]) -> ClusterHealth:
     """Return the condition of the cluster whose nodes `found`, at least one, have answered;
     `failed` has the reasons of the others.
     """
-    lookout = _lookout(found)
+    lookout = _reference_node(found)
     members = sorted({*lookout.voters, *lookout.learners})
     troubles = _troubles(lookout, members, found, failed)
     tolerates = spare(lookout.voters, troubles, lookout.quorum)
@@ -72,7 +72,7 @@ def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
     notes = [
         *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),
-        *_strangers(members, troubles, found),
+        *_non_members(members, troubles, found),
         *_warnings(lookout, troubles, found),
         *_budgets(found),
         *revenants,
@@ -83,7 +83,7 @@ def judge(found: Mapping[int, Status], failed: Mapping[int, str]) -> Outlook:
         *_unreached(members, troubles, failed),
     ]
     serves = _serves(lookout, found)
-    return Outlook(lookout, members, troubles, tolerates, serves, revenants, notes, served)
+    return ClusterHealth(lookout, members, troubles, tolerates, serves, revenants, notes, served)
 
 
 def _alarms(served: Iterable[Service]) -> Iterator[str]:
@@ -92,7 +92,7 @@ def _alarms(served: Iterable[Service]) -> Iterator[str]:
         for name, advice in service.alarms.items():
             yield f"{service.name} has the alarm {name}: {advice}"
         size, quota = (service.figures.get(name, 0) for name in ("size_bytes", "quota_bytes"))
-        if not service.alarms and 0 < NEARLY * quota < size:
+        if not service.alarms and 0 < WARNING_RATIO * quota < size:
             yield f"{service.name} uses {size / quota:.0%} of its quota: delete data, or raise it"
         if size > (safe := service.figures.get("safe_bytes", size)):
             yield (
@@ -120,7 +120,7 @@ def _unreached(
             yield f"n{id}: is in the cluster, but cannot be reached from this machine: {reason}"
 
 
-def _lookout(found: Mapping[int, Status]) -> Status:
+def _reference_node(found: Mapping[int, Status]) -> Status:
     """Return the node by which the cluster is judged: the leader that most nodes follow.
 
     A node that is cut off from it knows no leader, or an earlier one.
@@ -134,7 +134,7 @@ def _lookout(found: Mapping[int, Status]) -> Status:
     return found.get(newest.leader or 0, newest)  # no node has number 0
 
 
-def _lie(id: int, found: Mapping[int, Status], members: int) -> str | None:
+def _byzantine_evidence(id: int, found: Mapping[int, Status], members: int) -> str | None:
     """Return the lie in which f + 1 members have caught this one, so that one is correct."""
     told = Counter(status.troubles.get(f"n{id}") for status in found.values())
     lies = (reason for reason in told if reason and reason.startswith(f"n{id} lies: "))
@@ -147,7 +147,9 @@ def _troubles(
     troubles: dict[int, str] = {}
     for id in members:
         status = found.get(id)
-        reason = lookout.troubles.get(f"n{id}") or _lie(id, found, len(lookout.voters))
+        reason = lookout.troubles.get(f"n{id}") or _byzantine_evidence(
+            id, found, len(lookout.voters)
+        )
         if reason is None and status is not None:
             reason = status.troubles.get(f"n{id}") or status.outside or status.disk
         if reason is None and status is None and lookout.tolerates is None:
@@ -166,7 +168,7 @@ def _troubles(
     return troubles
 
 
-def _strangers(
+def _non_members(
     members: Collection[int], troubles: Collection[int], found: Mapping[int, Status]
 ) -> Iterator[str]:
     """Yield the nodes that take no part."""
@@ -195,12 +197,12 @@ def _budgets(found: Mapping[int, Status]) -> Iterator[str]:
     """Yield the resources of which clients hold nearly as much as they may."""
     for id, status in sorted(found.items()):
         for name, usage in status.budget.items():
-            if usage.used > NEARLY * usage.limit:
+            if usage.used > WARNING_RATIO * usage.limit:
                 what = name.removesuffix("_bytes").replace("_", " ")
                 yield f"n{id}: clients use {usage.used / usage.limit:.0%} of its budget for {what}"
 
 
-def extensions(found: Mapping[int, Status]) -> list[str]:
+def extension_usage(found: Mapping[int, Status]) -> list[str]:
     """Return which nodes use the extension in C, and why the others do not."""
     nodes: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
@@ -241,7 +243,7 @@ def slow_disks(syncs: Mapping[str, float]) -> list[str]:
         f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: does another "
         "program use it? `comitia doctor` there measures it"
         for name, sync_ms in sorted(syncs.items())
-        if sync_ms > SLOW_MS
+        if sync_ms > SLOW_SYNC_MS
     ]
 
 

@@ -10,13 +10,13 @@ from typing import NamedTuple
 from comitia.clients.admin import PATIENCE_S, status_of
 from comitia.node.admin.status import Peer, Status
 
-OLD_S = 2.0
+STALE_S = 2.0
 """A node asked this long ago is asked again: by now it knows why another does not answer."""
-AT_ONCE = 16
+MAX_IN_FLIGHT = 16
 """The number of nodes asked at the same time: one that hangs delays none of the others."""
 
 
-class Survey(NamedTuple):
+class ClusterStatus(NamedTuple):
     """The nodes by their numbers."""
 
     found: dict[int, Status]
@@ -27,7 +27,7 @@ class Survey(NamedTuple):
     """The HTTP address at which each was asked."""
 
 
-def survey(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> Survey:
+def poll_nodes(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> ClusterStatus:
     """Ask the first of `nodes` that takes part for the others, and then ask them.
 
     Raises ConnectionError, with the reasons, if none of `nodes` answers.
@@ -53,10 +53,10 @@ def survey(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> Survey:
         failed[id] = f"{where.pop(id)} is a node of another cluster, {found.pop(id).cluster}"
     peers = [peer for peer in chosen.peers if peer.node not in found]
     if not peers:
-        return Survey(found, failed, where)
+        return ClusterStatus(found, failed, where)
     asked_s = time.monotonic()
-    with ThreadPoolExecutor(min(AT_ONCE, len(peers))) as threads:
-        answers = list(threads.map(lambda peer: _asked(peer, patience_s), peers))
+    with ThreadPoolExecutor(min(MAX_IN_FLIGHT, len(peers))) as threads:
+        answers = list(threads.map(lambda peer: _peer_status(peer, patience_s), peers))
     for peer, answer in zip(peers, answers, strict=True):
         if isinstance(answer, str):
             failed[peer.node] = answer
@@ -68,24 +68,24 @@ def survey(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> Survey:
         if answer.node != peer.node:  # for instance one that has another number by now
             failed[peer.node] = f"n{answer.node} answers where n{peer.node} was"
         found[answer.node], where[answer.node] = answer, peer.http
-    if time.monotonic() - asked_s > OLD_S:
-        with ThreadPoolExecutor(min(AT_ONCE, len(where))) as threads:
-            newer = list(threads.map(lambda at: _said(at, patience_s), where.values()))
+    if time.monotonic() - asked_s > STALE_S:
+        with ThreadPoolExecutor(min(MAX_IN_FLIGHT, len(where))) as threads:
+            newer = list(threads.map(lambda at: _status_or_error(at, patience_s), where.values()))
         found |= {status.node: status for status in newer if isinstance(status, Status)}
-    return Survey(found, failed, where)
+    return ClusterStatus(found, failed, where)
 
 
-def _asked(peer: Peer, patience_s: float) -> Status | str:
+def _peer_status(peer: Peer, patience_s: float) -> Status | str:
     """Return the status of `peer`, or the reason why it does not answer."""
     if peer.http is None:
         return (
             "where its HTTP port is, is not known; if it listens for its own machine only, "
             "set http in its configuration"
         )
-    return _said(peer.http, patience_s)
+    return _status_or_error(peer.http, patience_s)
 
 
-def _said(at: str, patience_s: float) -> Status | str:
+def _status_or_error(at: str, patience_s: float) -> Status | str:
     try:
         return status_of(at, patience_s)
     except (OSError, ValueError) as error:

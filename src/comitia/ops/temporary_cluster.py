@@ -13,7 +13,7 @@ from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
 from comitia.service.member import options
 
 
-def options_of(protocol: Protocol, given: str) -> str:
+def protocol_options(protocol: Protocol, given: str) -> str:
     """Return the `--options` of `comitia serve` that correspond to the `given` ones.
 
     Where members may lie, none of them can write alone.  Raises ConfigError.
@@ -29,7 +29,9 @@ def options_of(protocol: Protocol, given: str) -> str:
     return ",".join(f"{name}={value}" for name, value in chosen.items())
 
 
-def fresh(data: Path, name: str, settings: Mapping[str, str], nodes: int = 0) -> LocalCluster:
+def temporary_cluster(
+    data: Path, name: str, settings: Mapping[str, str], nodes: int = 0
+) -> LocalCluster:
     """Return a cluster of `nodes`, or the fewest that tolerate the loss of one; it is not started
     yet.
 
@@ -38,7 +40,7 @@ def fresh(data: Path, name: str, settings: Mapping[str, str], nodes: int = 0) ->
     protocol = protocols.load(name)
     ports = Ports.free(max(nodes, smallest(protocol)) + 1)
     _, spare = ports.popitem()
-    chosen = options_of(protocol, settings.get("options", ""))
+    chosen = protocol_options(protocol, settings.get("options", ""))
     cluster = LocalCluster(data, ports, {"protocol": name, **settings, "options": chosen})
     if protocol.lies is not None:
         LocalGateway(cluster, spare.redis)

@@ -18,7 +18,7 @@ from comitia.clients.admin import call
 from comitia.history import Register, check, operations, to_json_lines
 from comitia.node.transport.address_book import Address
 from comitia.ops.local_cluster import LocalCluster
-from comitia.ops.temporary_cluster import fresh
+from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
 from comitia.torture.client_gate import Curtain
@@ -137,7 +137,7 @@ class Audience:
 
 async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
     """Run `plan`; failures that it finds are in the report.  Raises NodeFailed, OSError."""
-    cluster = fresh(plan.data, plan.protocol, {"options": plan.options}, plan.nodes)
+    cluster = temporary_cluster(plan.data, plan.protocol, {"options": plan.options}, plan.nodes)
     relay = Relay({id: ports.peer for id, ports in cluster.ports.items()})
     await relay.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and a relay cannot tell who dials

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.cli.commands.operate.events import told
+from comitia.cli.commands.operate.events import merge_duplicates
 from comitia.node.admin.event_log import KEPT, Events, Happening, read
 
 
@@ -79,7 +79,7 @@ def test_what_several_nodes_tell_is_shown_once() -> None:
         Happening(1300, 3, "leader", "n1 leads, term 1"),
         Happening(9000, 1, "leader", "n1 leads, term 1"),
     ]
-    assert told(events) == [
+    assert merge_duplicates(events) == [
         (1000, [1, 2, 3], "n1 leads, term 1"),
         (1200, [2], "full"),
         (9000, [1], "n1 leads, term 1"),

@@ -16,7 +16,7 @@ from net_cluster import Cluster, Ledger, eventually
 
 from comitia.cli import main
 from comitia.cli.commands.operate import backup
-from comitia.cli.support.backup import Held, read_back
+from comitia.cli.support.backup import BackupSummary, verify_backup
 from comitia.kernel import Compact, View
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch
@@ -59,7 +59,7 @@ def sealed(tmp_path: Path) -> Path:
     path = tmp_path / "a.backup"
     path.write_bytes(asyncio.run(Copied(tmp_path).all()))
     with Backup(path, sealed=False) as copy:
-        read_back(copy)
+        verify_backup(copy)
     return path
 
 
@@ -69,9 +69,9 @@ def dry_run(path: Path, code: int) -> str:
     return result.output
 
 
-def reading(path: Path) -> Held:
+def reading(path: Path) -> BackupSummary:
     with Backup(path) as backup:
-        return read_back(backup)
+        return verify_backup(backup)
 
 
 def test_a_backup_tells_what_it_holds(sealed: Path) -> None:
@@ -141,7 +141,7 @@ def another(directory: Path) -> bytes:
     path = directory / "another"
     path.write_bytes(asyncio.run(Copied(directory, keys=4).all()))
     with Backup(path, sealed=False) as copy:
-        read_back(copy)
+        verify_backup(copy)
     return path.read_bytes()
 
 
@@ -158,7 +158,7 @@ def test_what_takes_the_place_of_a_backup_that_was_checked_is_not_looked_at(seal
 
 def test_what_is_written_over_a_backup_that_was_checked_is_refused(sealed: Path) -> None:
     with Backup(sealed) as backup:
-        read_back(backup)
+        verify_backup(backup)
         sealed.write_bytes(another(sealed.parent))  # as sound as it was
         with pytest.raises(BackupError, match="written over since it was checked"):
             list(backup.chunks())
@@ -185,7 +185,7 @@ def test_a_copy_shows_the_moment_it_began_while_the_machine_goes_on(tmp_path: Pa
     path = tmp_path / "moment"
     path.write_bytes(asyncio.run(scene()))
     with Backup(path, sealed=False) as backup:
-        held = read_back(backup)
+        held = verify_backup(backup)
     assert (held.slot, held.keys, held.digest) == (5, 200, digest.hex())
     assert host.application.digest() != digest
 

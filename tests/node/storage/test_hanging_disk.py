@@ -16,7 +16,7 @@ from comitia.frontends.registry import REGISTERS
 from comitia.kernel import Clients, Out, Propose, Request
 from comitia.node.admin.status import status, unready
 from comitia.node.host import Host
-from comitia.ops.cluster_health import judge
+from comitia.ops.cluster_health import assess_health
 from comitia.protocols import load
 from comitia.protocols.abd.messages import WriteRegister
 from comitia.protocols.caspaxos.messages import Change
@@ -56,7 +56,7 @@ async def told_of(cluster: Cluster, host: Host) -> None:
     found = {id: status(each, {}) for id, each in cluster.hosts.items()}
     assert HANGS in str(found[host.id].disk)
     for seen in (found, {other.id: found[other.id] for other in others}):
-        outlook = judge(seen, {})
+        outlook = assess_health(seen, {})
         assert outlook.verdict == "DEGRADED"
         assert HANGS in outlook.troubles[host.id]
 

@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.cli import main
-from comitia.cli.support.migration_report import Stopped
+from comitia.cli.support.migration_report import MigrationError
 from comitia.ops.migrate.etcd import snapshot_files
-from comitia.ops.migrate.etcd.snapshot_files import KEY_VALUE, Snapshot
+from comitia.ops.migrate.etcd.snapshot_files import KEY_VALUE, EtcdSnapshot
 from comitia.system.ports import free_ports
 from comitia.wire.etcd import bolt
 
@@ -58,7 +58,7 @@ def test_random_damage_is_named_or_harmless() -> None:
 def saved(tmp_path: Path) -> Path:
     kv = {"create_revision": 2, "mod_revision": 4, "version": 2, "value": b"v", "lease": -7}
     records = {key: KEY_VALUE.encode({"key": key, **kv}) for key in (b"a", b"b")}
-    snapshot = Snapshot(9, records, {-7: 60, 3: 5})
+    snapshot = EtcdSnapshot(9, records, {-7: 60, 3: 5})
     snapshot_files.write(tmp_path / "etcd.db", snapshot)
     assert snapshot_files.read(tmp_path / "etcd.db")[0] == snapshot
     return tmp_path / "etcd.db"
@@ -87,7 +87,7 @@ def test_a_file_that_is_cut_off_is_refused(saved: Path, size: int, said: str) ->
 
 def test_a_changed_value_is_noticed(saved: Path) -> None:
     saved.write_bytes(saved.read_bytes().replace(b"*\x01v", b"*\x01w"))
-    with pytest.raises(Stopped, match="does not match its SHA-256"):
+    with pytest.raises(MigrationError, match="does not match its SHA-256"):
         snapshot_files.read(saved)
 
 

@@ -11,12 +11,12 @@ from click.testing import CliRunner
 from lock_servers import Etcd
 
 from comitia.cli import main
-from comitia.cli.support.migration_report import Stopped
+from comitia.cli.support.migration_report import MigrationError
 from comitia.clients.admin import entry
 from comitia.node.tls.certificates import trusting
 from comitia.ops.migrate.etcd import snapshot_files, transfer
-from comitia.ops.migrate.etcd.snapshot_files import Snapshot
-from comitia.ops.migrate.etcd.transfer import Store
+from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
+from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
 from comitia.system.ports import free_ports
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
 
@@ -29,11 +29,11 @@ def etcdctl(*words: object) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def store_at(port: int) -> Store:
-    return Store([f"127.0.0.1:{port}"])
+def store_at(port: int) -> EtcdEndpoints:
+    return EtcdEndpoints([f"127.0.0.1:{port}"])
 
 
-def content(store: Store) -> tuple[int, list[object], dict[int, tuple[int, list[bytes]]]]:
+def content(store: EtcdEndpoints) -> tuple[int, list[object], dict[int, tuple[int, list[bytes]]]]:
     """Return everything that a move must keep: the revision, the keys and the leases."""
     found, leases = store.call("Range", key=b"\0", range_end=b"\0"), {}
     for lease in store.call("LeaseLeases").get("leases", ()):
@@ -76,7 +76,7 @@ def test_keys_move_in_and_back_with_their_revisions_and_leases(saved, node, move
     ours = store_at(port)
     assert content(ours) == expected
     assert (told["copied"], told["leases"], told["revision"]) == (len(expected[1]), 2, expected[0])
-    with pytest.raises(Stopped, match="compacted"):
+    with pytest.raises(MigrationError, match="compacted"):
         ours.call("Range", key=b"empty", revision=expected[0] - 1)
     assert move("compare", file, "--target", port)["equal"] == len(expected[1])
     assert move("import", file, "--target", port)["there_already"] == len(expected[1])
@@ -153,7 +153,7 @@ def test_a_comparison_names_other_values_and_leases(saved, node, move) -> None:
 def snapshot_with(file: Path, *sizes: int) -> Path:
     numbers = {"create_revision": 2, "mod_revision": 2, "version": 1}
     kvs = [{"key": b"k%d" % at, "value": bytes(size), **numbers} for at, size in enumerate(sizes)]
-    snapshot_files.write(file, Snapshot(2, {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}))
+    snapshot_files.write(file, EtcdSnapshot(2, {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}))
     return file
 
 

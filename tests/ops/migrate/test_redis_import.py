@@ -99,8 +99,8 @@ def test_a_second_run_changes_nothing_unless_it_is_told_to(port: int, client: re
 def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
     port: int, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(importer, "LARGE", 0)  # all containers are built step by step
-    monkeypatch.setattr(importer, "AGAIN_S", 0.0)
+    monkeypatch.setattr(importer, "LARGE_BYTES", 0)  # all containers are built step by step
+    monkeypatch.setattr(importer, "RETRY_DELAY_S", 0.0)
     ask, asked = PortClient.ask, 0
 
     async def broken(self: PortClient, *commands: Any) -> list[Any]:
@@ -277,7 +277,7 @@ def test_every_key_that_is_left_out_is_counted_and_each_command_is_listed_once(
 def test_a_large_stream_keeps_pending_entries_that_were_deleted(
     port: int, client: redis.Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(importer, "LARGE", 0)
+    monkeypatch.setattr(importer, "LARGE_BYTES", 0)
     (file := tmp_path / "a.aof").write_bytes(
         commands(
             "XADD s 1 a 1", "XADD s 2 a 2", "XGROUP CREATE s g 0",

@@ -16,9 +16,9 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.rdb.reader import Entry, Library
 from comitia.machines.redis.rdb.values import Foreign
 from comitia.machines.reply import Failure
-from comitia.ops.migrate.redis.aof_replay import Replay
+from comitia.ops.migrate.redis.aof_replay import AofReplay
 from comitia.ops.migrate.redis.comparison import _of_value
-from comitia.ops.migrate.redis.files import Source
+from comitia.ops.migrate.redis.files import RedisFiles
 from comitia.system.ports import free_ports
 
 NOW_MS = 1_800_000_000_000
@@ -39,8 +39,8 @@ def contents(items) -> dict[str, object]:
     return found
 
 
-def replayed(commands: str) -> Replay:
-    replay = Replay(NOW_MS)
+def replayed(commands: str) -> AofReplay:
+    replay = AofReplay(NOW_MS)
     for line in commands.split(";"):
         replay.execute([word.encode() for word in shlex.split(line)])
     return replay
@@ -105,7 +105,7 @@ def test_scripts_know_the_name_server_from_level_three_on() -> None:
     assert all(isinstance(reply, Failure) for reply in machine.apply(commands))
     machine.apply([[b"LEVEL", b"3"]])
     assert machine.apply(commands) == [b"l", "PONG", "PONG"]
-    replay = Replay(NOW_MS)
+    replay = AofReplay(NOW_MS)
     replay.keep(Library(library))
     assert [*replay.items()] == [Library(library)]
 
@@ -155,9 +155,9 @@ def test_the_append_only_file_of_a_real_server_leads_to_its_saved_file(tmp_path:
             client.save()
         finally:
             server.terminate()
-    with closing(Source(tmp_path / "appendonlydir")) as log:
+    with closing(RedisFiles(tmp_path / "appendonlydir")) as log:
         logged = contents(log.items())
-    with closing(Source(tmp_path / "dump.rdb")) as dump:
+    with closing(RedisFiles(tmp_path / "dump.rdb")) as dump:
         saved = contents(dump.items())
     assert not log.failed and len(saved) > 15 and logged.keys() == saved.keys()
     assert [key for key in saved if logged[key] != saved[key]] == []

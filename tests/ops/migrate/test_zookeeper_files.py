@@ -17,7 +17,7 @@ from lock_servers import ZooKeeper
 from slowness import wait
 from zookeeper_clients import connected
 
-from comitia.cli.support.migration_report import Stopped, Tally
+from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.machines.zookeeper.tree import CONTAINER
 from comitia.ops.migrate.zookeeper import data_directory
 from comitia.wire.zookeeper.data_files import Damaged, Database, transactions
@@ -129,7 +129,7 @@ def listed(folder: Path, kind: str) -> list[Path]:
 
 
 def read(path: Path, logs: Path | None = None):
-    tally = Tally("nodes")
+    tally = MigrationReport("nodes")
     nodes = data_directory.read(path, logs, tally, lambda: None)
     assert not tally.left_out  # the digest is that of the server
     return nodes
@@ -164,7 +164,7 @@ def test_every_older_snapshot_leads_to_the_same_tree(left, files) -> None:
         snapshot.write_bytes(snapshot.read_bytes()[:-200])  # as if the server stopped meanwhile
         assert read(files) == expected
     snapshots[0].write_bytes(snapshots[0].read_bytes().replace(b"quota", b"quotb"))
-    with pytest.raises(Stopped, match="does not match its checksum"):
+    with pytest.raises(MigrationError, match="does not match its checksum"):
         read(files)
 
 
@@ -188,7 +188,7 @@ def test_logs_in_a_folder_of_their_own_must_be_named(left, files, tmp_path) -> N
     for log in listed(files, "log"):
         log.rename(logs / log.name)
     for given in (files, listed(files, "snapshot")[-1], logs):
-        with pytest.raises(Stopped, match="--log-dir"):
+        with pytest.raises(MigrationError, match="--log-dir"):
             read(given)
     assert read(files, logs) == read(left.folder)
 
@@ -200,11 +200,11 @@ def test_a_missing_log_is_noticed(files) -> None:
     snapshots[-1].write_bytes(b"")
     for snapshot in snapshots[1:-1]:
         snapshot.unlink()
-    with pytest.raises(Stopped, match="the logs end at"):
+    with pytest.raises(MigrationError, match="the logs end at"):
         read(files)
     aside.rename(logs[-2])
     logs[1].unlink()
-    with pytest.raises(Stopped, match="no log has the transactions between"):
+    with pytest.raises(MigrationError, match="no log has the transactions between"):
         read(files)
 
 
@@ -212,7 +212,7 @@ def test_a_tree_that_differs_from_the_digest_of_the_server_is_reported(files, mo
     monkeypatch.setattr(Database, "_delete", lambda *_: None)
     for snapshot in listed(files, "snapshot")[1:]:
         snapshot.unlink()
-    data_directory.read(files, None, tally := Tally("nodes"), lambda: None)
+    data_directory.read(files, None, tally := MigrationReport("nodes"), lambda: None)
     assert "digest differs" in tally.left_out["some part of the tree"]
 
 
@@ -226,7 +226,7 @@ def test_a_damaged_log_is_refused_but_an_unfinished_last_record_is_not(files) ->
         with pytest.raises(Damaged):
             [*transactions(sound[:place] + bytes([sound[place] ^ 0x40]) + sound[place + 1 :])]
     log.write_bytes(sound[: used - 9])
-    with pytest.raises(Stopped, match=f"{log.name} is damaged: it is cut off"):
+    with pytest.raises(MigrationError, match=f"{log.name} is damaged: it is cut off"):
         read(files)
     assert len([*transactions(sound[: used - 9] + bytes(99))]) == count - 1
 

@@ -17,8 +17,8 @@ from comitia.clients.admin import entry
 from comitia.machines.zookeeper.bulk_import import LOAD
 from comitia.node.tls.certificates import trusting
 from comitia.ops.migrate.zookeeper import import_client
-from comitia.ops.migrate.zookeeper.import_client import Link
-from comitia.ops.migrate.zookeeper.tree_copy import counter
+from comitia.ops.migrate.zookeeper.import_client import ImportClient
+from comitia.ops.migrate.zookeeper.tree_copy import sequence_counter
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
 OWNER = [make_digest_acl("app", "secret", all=True)]
@@ -82,7 +82,7 @@ def tree(client: KazooClient, path: str = "") -> dict[str, object]:
     for name in client.get_children(path or "/"):
         data, stat = client.get(child := f"{path}/{name}")
         if child != "/zookeeper" and not stat.ephemeralOwner:
-            found[child] = data, client.get_acls(child)[0], stat.version, counter(stat)
+            found[child] = data, client.get_acls(child)[0], stat.version, sequence_counter(stat)
             found |= tree(client, child)
     return found
 
@@ -109,7 +109,7 @@ def test_a_tree_moves_in_and_back_with_data_acls_versions_and_counters(
 def test_an_import_goes_on_wherever_it_was_interrupted(
     old, original, node, move, digests, monkeypatch
 ) -> None:
-    port, send = node("zookeeper").door("zookeeper", 1), Link._send
+    port, send = node("zookeeper").door("zookeeper", 1), ImportClient._send
     words = "import", f"zookeeper://127.0.0.1:{original}", "--target", port, digests
     runs = 0
 
@@ -120,7 +120,7 @@ def test_an_import_goes_on_wherever_it_was_interrupted(
         return reply
 
     monkeypatch.setattr(import_client, "MOST", 2)
-    monkeypatch.setattr(Link, "_send", interrupted)
+    monkeypatch.setattr(ImportClient, "_send", interrupted)
     while isinstance(told := move(*words, code=None), str):
         assert "run the same command again" in told
         runs += 1

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
 
-class Held(msgspec.Struct, kw_only=True):
+class BackupSummary(msgspec.Struct, kw_only=True):
     """The contents of a backup, after all of it was read."""
 
     file: str
@@ -50,7 +50,7 @@ class Held(msgspec.Struct, kw_only=True):
         ]
 
 
-def loaded(backup: Backup) -> Service:
+def load_backup(backup: Backup) -> Service:
     """Return a service with all of `backup` in its machine.
 
     Raises ClickException if it is damaged, or of a version unknown to this one.
@@ -77,13 +77,14 @@ def loaded(backup: Backup) -> Service:
     return service
 
 
-def read_back(backup: Backup) -> Held:
-    """Read all of `backup`; seal it if it is not sealed yet.  Raises the errors of `loaded`."""
+def verify_backup(backup: Backup) -> BackupSummary:
+    """Read all of `backup`; seal it if it is not sealed yet.  Raises the errors of
+    `load_backup`."""
     from datetime import UTC, datetime
 
     from comitia.machines.zookeeper.tree import RESERVED
 
-    header, service = backup.header, loaded(backup)
+    header, service = backup.header, load_backup(backup)
     digest = service.digest()
     if not backup.sealed:
         backup.close_with(digest)
@@ -99,7 +100,7 @@ def read_back(backup: Backup) -> Held:
             keys["redis" if name.startswith("db") else name] += int(found[1])
     keys["zookeeper"] -= len(RESERVED)  # every tree has these
     taken = datetime.fromtimestamp(header.taken_ms / 1000, UTC)
-    return Held(
+    return BackupSummary(
         file=str(backup.path),
         cluster=header.cluster,
         protocol=header.protocol,
@@ -115,7 +116,7 @@ def read_back(backup: Backup) -> Held:
     )
 
 
-def show(held: Held, output: str, **more: Any) -> None:
+def show(held: BackupSummary, output: str, **more: Any) -> None:
     """Print `held`, as text or with `more` as JSON."""
     if output == "json":
         click.echo(msgspec.json.encode(msgspec.to_builtins(held) | more))

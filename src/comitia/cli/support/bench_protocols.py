@@ -18,7 +18,7 @@ from comitia.bench.load import Load, measure
 from comitia.bench.outage import outage_ms
 from comitia.node.config import ConfigError
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
-from comitia.ops.temporary_cluster import fresh, options_of
+from comitia.ops.temporary_cluster import protocol_options, temporary_cluster
 from comitia.system.event_loop import run
 from comitia.system.signals import stopping_like_ctrl_c
 
@@ -114,7 +114,7 @@ def chosen(wanted: str, options: str = "") -> tuple[str, ...]:
         if name not in names:
             raise click.UsageError(f"{name!r} serves no clients; those that do: {', '.join(names)}")
         try:
-            options_of(protocols.load(name), options)
+            protocol_options(protocols.load(name), options)
         except ConfigError as error:
             raise click.UsageError(str(error)) from error
     return listed
@@ -146,7 +146,7 @@ def compare(protocol: str, settings: Settings, tell: Tell) -> Compared:
     found = Compared(protocol=protocol)
     with tempfile.TemporaryDirectory(prefix="comitia-bench-", dir=settings.where) as directory:
         chosen = {"log-level": "warning", "options": settings.options}
-        cluster = fresh(Path(directory), protocol, chosen)
+        cluster = temporary_cluster(Path(directory), protocol, chosen)
         try:
             tell(f"{protocol}: starting {len(cluster.ids)} nodes")
             cluster.start_all()

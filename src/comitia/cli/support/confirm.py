@@ -9,7 +9,7 @@ import click
 yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 
 
-def go_on(yes: bool, *, err: bool = False, harmless: bool = False) -> None:
+def confirm(yes: bool, *, err: bool = False, harmless: bool = False) -> None:
     """Ask whether to continue, unless the option `yes` was given.  Raises click.Abort.
 
     A `harmless` action, which can be undone, needs no question if no person sits at a terminal.

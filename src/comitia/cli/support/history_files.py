@@ -12,7 +12,7 @@ _OF_JEPSEN = ("history.edn", "history.edn.gz", "history.txt", "history.txt.gz", 
 """The files that Jepsen leaves of one run, the most informative first."""
 
 
-def histories(path: Path) -> Iterator[Path]:
+def find_histories(path: Path) -> Iterator[Path]:
     """Yield `path`, or, for a folder of Jepsen's store, the history of each run in it.
 
     Raises HistoryError if there is none.
@@ -35,7 +35,7 @@ def histories(path: Path) -> Iterator[Path]:
         raise HistoryError("no history.edn, history.txt or jepsen.log in this folder")
 
 
-def make_room(path: Path) -> None:
+def create_history_file(path: Path) -> None:
     """Make an empty file for a history; raise ClickException rather than overwrite one."""
     try:
         if path.exists() and path.stat().st_size:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from comitia.history.formats.entries import Recorded
     from comitia.history.verdict import Expired
 
-LEVELS = (
+ISOLATION_LEVELS = (
     "read-uncommitted",
     "read-committed",
     "snapshot-isolation",
@@ -36,7 +36,7 @@ LEVELS = (
 
 
 @dataclass(frozen=True)
-class Judged:
+class FileVerdict:
     """The result for one file; a worker process sends it to the command."""
 
     file: str
@@ -51,7 +51,7 @@ class Judged:
 
 
 @dataclass(frozen=True)
-class How:
+class VerifyOptions:
     """The checks to make for every file."""
 
     model: str
@@ -63,7 +63,7 @@ class How:
     picture: bool
 
 
-_FOR_THE_VERDICT = 0.85
+_VERDICT_SHARE = 0.85
 """The share of the time in which a verdict must be found; the rest is for its explanation."""
 
 
@@ -72,7 +72,7 @@ class _OutOfTimeError(BaseException):
 
 
 @contextmanager
-def _at_most(seconds: float) -> Iterator[None]:
+def _time_limit(seconds: float) -> Iterator[None]:
     """Raise _OutOfTimeError in the block once the time is up.  Only a main thread has an alarm."""
     if threading.current_thread() is not threading.main_thread():
         yield
@@ -94,14 +94,14 @@ def _at_most(seconds: float) -> Iterator[None]:
             signal.setitimer(signal.ITIMER_REAL, max(left - passed, 0.001), interval)
 
 
-def judge(file: str, how: How) -> Judged:
+def verify_file(file: str, how: VerifyOptions) -> FileVerdict:
     """Return the verdict on a file, with the explanation and picture that could be made in time."""
     began = time.monotonic()
-    found = Judged(file, text=f"unknown: out of time after {how.timeout_s:g} s")
+    found = FileVerdict(file, text=f"unknown: out of time after {how.timeout_s:g} s")
     try:
         # The engines watch the clock themselves and then return their partial results; the alarm is
         # for all other code: a user's model, a huge file.
-        with _at_most(how.timeout_s * 1.05 + 0.2):
+        with _time_limit(how.timeout_s * 1.05 + 0.2):
             for stage in _stages(file, how, began):
                 found = stage
     except _OutOfTimeError:
@@ -111,7 +111,7 @@ def judge(file: str, how: How) -> Judged:
     return replace(found, seconds=time.monotonic() - began)
 
 
-def _stages(file: str, how: How, began: float) -> Iterator[Judged]:
+def _stages(file: str, how: VerifyOptions, began: float) -> Iterator[FileVerdict]:
     """Yield the results for a file in stages: the bare verdict, its words, its picture."""
     from comitia.history import HistoryError
     from comitia.history import html_report as picture
@@ -119,7 +119,7 @@ def _stages(file: str, how: How, began: float) -> Iterator[Judged]:
     from comitia.history.formats.readers import recorded
     from comitia.kernel.error_origin import RAISED
 
-    end = began + _FOR_THE_VERDICT * how.timeout_s
+    end = began + _VERDICT_SHARE * how.timeout_s
 
     def expired() -> bool:
         return time.monotonic() > end
@@ -130,25 +130,27 @@ def _stages(file: str, how: How, began: float) -> Iterator[Judged]:
         with noted.placed():
             verdict = _verdict(noted, how, expired)
     except (HistoryError, OSError) as error:
-        yield Judged(file, error=str(error))
+        yield FileVerdict(file, error=str(error))
         return
     except RAISED as error:
         why = f"{how.model} cannot judge this history: {type(error).__name__}: {error}"
-        yield Judged(file, error=why)
+        yield FileVerdict(file, error=why)
         return
-    found = Judged(
+    found = FileVerdict(
         file,
         verdict.ok,
         verdict.summary,
         len(verdict.history),
         engines=verdict.engines,
-        notes=(*notes, *noted.notes, *_alike({o.key for o in verdict.history})),
+        notes=(*notes, *noted.notes, *_ambiguous_keys({o.key for o in verdict.history})),
     )
     yield found
     end = began + how.timeout_s
     try:
         if ":" in how.model:
-            found = replace(found, notes=(*found.notes, *no_states(verdict, model_of(how))))
+            found = replace(
+                found, notes=(*found.notes, *suspicious_states(verdict, make_model(how)))
+            )
         found = replace(found, text=str(verdict))
         yield found
         if how.picture:
@@ -158,7 +160,7 @@ def _stages(file: str, how: How, began: float) -> Iterator[Judged]:
         yield replace(found, notes=(*found.notes, why))
 
 
-def _alike(keys: set[Any]) -> Iterator[str]:
+def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
     """Yield a note on keys that differ only by their type, as 1 and "1"."""
     spelled: dict[str, Any] = {}
     for key in keys:
@@ -166,7 +168,7 @@ def _alike(keys: set[Any]) -> Iterator[str]:
             yield f"key {key} was noted as a number and as text: judged as two objects"
 
 
-def no_states(verdict: Verdict, model: Model) -> Iterator[str]:
+def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
     """Yield a note if `step` of a user's model returned a value not meant as a state."""
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
@@ -182,7 +184,7 @@ def no_states(verdict: Verdict, model: Model) -> Iterator[str]:
         states[part] = after
 
 
-def _verdict(noted: Recorded, how: How, expired: Expired) -> Verdict:
+def _verdict(noted: Recorded, how: VerifyOptions, expired: Expired) -> Verdict:
     from comitia.history import HistoryError, check, isolation, operations, sequential, sessions
     from comitia.history.completions import as_jepsen_means, meant
     from comitia.history.formats.readers import independent, keyed
@@ -191,19 +193,19 @@ def _verdict(noted: Recorded, how: How, expired: Expired) -> Verdict:
     kinds = Counter(event.type for event in events)
     if kinds["invoke"] == kinds["fail"] > 0:
         raise HistoryError("every operation failed: there is nothing to judge")
-    if how.claim in LEVELS:
+    if how.claim in ISOLATION_LEVELS:
         return isolation(events, how.claim, initial=_initial(how), expired=expired)
     history = operations(events if how.independent else keyed(events, False))
     if how.claim == "sessions":
         echoes = noted.echoes if how.echo is None else how.echo
         history = as_jepsen_means(history) if echoes else history
         return sessions(history, initial=_initial(how), expired=expired)
-    model = model_of(how)
-    judge = sequential if how.claim == "sequential" else check
-    return judge(meant(history, model, noted.echoes, how.echo), model, expired=expired)
+    model = make_model(how)
+    engine = sequential if how.claim == "sequential" else check
+    return engine(meant(history, model, noted.echoes, how.echo), model, expired=expired)
 
 
-def _initial(how: How) -> Any:
+def _initial(how: VerifyOptions) -> Any:
     from comitia.history import HistoryError
     from comitia.history.operation import freeze
 
@@ -213,12 +215,12 @@ def _initial(how: How) -> Any:
         raise HistoryError(f"--initial is not JSON: {error}") from error
 
 
-def model_of(how: How) -> Model:
+def make_model(how: VerifyOptions) -> Model:
     """Return the model that the options name."""
     from comitia.history import MODELS, Bank, HistoryError, Register, Store
 
     if how.initial is None:
-        return (MODELS.get(how.model) or own_model(how.model))()
+        return (MODELS.get(how.model) or load_model_class(how.model))()
     if how.model not in ("register", "store", "bank"):
         raise HistoryError(
             "only a register, a store and a bank (its total) have an --initial value"
@@ -229,7 +231,7 @@ def model_of(how: How) -> Model:
     return Register(initial) if how.model == "register" else Store(initial)
 
 
-def own_model(name: str) -> type[Model]:
+def load_model_class(name: str) -> type[Model]:
     """Return the class named by MODULE:CLASS, which may be in the current folder."""
     from comitia.cli.support.object_names import importable
     from comitia.history import Model

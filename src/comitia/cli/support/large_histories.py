@@ -16,23 +16,30 @@ from typing import TYPE_CHECKING
 import click
 
 from comitia.cli.support.engine_options import PROCESSES, bundle_of, slots
-from comitia.cli.support.history_verification import LEVELS, How, Judged, judge, model_of, no_states
+from comitia.cli.support.history_verification import (
+    ISOLATION_LEVELS,
+    FileVerdict,
+    VerifyOptions,
+    make_model,
+    suspicious_states,
+    verify_file,
+)
 from comitia.system.resource_limits import free_memory
 
 if TYPE_CHECKING:
     from comitia.history import Verdict
 
-GROWTH = 12
+MEMORY_PER_FILE_BYTE = 12
 """A history that is judged as a whole takes about this many bytes of memory per byte of file."""
-BEST_PACKING = 1032
+MAX_GZIP_RATIO = 1032
 """A byte of a gzip file unpacks to at most this many."""
 OPERATION_BYTES = 530
 """The memory that an operation takes while its object is judged."""
 
 
-def why_whole(claim: str) -> str:
+def why_unsplittable(claim: str) -> str:
     """Return the reason why this property cannot be checked key by key; empty if it can."""
-    if claim in LEVELS:
+    if claim in ISOLATION_LEVELS:
         return f"an anomaly under {claim} is a circle of transactions that may run through any keys"
     if claim != "linearizable":
         return f"under {claim} the history of each key may be correct and the whole one wrong"
@@ -42,13 +49,13 @@ def why_whole(claim: str) -> str:
 def too_large(file: str) -> bool:
     """Return whether the memory would not hold the history in `file`."""
     free = free_memory()
-    return file != "-" and free is not None and _exceeds(Path(file), free // GROWTH)
+    return file != "-" and free is not None and _exceeds(Path(file), free // MEMORY_PER_FILE_BYTE)
 
 
 def _exceeds(file: Path, most: int) -> bool:
     """Return whether `file` has more than `most` bytes, once it is unpacked."""
     size = file.stat().st_size
-    if size > most or size * BEST_PACKING <= most:
+    if size > most or size * MAX_GZIP_RATIO <= most:
         return size > most
     # The reader of the history explains a damaged file; most files are not compressed at all.
     with suppress(EOFError, gzip.BadGzipFile, zlib.error), gzip.open(file) as packed:
@@ -56,23 +63,23 @@ def _exceeds(file: Path, most: int) -> bool:
     return False
 
 
-def judge_large(file: str, how: How, jobs: int | None) -> Judged:
+def verify_large_file(file: str, how: VerifyOptions, jobs: int | None) -> FileVerdict:
     """Judge a file that the user did not ask to split: in parts if possible, or else as a whole."""
-    if why_whole(how.claim):
-        return judge(file, how)
+    if why_unsplittable(how.claim):
+        return verify_file(file, how)
     with tempfile.TemporaryDirectory(prefix="comitia-history-") as folder:
-        return judge_in_parts(file, how, Path(folder), PROCESSES, jobs, or_whole=True)
+        return verify_by_key(file, how, Path(folder), PROCESSES, jobs, or_whole=True)
 
 
-def judge_in_parts(
+def verify_by_key(
     file: str,
-    how: How,
+    how: VerifyOptions,
     folder: Path,
     on: str,
     jobs: int | None,
     *,
     or_whole: bool = False,
-) -> Judged:
+) -> FileVerdict:
     """Return the verdict on a file; `or_whole`: do not refuse one that cannot be split."""
     from comitia.campaigns import CampaignError, Unsplittable, histories
     from comitia.history import HistoryError, html_report
@@ -80,7 +87,7 @@ def judge_in_parts(
     began, free = time.monotonic(), free_memory() if on == PROCESSES else None
     try:
         verdict = histories(
-            partial(model_of, replace(how, timeout_s=0, picture=False)),  # a later run may differ
+            partial(make_model, replace(how, timeout_s=0, picture=False)),  # a later run may differ
             file,
             folder,
             on=on,
@@ -94,11 +101,11 @@ def judge_in_parts(
         )
     except (HistoryError, OSError) as error:
         if or_whole and isinstance(error, Unsplittable):
-            return judge(file, how)
-        return Judged(file, error=str(error))
+            return verify_file(file, how)
+        return FileVerdict(file, error=str(error))
     except CampaignError as error:
         raise click.UsageError(str(error)) from error
-    return Judged(
+    return FileVerdict(
         file,
         verdict.ok,
         str(verdict),
@@ -110,6 +117,6 @@ def judge_in_parts(
     )
 
 
-def _remarks(how: How, verdict: Verdict) -> Iterator[str]:
+def _remarks(how: VerifyOptions, verdict: Verdict) -> Iterator[str]:
     if ":" in how.model:
-        yield from no_states(verdict, model_of(how))
+        yield from suspicious_states(verdict, make_model(how))

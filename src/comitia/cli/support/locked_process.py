@@ -30,11 +30,11 @@ NOT_RUN, LOST, NO_COMMAND = 69, 75, 127
 """Exit codes: the command was not run; it was ended when the lock was lost; there is none."""
 GRACE_S = 0.5
 """How long a terminated command may take to clean up: others may hold the lock soon."""
-LOOK_S = 0.02
+POLL_S = 0.02
 """How often to check whether it has ended."""
 
 
-class Runs(click.Command):
+class WrapperCommand(click.Command):
     """A verb that runs a command: `--` separates the command's options from ours."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -44,7 +44,7 @@ class Runs(click.Command):
         return super().parse_args(ctx, args)
 
 
-def holding_options(function: Callable[..., Any]) -> Callable[..., Any]:
+def session_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options of every verb that has a session."""
     for option in (
         click.option(
@@ -57,10 +57,10 @@ def holding_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def running_options(function: Callable[..., Any]) -> Callable[..., Any]:
+def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options and the argument of a verb that runs a command."""
     for option in (
-        holding_options,
+        session_options,
         click.option(
             "--ttl", default=10.0, show_default=True, metavar="SECONDS",
             help="How soon somebody else gets it when this machine dies or is cut off.",
@@ -94,7 +94,7 @@ def run(
     """Run `command` inside the block that `make` returns; exit with its exit code."""
     from comitia.coordination.errors import CoordinationError, Lost
 
-    program = Program(command)
+    program = LockedProcess(command)
     title = f"{socket.gethostname()} {os.getpid()} {command[0]}"
     try:
         with (
@@ -119,7 +119,7 @@ def _fail(code: int, text: str) -> NoReturn:
     sys.exit(code)
 
 
-class Program:
+class LockedProcess:
     """A command that ends when its lock is lost."""
 
     def __init__(self, command: Sequence[str]) -> None:
@@ -144,8 +144,8 @@ class Program:
         Raises FileNotFoundError, PermissionError.
         """
         _check(self._command[0])
-        with _dying_with_us() as begin:
-            before = {number: signal.signal(number, self._pass_on) for number in _PASSED}
+        with _watchdog() as begin:
+            before = {number: signal.signal(number, self._pass_on) for number in _FORWARDED_SIGNALS}
             try:
                 with self._guard:
                     if self._over:
@@ -186,10 +186,10 @@ class Program:
     def _stop_all(self) -> None:
         """From this moment, wait for the command's children, too: they may have to clean up."""
         assert self._process is not None
-        _control(_ADOPT_ORPHANS, 1)
+        _prctl(_ADOPT_ORPHANS, 1)
         process = self._process.pid
         known = {process, *self._stopping}
-        self._stopping = [-process] if self._apart else list(set(_started_by(list(known))))
+        self._stopping = [-process] if self._apart else list(set(_with_descendants(list(known))))
 
     def end(self) -> None:
         """The lock is lost: end the command and its child processes; called from another thread."""
@@ -201,12 +201,12 @@ class Program:
         _send(self._stopping, signal.SIGTERM)
         until_s = time.monotonic() + GRACE_S
         while _send(self._stopping, 0) and time.monotonic() < until_s:
-            time.sleep(LOOK_S)
-        _send(_started_by(self._stopping), signal.SIGKILL)
+            time.sleep(POLL_S)
+        _send(_with_descendants(self._stopping), signal.SIGKILL)
         self._ended.set()
 
 
-def _started_by(processes: Sequence[int]) -> list[int]:
+def _with_descendants(processes: Sequence[int]) -> list[int]:
     """Return `processes` and all their descendants, as far as the system shows them (Linux)."""
     found = list(processes)
     for process in found:
@@ -226,11 +226,11 @@ def _send(processes: Sequence[int], number: int) -> bool:
     return reached
 
 
-_PASSED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _ADOPT_ORPHANS = 36
 
 
-def _control(option: int, value: int) -> None:
+def _prctl(option: int, value: int) -> None:
     """Set one of this process's options in Linux."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, value, 0, 0, 0)
@@ -250,7 +250,7 @@ _COMMAND = 'read _ <"$0" && exec "$@"'
 
 
 @contextmanager
-def _dying_with_us() -> Iterator[_Begin]:
+def _watchdog() -> Iterator[_Begin]:
     """Yield the words that start a command, in a process group of its own or not.
 
     If this process dies within the block, the command is killed, with its group if it has one.

@@ -8,8 +8,13 @@ from typing import NamedTuple
 
 import click
 
-from comitia.cli.support.membership import LOOK_S, check_changeable, join
-from comitia.cli.support.node_options import NotDone, chief_of, operate, statuses
+from comitia.cli.support.membership import POLL_S, add_voter, check_changeable
+from comitia.cli.support.node_options import (
+    ChangeRejected,
+    cluster_status,
+    find_coordinator,
+    request_change,
+)
 from comitia.clients.admin import status_of
 from comitia.node.admin.status import Status
 
@@ -18,7 +23,7 @@ REFUSED_S = 3.0
 """How long a newly started node may take to learn from its peers that they refuse it."""
 
 
-class Heir(NamedTuple):
+class Successor(NamedTuple):
     """The node that takes over a place, and its HTTP address."""
 
     status: Status
@@ -29,14 +34,14 @@ class Replacement(NamedTuple):
     """Member `lost` leaves, and `heir` comes in its place, as n`new`."""
 
     lost: int
-    heir: Heir
+    heir: Successor
     new: int
     nodes: tuple[str, ...]
 
     @property
     def done(self) -> bool:
         """Return whether this replacement was carried out before."""
-        chief, _ = chief_of(self.nodes, self.lost)
+        chief, _ = find_coordinator(self.nodes, self.lost)
         return self.new in chief.voters and self.lost not in (*chief.voters, *chief.learners)
 
     def plan(self) -> str:
@@ -51,34 +56,34 @@ class Replacement(NamedTuple):
         """Carry out the remaining steps.  Raises ClickException."""
         if self.new != self.heir.status.node:
             self._give_number()
-        join(self.nodes, self.new, self.heir.status.address or None, leaving=self.lost)
+        add_voter(self.nodes, self.new, self.heir.status.address or None, leaving=self.lost)
 
     def _give_number(self) -> None:
         refused_s = time.monotonic() + REFUSED_S
         while True:
             try:
-                operate(self.heir.at, "/number", {"number": self.new})
+                request_change(self.heir.at, "/number", {"number": self.new})
                 break
-            except NotDone:
+            except ChangeRejected:
                 if time.monotonic() > refused_s:
                     raise
-                time.sleep(LOOK_S)
+                time.sleep(POLL_S)
         deadline_s = time.monotonic() + START_S
         while time.monotonic() < deadline_s:
             with suppress(OSError):  # between the node's two lives
                 if status_of(self.heir.at).node == self.new:
                     return
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         raise click.ClickException(
             f"{self.heir.at} does not come back as n{self.new}: see its log, then repeat this"
         )
 
 
-def replacement(
+def plan_replacement(
     named: int, heir: int | None, address: str | None, nodes: tuple[str, ...]
 ) -> Replacement:
     """Find the node that replaces the member `named`.  Raises ClickException."""
-    chief, _ = chief_of(nodes, leaving=named)
+    chief, _ = find_coordinator(nodes, leaving=named)
     check_changeable(nodes, named)
     members = {*chief.voters, *chief.learners}
     found = _found(named, heir, chief, nodes) if address is None else _asked(address)
@@ -101,15 +106,15 @@ def replacement(
     return Replacement(lost, found, new, (*nodes, *at) if nodes else ())
 
 
-def _found(named: int, heir: int | None, chief: Status, nodes: tuple[str, ...]) -> Heir:
+def _found(named: int, heir: int | None, chief: Status, nodes: tuple[str, ...]) -> Successor:
     """Return the node that takes the place of `named`, as the others know it."""
-    found, failed, where = statuses(nodes)
+    found, failed, where = cluster_status(nodes)
     was_at = next((peer.http for peer in chief.peers if peer.node == named), None)
     for id, status in found.items():
         waits = id == named and status.outside is not None
         known = waits or status.instead_of == named or where[id] == was_at
         if id == heir or (heir is None and known):
-            return Heir(status, where[id])
+            return Successor(status, where[id])
     if heir is not None:
         reason = failed.get(heir, "it has met no member")
         raise click.ClickException(f"n{heir} is not found ({reason}): start it, or name --address")
@@ -122,9 +127,9 @@ def _found(named: int, heir: int | None, chief: Status, nodes: tuple[str, ...]) 
     )
 
 
-def _asked(address: str) -> Heir:
+def _asked(address: str) -> Successor:
     try:
-        return Heir(status_of(address), address)
+        return Successor(status_of(address), address)
     except OSError as error:
         raise click.ClickException(
             f"{address}: {error}; want the HTTP address of the node that takes the place"

@@ -12,10 +12,15 @@ from concurrent.futures import ThreadPoolExecutor
 
 import click
 
-from comitia.cli.support.node_options import NotDone, OutcomeUnknown, chief_of, operate
+from comitia.cli.support.node_options import (
+    ChangeOutcomeUnknown,
+    ChangeRejected,
+    find_coordinator,
+    request_change,
+)
 from comitia.node.admin.status import Status
 
-LOOK_S = 0.2
+POLL_S = 0.2
 CHANGE_S = 60.0
 """How long to wait for a change whose outcome was unknown at first."""
 STALLED_S = 60.0
@@ -24,11 +29,11 @@ ROUND_S = 3.0
 """A new member has caught up when it can copy the latest decisions within this time."""
 
 
-class NoLearners(click.ClickException):
+class LearnersUnsupported(click.ClickException):
     """In this protocol a new member votes at once, or cannot join at all."""
 
 
-def change(
+def change_members(
     nodes: tuple[str, ...],
     voters: Iterable[int],
     learners: Iterable[int],
@@ -36,24 +41,24 @@ def change(
     leaving: int = 0,
 ) -> None:
     """Make these the members, and wait until they are.  Raises ClickException."""
-    chief, at = chief_of(nodes, leaving)
+    chief, at = find_coordinator(nodes, leaving)
     wanted = sorted(voters), sorted(learners)
     body = {"voters": wanted[0], "learners": wanted[1], "places": places or {}}
     try:
         if chief.quorum:
             _ask_all(chief, at, body, leaving)
         else:
-            operate(at, "/members", body)
-    except OutcomeUnknown:
+            request_change(at, "/members", body)
+    except ChangeOutcomeUnknown:
         deadline_s = time.monotonic() + CHANGE_S
         while (sorted(chief.voters), sorted(chief.learners)) != wanted:
             if time.monotonic() > deadline_s:
                 raise
-            time.sleep(LOOK_S)
-            chief, _ = chief_of(nodes, leaving)
-    except NotDone as error:
+            time.sleep(POLL_S)
+            chief, _ = find_coordinator(nodes, leaving)
+    except ChangeRejected as error:
         if "no learners" in error.message:
-            raise NoLearners(error.message) from error
+            raise LearnersUnsupported(error.message) from error
         if "does not serve Reconfigure" in error.message:
             raise click.ClickException(
                 f"{chief.protocol} cannot change its members; make a new cluster of the data that "
@@ -73,8 +78,8 @@ def _ask_all(chief: Status, at: str, body: object, leaving: int) -> None:
 
     def ask(member: str) -> click.ClickException | None:
         try:
-            operate(member, "/members", body)
-        except (NotDone, OutcomeUnknown) as error:
+            request_change(member, "/members", body)
+        except (ChangeRejected, ChangeOutcomeUnknown) as error:
             return error
         return None
 
@@ -82,50 +87,50 @@ def _ask_all(chief: Status, at: str, body: object, leaving: int) -> None:
         failures = list(threads.map(ask, asked))
     if failures.count(None) <= (len(chief.voters) - 1) // 3:
         found = [failure for failure in failures if failure is not None]
-        raise next((failure for failure in found if isinstance(failure, NotDone)), found[0])
+        raise next((failure for failure in found if isinstance(failure, ChangeRejected)), found[0])
 
 
-def spared(chief: Status, voters: int) -> int:
+def tolerated_faults(chief: Status, voters: int) -> int:
     """Return how many of this many voters may fail, or lie where they may."""
     return (voters - 1) // (3 if chief.quorum else 2)
 
 
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
     """Raise ClickException if the members of this protocol can never change."""
-    chief, _ = chief_of(nodes, leaving)
-    change(nodes, chief.voters, chief.learners, leaving=leaving)
+    chief, _ = find_coordinator(nodes, leaving)
+    change_members(nodes, chief.voters, chief.learners, leaving=leaving)
 
 
-def join(nodes: tuple[str, ...], id: int, at: str | None, leaving: int = 0) -> None:
+def add_voter(nodes: tuple[str, ...], id: int, at: str | None, leaving: int = 0) -> None:
     """Make node `id`, which its peers reach `at`, a voter, in the place of `leaving` if given.
 
     If `leaving` is a learner, the node becomes a learner, too.  Raises ClickException.
     """
     places = {} if at is None else {id: at}
-    chief, _ = chief_of(nodes, leaving)
+    chief, _ = find_coordinator(nodes, leaving)
     if id not in (*chief.voters, *chief.learners):
         try:
-            change(nodes, chief.voters, {*chief.learners, id}, places, leaving)
-        except NoLearners:
+            change_members(nodes, chief.voters, {*chief.learners, id}, places, leaving)
+        except LearnersUnsupported:
             if leaving in chief.voters and not chief.led:
                 # Members join and leave one at a time: the one that is down goes first.
-                change(nodes, set(chief.voters) - {leaving}, (), leaving=leaving)
+                change_members(nodes, set(chief.voters) - {leaving}, (), leaving=leaving)
         else:
             click.echo(f"  n{id} copies what there is, and does not count yet")
-    chief, _ = chief_of(nodes, leaving)
+    chief, _ = find_coordinator(nodes, leaving)
     if id in chief.learners:
-        await_copy(nodes, id, leaving)
-    chief, _ = chief_of(nodes, leaving)
+        await_catch_up(nodes, id, leaving)
+    chief, _ = find_coordinator(nodes, leaving)
     voters, learners = set(chief.voters), set(chief.learners)
     if leaving in learners:
-        change(nodes, voters, learners - {leaving}, leaving=leaving)
+        change_members(nodes, voters, learners - {leaving}, leaving=leaving)
     else:
-        change(nodes, {*voters, id} - {leaving}, learners - {id}, places, leaving)
+        change_members(nodes, {*voters, id} - {leaving}, learners - {id}, places, leaving)
 
 
-def await_copy(nodes: tuple[str, ...], id: int, leaving: int = 0) -> None:
+def await_catch_up(nodes: tuple[str, ...], id: int, leaving: int = 0) -> None:
     """Wait until the learner `id` has caught up, and show its progress.  Raises ClickException."""
-    chief, _ = chief_of(nodes, leaving)
+    chief, _ = find_coordinator(nodes, leaving)
     target, since_s = chief.committed, time.monotonic()
     copied, copied_s, told_s = -1, since_s, since_s
     while True:
@@ -145,8 +150,8 @@ def await_copy(nodes: tuple[str, ...], id: int, leaving: int = 0) -> None:
         if now_s - told_s > 2:
             told_s = now_s
             click.echo(f"  n{id} has {has:,} of {chief.committed:,} slots")
-        time.sleep(LOOK_S)
-        chief, _ = chief_of(nodes, leaving)
+        time.sleep(POLL_S)
+        chief, _ = find_coordinator(nodes, leaving)
 
 
 def _committed(chief: Status, id: int) -> int | None:
@@ -154,6 +159,6 @@ def _committed(chief: Status, id: int) -> int | None:
     return next((peer.committed for peer in chief.peers if peer.node == id), 0)
 
 
-def names(ids: Collection[int]) -> str:
+def node_names(ids: Collection[int]) -> str:
     """Return the names of these nodes for display."""
     return ", ".join(f"n{id}" for id in sorted(ids))

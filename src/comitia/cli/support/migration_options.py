@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from comitia.cli.support.migration_report import Stopped, Tally
+from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.cli.support.node_options import TLS_PATH, address
 from comitia.clients.admin import entry
 from comitia.ops.migrate.differences import listing
@@ -20,7 +20,7 @@ from comitia.text_files import TextError, text_in
 from comitia.wire.etcd.bolt import is_bolt
 
 if TYPE_CHECKING:
-    from comitia.ops.migrate.etcd.transfer import Store
+    from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -80,7 +80,7 @@ class Migration:
 
     def run(self) -> None:
         """Print the result, and exit with code 1 if the cluster differs from the source."""
-        from comitia.ops.migrate.zookeeper.data_directory import is_of_zookeeper
+        from comitia.ops.migrate.zookeeper.data_directory import is_zookeeper_data
 
         if self.source.startswith(SCHEME):
             self._zookeeper(None)
@@ -93,7 +93,7 @@ class Migration:
         file = click.Path(path_type=Path, exists=True).convert(self.source, None, None)
         assert isinstance(file, Path)
         try:
-            if is_of_zookeeper(file):
+            if is_zookeeper_data(file):
                 self._zookeeper(file)
             elif self.subtree or self.log_dir:
                 raise click.UsageError(f"--subtree and --log-dir: {file} is not of ZooKeeper")
@@ -104,29 +104,29 @@ class Migration:
         except OSError as error:
             raise click.ClickException(f"{error.filename or file}: {error.strerror}") from error
 
-    def _tally(self, things: str) -> Tally:
-        return Tally(things, copying=self.copying, replacing=self.replace)
+    def _tally(self, things: str) -> MigrationReport:
+        return MigrationReport(things, copying=self.copying, replacing=self.replace)
 
     def _redis(self, file: Path) -> None:
         from comitia.node.transport.address_book import Address
-        from comitia.ops.migrate.redis.comparison import Comparison
-        from comitia.ops.migrate.redis.files import Source
-        from comitia.ops.migrate.redis.importer import Moving, reach
+        from comitia.ops.migrate.redis.comparison import RedisComparison
+        from comitia.ops.migrate.redis.files import RedisFiles
+        from comitia.ops.migrate.redis.importer import RedisImporter, check_reachable
 
         targets = [Address.parse(target) for target in ports_of("redis", self.targets)]
         tally = self._tally("keys")
-        with tally.shown(self.output) as tell, closing(Source(file)) as source:
+        with tally.shown(self.output) as tell, closing(RedisFiles(file)) as source:
 
             def progress(step: str) -> None:
                 tally.progress = f"{step} {source.read / max(source.size, 1):.0%}; "
                 tell()
 
             if self.copying:
-                moving = Moving(targets, self.replace, tally)
+                moving = RedisImporter(targets, self.replace, tally)
                 run(moving.run(source.items(), partial(progress, "copying")))
             else:
-                run(reach(targets))
-            comparison = Comparison(targets)
+                run(check_reachable(targets))
+            comparison = RedisComparison(targets)
             tally.differences = run(comparison.run(source.items(), partial(progress, "comparing")))
             if comparison.unlisted:
                 report = tally.warnings if self.copying else tally.left_out
@@ -150,27 +150,27 @@ class Migration:
 
     def _zookeeper(self, files: Path | None) -> None:
         from comitia.ops.migrate.zookeeper import data_directory
-        from comitia.ops.migrate.zookeeper.import_client import Link
-        from comitia.ops.migrate.zookeeper.importer import Import, Source
+        from comitia.ops.migrate.zookeeper.import_client import ImportClient
+        from comitia.ops.migrate.zookeeper.importer import SourceTree, TreeImporter
 
         hosts, root = _parted(self.source if files is None else "", self.subtree)
         digests, tally = _digests(self.digest_file), self._tally("nodes")
-        link = Link(ports_of("zookeeper", self.targets), [*_logins(), *digests], entry.tls)
+        link = ImportClient(ports_of("zookeeper", self.targets), [*_logins(), *digests], entry.tls)
         with tally.shown(self.output) as tell, closing(link):
             if files is None:
                 link.try_out()  # before the tree is read, which may take long
                 trees = _trees()
-                with trees.Service(hosts, digests).client() as reading:
-                    walk = trees.Walk(reading, tally, tell)
+                with trees.Ensemble(hosts, digests).client() as reading:
+                    walk = trees.TreeReader(reading, tally, tell)
                     nodes = walk.nodes(root)
-                source = Source(nodes, root.encode(), knows_kinds=False, unread=walk.unread)
+                source = SourceTree(nodes, root.encode(), knows_kinds=False, unread=walk.unread)
             else:
                 nodes = data_directory.read(files, self.log_dir, tally, tell)
                 if root.encode() not in nodes:
-                    raise Stopped(f"the source has no node {root}")
-                source = Source(nodes, root.encode(), knows_kinds=True)
+                    raise MigrationError(f"the source has no node {root}")
+                source = SourceTree(nodes, root.encode(), knows_kinds=True)
                 link.try_out()
-            work = Import(source, link, tally, tell)
+            work = TreeImporter(source, link, tally, tell)
             tally.differences = work.run(digests, self.replace) if self.copying else work.compare()
 
 
@@ -187,18 +187,18 @@ def _is_of_etcd(file: Path) -> bool:
         return is_bolt(opened.read(64))
 
 
-def _store(cluster: Sequence[str]) -> Store:
+def _store(cluster: Sequence[str]) -> EtcdEndpoints:
     """Return the etcd ports of the cluster; without a password, a certificate is the identity."""
     from comitia.node.tls.certificates import CERTIFICATE, KEY
-    from comitia.ops.migrate.etcd.transfer import Store
+    from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
 
     folder = click.get_current_context().meta.get(TLS_PATH)
     if entry.tls and folder and not entry.password and (folder / KEY).is_file():
         try:
             entry.tls.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
         except OSError as error:
-            raise Stopped(f"{folder}: no certificate and its key: {error}") from error
-    return Store(ports_of("etcd", cluster))
+            raise MigrationError(f"{folder}: no certificate and its key: {error}") from error
+    return EtcdEndpoints(ports_of("etcd", cluster))
 
 
 def _trees() -> Any:
@@ -240,12 +240,12 @@ def export_tree(
 ) -> None:
     """Copy the cluster's tree to the ZooKeeper at `url`."""
     trees, (hosts, root), digests = _trees(), _parted(url), _digests(digest_file)
-    ours = trees.Service(
+    ours = trees.Ensemble(
         ",".join(ports_of("zookeeper", cluster)), [*_logins(), *digests], entry.tls
     )
-    theirs, tally = trees.Service(hosts, digests), Tally("nodes", replacing=replace)
+    theirs, tally = trees.Ensemble(hosts, digests), MigrationReport("nodes", replacing=replace)
     with tally.shown(output) as tell, ours.client() as reading, theirs.client() as writing:
-        trees.Copy(reading, writing, tally, tell, digests, replace, catch_up).run(root)
+        trees.TreeCopier(reading, writing, tally, tell, digests, replace, catch_up).run(root)
 
 
 def _digests(file: Path | None) -> list[str]:
@@ -263,10 +263,10 @@ def export_snapshot(file: Path, cluster: Sequence[str], output: str) -> None:
     """Write the cluster's etcd keys into a snapshot file of etcd."""
     from comitia.ops.migrate.etcd import snapshot_files, transfer
 
-    tally = Tally("keys")
+    tally = MigrationReport("keys")
     with tally.shown(output) as tell:
-        snapshot = transfer.take(_store(cluster), tally, tell)
+        snapshot = transfer.download(_store(cluster), tally, tell)
         try:
             snapshot_files.write(file, snapshot)
         except OSError as error:
-            raise Stopped(f"{file}: not written: {error.strerror}") from error
+            raise MigrationError(f"{file}: not written: {error.strerror}") from error

@@ -15,10 +15,10 @@ import click
 from comitia.ops.migrate.differences import Differences, listing
 from comitia.system.signals import stopping_like_ctrl_c
 
-PATIENCE_S: Final = 60.0
+RETRY_TIMEOUT_S: Final = 60.0
 """How long a move keeps trying while nothing succeeds."""
 SHOWN_S: Final = 0.2
-LINES: Final = {
+COUNT_LABELS: Final = {
     "read": "read from the source",
     "others": "scripts and libraries of functions copied",
     "there_already": "there already",
@@ -32,11 +32,11 @@ LINES: Final = {
 """The words for each count."""
 
 
-class Stopped(Exception):
+class MigrationError(Exception):
     """The move cannot continue; the text names the reason."""
 
 
-class Tally:
+class MigrationReport:
     """Counts things such as nodes or keys."""
 
     def __init__(self, things: str, *, copying: bool = True, replacing: bool = False) -> None:
@@ -91,7 +91,7 @@ class Tally:
         try:
             with stopping_like_ctrl_c(), Console(stderr=True).status("") as status:
                 yield lambda: self._show(status.update)
-        except Stopped as error:
+        except MigrationError as error:
             begun = f"\n{self}; {again}" if self.counts["copied"] else ""
             raise click.ClickException(f"{error}{begun}") from error
         except KeyboardInterrupt:
@@ -109,7 +109,10 @@ class Tally:
 
     def _lines(self) -> list[str]:
         counts = self.counts
-        return [str(self), *(f"{LINES[name]}: {counts[name]:,}" for name in LINES if counts[name])]
+        return [
+            str(self),
+            *(f"{COUNT_LABELS[name]}: {counts[name]:,}" for name in COUNT_LABELS if counts[name]),
+        ]
 
     def _tell(self, output: str) -> None:
         differences = self.differences

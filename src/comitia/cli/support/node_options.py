@@ -14,13 +14,13 @@ from comitia.clients.admin import call, entry
 from comitia.node.admin.status import Status
 from comitia.node.config import ConfigError, password_in
 from comitia.node.transport.address_book import Address
-from comitia.ops.cluster_status import Survey, survey
+from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 from comitia.quorums import Electorate
 
 ELECTION_S, PAUSE_S = 5.0, 0.1
 """How long an election may take, and how often nodes are asked meanwhile."""
 F = TypeVar("F", bound=Callable[..., Any])
-DEFAULT = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
+DEFAULT_NODES = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
 
 
 def address(text: str) -> str:
@@ -35,7 +35,7 @@ TLS_PATH = "comitia.tls"
 """The key of the value of `--tls` in the `meta` of click's context."""
 
 
-def _trust(context: click.Context, option: click.Parameter, path: Path | None) -> None:
+def _set_tls(context: click.Context, option: click.Parameter, path: Path | None) -> None:
     entry.tls, context.meta[TLS_PATH] = None, path
     if path is not None:
         from comitia.node.tls.certificates import CertificateError, trusting
@@ -51,20 +51,20 @@ tls_option = click.option(
     type=click.Path(path_type=Path),
     envvar="COMITIA_TLS",
     metavar="FOLDER",
-    callback=_trust,
+    callback=_set_tls,
     expose_value=False,
     help="Nodes speak TLS: the folder with ca.crt, as `comitia tls init` makes it.",
 )
 
 
-def _introduce(context: click.Context, option: click.Parameter, path: Path | None) -> None:
+def _set_password(context: click.Context, option: click.Parameter, path: Path | None) -> None:
     try:
         entry.password = password_in(path or "", os.environ) or ""
     except ConfigError as error:
         raise click.BadParameter(str(error)) from error
 
 
-def _name(context: click.Context, option: click.Parameter, name: str) -> None:
+def _set_user(context: click.Context, option: click.Parameter, name: str) -> None:
     entry.user = name
 
 
@@ -73,7 +73,7 @@ password_option = click.option(
     type=click.Path(path_type=Path),
     envvar="COMITIA_PASSWORD_FILE",
     metavar="FILE",
-    callback=_introduce,
+    callback=_set_password,
     expose_value=False,
     help="The file with the password, if nodes ask for one; or set COMITIA_PASSWORD.",
 )
@@ -82,13 +82,13 @@ user_option = click.option(
     default="default",
     envvar="COMITIA_USER",
     metavar="NAME",
-    callback=_name,
+    callback=_set_user,
     expose_value=False,
     help="The user whose password it is.",
 )
 
 
-def entry_options(command: F) -> F:
+def credential_options(command: F) -> F:
     """Declare the options with which a verb authenticates itself to nodes."""
     return tls_option(password_option(user_option(command)))
 
@@ -106,7 +106,7 @@ _node_option = click.option(
 
 def node_option(command: F) -> F:
     """Declare the options with which a verb finds the nodes, and authenticates itself."""
-    return _node_option(entry_options(command))
+    return _node_option(credential_options(command))
 
 
 output_option = click.option(
@@ -118,42 +118,42 @@ output_option = click.option(
 )
 
 
-class Unreachable(click.ClickException):
+class ClusterUnreachable(click.ClickException):
     """No node answered."""
 
 
-class NotDone(click.ClickException):
+class ChangeRejected(click.ClickException):
     """A node refused a change, which has had no effect."""
 
 
-class OutcomeUnknown(click.ClickException):
+class ChangeOutcomeUnknown(click.ClickException):
     """A change may or may not still take effect."""
 
 
-def statuses(nodes: tuple[str, ...]) -> Survey:
+def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
     """Return the statuses of all nodes, the reasons for missing ones, and the address asked for
     each.
 
     Raises Unreachable if no node answers.
     """
     try:
-        return survey(nodes or DEFAULT)
+        return poll_nodes(nodes or DEFAULT_NODES)
     except ConnectionError as error:
-        raise Unreachable(
+        raise ClusterUnreachable(
             f"no node answers: {error}\nstart one with `comitia up`, or name one "
             "with --node HOST:PORT (its HTTP address)"
         ) from error
 
 
-def leader_of(nodes: tuple[str, ...]) -> tuple[Status, str]:
+def find_leader(nodes: tuple[str, ...]) -> tuple[Status, str]:
     """Return the leader's status and address.  Raises Unreachable, ClickException."""
-    chief, at = chief_of(nodes)
+    chief, at = find_coordinator(nodes)
     if not chief.led:
         raise click.ClickException(f"{chief.protocol} has no leader: every member serves by itself")
     return chief, at
 
 
-def chief_of(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
+def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
     """Return the node to ask for changes: the leader or, without one, a member that stays when
     `leaving` goes.  Waits while an election may be under way.
 
@@ -161,7 +161,7 @@ def chief_of(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
     """
     deadline_s = time.monotonic() + ELECTION_S
     while True:
-        found, failed, where = statuses(nodes)
+        found, failed, where = cluster_status(nodes)
         leading = [
             status
             for id, status in found.items()
@@ -178,7 +178,7 @@ def chief_of(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
         if not _may_elect(found) or time.monotonic() > deadline_s:
             break
         time.sleep(PAUSE_S)
-    raise Unreachable(
+    raise ClusterUnreachable(
         f"no leader answers ({_names(found)} {'does' if len(found) == 1 else 'do'}, "
         f"{_names(failed) or 'nobody'} {'do' if len(failed) > 1 else 'does'} not); "
         "see `comitia status`"
@@ -197,18 +197,20 @@ def _names(ids: Iterable[int]) -> str:
     return ", ".join(f"n{id}" for id in sorted(ids))
 
 
-def operate(at: str, path: str, body: object) -> None:
+def request_change(at: str, path: str, body: object) -> None:
     """Ask the node at `at` for a change.  Raises NotDone, OutcomeUnknown."""
     try:
         code, answer = call("POST", at, path, body)
     except OSError as error:
-        raise OutcomeUnknown(f"{at}: {error}; outcome unknown: see `comitia status`") from error
+        raise ChangeOutcomeUnknown(
+            f"{at}: {error}; outcome unknown: see `comitia status`"
+        ) from error
     if code != 200:
         unknown = code == 504
-        raise (OutcomeUnknown if unknown else NotDone)(str(answer.get("error", code)))
+        raise (ChangeOutcomeUnknown if unknown else ChangeRejected)(str(answer.get("error", code)))
 
 
-def number(text: str) -> int:
+def node_id(text: str) -> int:
     """Return the number of the node called `text`: n4 or 4."""
     digits = text.removeprefix("n")
     if not digits.isdecimal() or int(digits) < 1:

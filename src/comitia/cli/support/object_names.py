@@ -27,7 +27,7 @@ def protocol_named(name: str) -> Protocol:
     from comitia.kernel import Protocol
 
     if ":" in name:
-        found = named(name)
+        found = load_object(name)
         if not isinstance(found, Protocol):
             raise click.UsageError(f"{name} is a {type(found).__name__}, and no Protocol")
         return found
@@ -39,7 +39,7 @@ def protocol_named(name: str) -> Protocol:
         raise click.UsageError(f"{error}; or {own or 'MODULE:NAME, one of your own'}") from error
 
 
-def refined(protocol: Any, file: str, in_model: bool = False) -> Protocol:
+def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protocol:
     """Return `protocol`, which then also promises that its steps are allowed by the specification
     in `file`, by default its own.  Raises UsageError."""
     from comitia.kernel import Protocol
@@ -56,7 +56,7 @@ def refined(protocol: Any, file: str, in_model: bool = False) -> Protocol:
         raise click.UsageError(str(error)) from error
 
 
-def named(target: str) -> Any:
+def load_object(target: str) -> Any:
     """Return the object that `MODULE:NAME` names.  Raises UsageError, which lists the choices."""
     from comitia.kernel.error_origin import RAISED
 
@@ -74,9 +74,8 @@ def named(target: str) -> Any:
             text += f"; {error.name} is Python's module, so a file of yours needs another name"
         raise click.UsageError(f"{path} cannot be imported: {text}") from error
     if not hasattr(loaded, name):
-        raise click.UsageError(
-            f"no {target}: {path} has {', '.join(_offers(loaded)) or 'nothing of the kind'}"
-        )
+        choices = ", ".join(_checkable_names(loaded)) or "nothing of the kind"
+        raise click.UsageError(f"no {target}: {path} has {choices}")
     return getattr(loaded, name)
 
 
@@ -115,7 +114,7 @@ def _must_be_found(module: str, file: Path) -> None:
         raise click.UsageError(f"{file} has the name of the module {found}: rename it")
 
 
-def _offers(module: Any) -> list[str]:
+def _checkable_names(module: Any) -> list[str]:
     """Return the names in `module` that can be simulated or checked."""
     from comitia.check import System
     from comitia.kernel import Model, Protocol

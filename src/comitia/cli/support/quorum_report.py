@@ -15,7 +15,7 @@ from comitia.quorums.report import Report, Side
 from comitia.quorums.strategy import Choices
 
 
-def shown(value: Number) -> str:
+def format_number(value: Number) -> str:
     if isinstance(value, Fraction):
         return str(value)
     return f"{value:,.0f}" if value >= 10_000 else f"{value:.4g}"
@@ -59,15 +59,22 @@ def print_report(system: ReadWrite, report: Report, names: Mapping[int, str]) ->
     )
     print_table(
         ["load", "capacity", "members asked", "latency"],
-        [tuple(shown(v) for v in (report.load, report.capacity, report.network, report.latency))],
+        [
+            tuple(
+                format_number(v)
+                for v in (report.load, report.capacity, report.network, report.latency)
+            )
+        ],
     )
-    print_table(["member", "load"], [(names[m], shown(v)) for m, v in report.member_load.items()])
+    print_table(
+        ["member", "load"], [(names[m], format_number(v)) for m, v in report.member_load.items()]
+    )
     for kind, choices in (("read", report.strategy.reads), ("write", report.strategy.writes)):
         print_table([f"{kind} quorum", "how often"], _choices(choices, names))
 
 
 def _choices(choices: Choices, names: Mapping[int, str], most: int = 20) -> list[tuple[Any, ...]]:
-    rows = [(_quorum(quorum, names), shown(chance)) for quorum, chance in choices[:most]]
+    rows = [(_quorum(quorum, names), format_number(chance)) for quorum, chance in choices[:most]]
     if len(choices) > most:
         rows.append((f"and {len(choices) - most} more", ""))
     return rows

@@ -52,7 +52,7 @@ def specification_options(command: F) -> F:
     return reduce(lambda made, option: option(made), reversed(OPTIONS), command)
 
 
-def recording(
+def specification_settings(
     path: str,
     config: str | None,
     constants: tuple[str, ...],
@@ -77,7 +77,7 @@ def recording(
     )
 
 
-def loaded(wanted: Recording) -> Spec:
+def load_specification(wanted: Recording) -> Spec:
     """Return the specification, ready to use.  Raises UsageError."""
     from comitia.tla import SpecError
 

@@ -15,8 +15,8 @@ import click
 import structlog
 
 from comitia import __version__
-from comitia.cli.support.backup import read_back
-from comitia.cli.support.membership import names
+from comitia.cli.support.backup import verify_backup
+from comitia.cli.support.membership import node_names
 from comitia.cli.support.object_names import protocol_named
 from comitia.frontends.registry import front_of, keeps_log
 from comitia.kernel import Ballot, Node, NodeId, Replica, Slot, Table
@@ -31,20 +31,20 @@ from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Corrupt, Identity
 from comitia.node.transport.address_book import decode
-from comitia.ops.bootstrap import NotFounded, found_with
-from comitia.ops.rescue.electorates import Unheard, awake, electorates, missing
-from comitia.ops.rescue.log_recovery import Revival
-from comitia.ops.rescue.merge_logs import merged, replaced
+from comitia.ops.bootstrap import BootstrapError, bootstrap_registers
+from comitia.ops.rescue.electorates import NullOut, electorates, missing_voters, started_copy
+from comitia.ops.rescue.log_recovery import LogRecovery
+from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.protocols.abd.messages import Tagged, Timestamp
 from comitia.protocols.caspaxos.messages import Register, State
 from comitia.protocols.caspaxos.state import CONFIGURATION_KEY
 from comitia.protocols.pbft.pbft import PbftReplica
 
-FIRST = Ballot(1, 0)
+INITIAL_BALLOT = Ballot(1, 0)
 """The ballot in which a new cluster has accepted its initial state: no proposer uses it."""
 
 
-class Remains:
+class SurvivingData:
     """The remains of a cluster, read from copies: the folders themselves stay unchanged."""
 
     def __init__(self, folders: tuple[Path, ...], making: Path) -> None:
@@ -65,13 +65,13 @@ class Remains:
         """How many batches of a node's log are missing in the one that is kept."""
         try:
             self._read(folders)
-        except (Corrupt, Locked, NotFounded, SnapshotError, ValueError, OSError) as error:
+        except (Corrupt, Locked, BootstrapError, SnapshotError, ValueError, OSError) as error:
             raise click.ClickException(f"{error}; nothing was made") from error
 
     def _read(self, folders: tuple[Path, ...]) -> None:
         identities: dict[int, tuple[Path, Identity]] = {}
         empty = []
-        for folder in _data_folders(folders):
+        for folder in _data_directories(folders):
             try:
                 identity = identity_in(folder / "wal")
             except Corrupt as error:
@@ -98,9 +98,9 @@ class Remains:
         # client's signature.
         self.protocol = protocol_named(self.identity.protocol)
         _, self._front = front_of(self.protocol)
-        self._founders = _founders([folder for folder, _ in identities.values()])
+        self._founders = _initial_members([folder for folder, _ in identities.values()])
         self._admissions = {
-            id: Admission(id, identity.cluster, _papers_in(folder) or Papers(b""))
+            id: Admission(id, identity.cluster, _read_identity(folder) or Papers(b""))
             for id, (folder, identity) in identities.items()
         }
         nodes = asyncio.run(self._copied(identities))
@@ -110,22 +110,24 @@ class Remains:
         if keeps_log(self.protocol):
             self._revive(nodes)
         else:
-            self._registers = _merged([nodes[id] for id in self._whole or self.left])
+            self._registers = _newest_values([nodes[id] for id in self._whole or self.left])
 
     def _judge(self, nodes: dict[int, Node]) -> None:
         """Identify the copies, find the old ones, and check whether a quorum is up to date."""
         view = self.protocol.view
-        newest = awake(merged(self.protocol, nodes))
+        newest = started_copy(merge_logs(self.protocol, nodes))
         self.voters, self._electorates = view(newest).voters, electorates(self.protocol, newest)
         voting = {id for voters in self._electorates for id in voters}
         # A learner holds the log as well, as far as it had come.
         self.left = sorted({*voting, *view(newest).learners}.intersection(nodes))
         if not self.left:
             raise ValueError(
-                f"{names(nodes)} never was a member, as far as its data tell, and may hold next to "
-                f"nothing: name the folder of one that was: {names(voting)}"
+                f"{node_names(nodes)} never was a member, as far as its data tell, and may hold "
+                f"next to nothing: name the folder of one that was: {node_names(voting)}"
             )
-        self.old = {id: by for id in self.left if (by := _newer(id, self._admissions))}
+        self.old = {
+            id: by for id in self.left if (by := _nodes_that_saw_newer(id, self._admissions))
+        }
         replicas = {id: node for id, node in nodes.items() if isinstance(node, Replica)}
         latest = max(replicas, key=lambda id: replicas[id].decided_slot, default=0)
         if latest:  # entries that it shows to be decided were on a majority of disks
@@ -134,7 +136,9 @@ class Remains:
             if len(self.voters) - len(behind) <= len(self.voters) // 2:
                 self.old = {id: [latest] for id in behind} | self.old
         counted = sorted(voting.intersection(self.left).difference(self.old))
-        enough = not missing(self._electorates, counted) and len(counted) >= view(newest).quorum
+        enough = (
+            not missing_voters(self._electorates, counted) and len(counted) >= view(newest).quorum
+        )
         self._whole = counted if enough else []
 
     async def _copied(self, identities: dict[int, tuple[Path, Identity]]) -> dict[int, Node]:
@@ -156,7 +160,7 @@ class Remains:
                 values = storage.recover()
                 self._admissions[id].start(storage.mark, os.urandom(8))  # as a node that begins
             except Corrupt as error:
-                self.unread.append(f"{names([id])}: not readable, and left out: {error}")
+                self.unread.append(f"{node_names([id])}: not readable, and left out: {error}")
                 continue
             finally:
                 storage.close()
@@ -167,11 +171,11 @@ class Remains:
 
     def _revive(self, nodes: dict[int, Node]) -> None:
         """Derive the state from the log by the protocol's own rules."""
-        newest = merged(self.protocol, nodes)
+        newest = merge_logs(self.protocol, nodes)
         self.replaced = {
             other: count
             for other, node in nodes.items()
-            if (count := replaced(self.protocol, newest, node))
+            if (count := count_overwritten(self.protocol, newest, node))
         }
         path = self._making / "state"
         if isinstance(newest, PbftReplica):
@@ -179,19 +183,19 @@ class Remains:
         else:
             self._run(newest, path)
         self.backup = Backup(path, sealed=False)
-        self.keys = read_back(self.backup).keys
+        self.keys = verify_backup(self.backup).keys
 
     def _run(self, newest: Node, path: Path) -> None:
         """Let the protocol decide the entries of `newest`."""
         directory = self._making / "running"
         if (snapshots := self._making / f"n{newest.id}" / "snapshots").is_dir():
             shutil.copytree(snapshots, directory / f"n{newest.id}" / "snapshots")
-        revival = Revival(
+        revival = LogRecovery(
             self.protocol,
             self.identity.cluster,
             self._founders,
             newest,
-            missing(self._electorates, [newest.id]),
+            missing_voters(self._electorates, [newest.id]),
             directory,
             lambda: self._front().application,
         )
@@ -206,7 +210,7 @@ class Remains:
         if newest.snapshot:
             directory = self._making / f"n{newest.id}" / "snapshots"
             service.restore(read_chunks(snapshot_path(directory, newest.snapshot)))
-        executing = Executing(service)
+        executing = ApplyingOut(service)
         newest.clone().on_start(executing)
         header = Header(
             cluster=self.identity.cluster,
@@ -223,31 +227,33 @@ class Remains:
     def lines(self) -> list[str]:
         """Return a description of the available and the possibly missing data."""
         keys = len(self._registers) if self.backup is None else self.keys
-        left = names(self.left)
+        left = node_names(self.left)
         lines = [
             f"cluster {self.identity.cluster} ({self.identity.protocol}, voters "
-            f"{names(self.voters)}): {keys:,} keys are left with {left}",
+            f"{node_names(self.voters)}): {keys:,} keys are left with {left}",
             *(f"  {reason}" for reason in self.unread),
         ]
         for id, by in self.old.items():
-            lines.append(f"  n{id}: an older copy of its disk, as the data of {names(by)} tell")
+            lines.append(
+                f"  n{id}: an older copy of its disk, as the data of {node_names(by)} tell"
+            )
         for id, count in self.replaced.items():
             lines.append(f"  n{id}: {count:,} batches are left out that a later leader replaced")
         if self._whole:
             return [
                 *lines,
-                f"  {names(self._whole)} are a majority: nothing that was acknowledged is missing, "
-                "unless nodes ran on after their data were copied",
+                f"  {node_names(self._whole)} are a majority: nothing that was acknowledged is "
+                "missing, unless nodes ran on after their data were copied",
             ]
         lost = [id for id in self.voters if id not in self.left or id in self.old]
-        last = names([id for id in self.left if id not in self.old])
+        last = node_names([id for id in self.left if id not in self.old])
         also = "writes that were never acknowledged"
         if self.old and self.backup is None:
             also += ", and keys that were deleted since"
         return [
             *lines,
-            f"  missing, if there was any: what {names(lost)} had acknowledged and {last} never "
-            "got",
+            f"  missing, if there was any: what {node_names(lost)} had acknowledged and {last} "
+            "never got",
             f"  kept: all that {left} got, also {also}",
         ]
 
@@ -265,11 +271,13 @@ class Remains:
         for node in nodes:
             node.registers = Table()
             for key, value in self._registers.items():
-                node.registers = node.registers.set(key, _begun(self.protocol.name, value))
-        await found_with(nodes, self.protocol, cluster, directory, self.origins)
+                node.registers = node.registers.set(
+                    key, _initial_register(self.protocol.name, value)
+                )
+        await bootstrap_registers(nodes, self.protocol, cluster, directory, self.origins)
 
 
-class Executing(Unheard):
+class ApplyingOut(NullOut):
     """The `Out` of a node whose `service` executes the decided values."""
 
     def __init__(self, service: Application) -> None:
@@ -286,7 +294,7 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
     """Raise ValueError if the folders belong to several clusters, which may share a name."""
     found: dict[object, Path] = {}
     for folder, identity in identities.values():
-        own = _papers_in(folder)
+        own = _read_identity(folder)
         proved = own is not None and own.settled and own.cluster
         found.setdefault((identity.cluster, identity.protocol, identity.version, proved), folder)
     names = {kind[:3] for kind in found if isinstance(kind, tuple)}
@@ -297,14 +305,14 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
         )
 
 
-def _papers_in(folder: Path) -> Papers | None:
+def _read_identity(folder: Path) -> Papers | None:
     try:
         return papers.read(folder)
     except SnapshotError:  # its knowledge of others is lost, but its log may be sound
         return None
 
 
-def _newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
+def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
     """Return the nodes whose data show that the disk of `id` has held more than this copy."""
     return [
         other
@@ -313,7 +321,7 @@ def _newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
     ]
 
 
-def _data_folders(folders: tuple[Path, ...]) -> list[Path]:
+def _data_directories(folders: tuple[Path, ...]) -> list[Path]:
     """Return the folders of single nodes; a folder of `comitia up` holds several."""
     found = []
     for folder in folders:
@@ -322,7 +330,7 @@ def _data_folders(folders: tuple[Path, ...]) -> list[Path]:
     return found
 
 
-def _founders(folders: list[Path]) -> tuple[int, ...]:
+def _initial_members(folders: list[Path]) -> tuple[int, ...]:
     """Return the founding members of the cluster, as far as `folders` know them."""
     for folder in folders:
         known = papers.read(folder)
@@ -332,7 +340,7 @@ def _founders(folders: list[Path]) -> tuple[int, ...]:
     return tuple(sorted({place.id for each in places for place in each if not place.gone}))
 
 
-def _merged(nodes: list[Any]) -> dict[bytes, bytes]:
+def _newest_values(nodes: list[Any]) -> dict[bytes, bytes]:
     """Return the newest value of each key in the registers of CASPaxos or ABD."""
     newest: dict[bytes, tuple[Any, bytes | None]] = {}
     for node in nodes:
@@ -348,8 +356,8 @@ def _merged(nodes: list[Any]) -> dict[bytes, bytes]:
     return {key: value for key, (_, value) in newest.items() if value is not None}
 
 
-def _begun(protocol: str, value: bytes) -> Register | Tagged:
+def _initial_register(protocol: str, value: bytes) -> Register | Tagged:
     """Return a register that holds `value` from the beginning."""
     if protocol == "caspaxos":
-        return Register(FIRST, FIRST, State(value))
+        return Register(INITIAL_BALLOT, INITIAL_BALLOT, State(value))
     return Tagged(Timestamp(1), value)

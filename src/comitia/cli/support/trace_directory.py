@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 
-def traces_folder() -> Path:
+def default_trace_directory() -> Path:
     """Return this user's folder for traces, which exists.  Raises ClickException."""
     try:
         shared = Path(tempfile.gettempdir())

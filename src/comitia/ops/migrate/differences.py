@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-SHOWN: Final = 10
+MAX_LISTED: Final = 10
 """A report for people names this many entries of each list."""
 
 
@@ -50,10 +50,10 @@ def listing(title: str, entries: Mapping[str, str]) -> Iterator[str]:
     """Yield the number of `entries`, and the first ones with their remarks."""
     if entries:
         yield f"{title}: {len(entries):,}"
-    for name, remark in islice(entries.items(), SHOWN):
+    for name, remark in islice(entries.items(), MAX_LISTED):
         yield f"  {name}: {remark}" if remark else f"  {name}"
-    if len(entries) > SHOWN:
-        yield f"  ... and {len(entries) - SHOWN:,} more (-o json lists all)"
+    if len(entries) > MAX_LISTED:
+        yield f"  ... and {len(entries) - MAX_LISTED:,} more (-o json lists all)"
 
 
 def key_name(key: bytes, database: int = 0) -> str:

@@ -13,7 +13,7 @@ from comitia.quorums import Electorate
 N = TypeVar("N", bound=Node)
 
 
-class Unheard(Out):
+class NullOut(Out):
     """The `Out` of a node that is only examined: it ignores everything."""
 
     @property
@@ -45,15 +45,15 @@ class Unheard(Out):
         """Do nothing: there are no requests."""
 
 
-def awake(node: N) -> N:
+def started_copy(node: N) -> N:
     """Return a copy of the stored `node` that has read the members from its log."""
     woken = node.clone()
-    woken.on_start(Unheard())
+    woken.on_start(NullOut())
     return woken
 
 
 def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]:
-    """Return the voters that a node known to be `awake` knows; during a change, both groups.
+    """Return the voters that a node known to be `started_copy` knows; during a change, both groups.
 
     Every decision needs a majority of each group.
     """
@@ -67,7 +67,7 @@ def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]
     return tuple(dict.fromkeys(voters for voters in found if voters))
 
 
-def missing(
+def missing_voters(
     electorates: Iterable[tuple[NodeId, ...]], left: Collection[NodeId]
 ) -> tuple[NodeId, ...]:
     """Return the voters that each majority lacks when only `left` are there, and no others."""

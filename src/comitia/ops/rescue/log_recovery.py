@@ -22,11 +22,17 @@ from comitia.node.host import Host
 from comitia.node.storage import backup_file
 from comitia.node.storage.snapshots import extend
 from comitia.node.transport.address_book import Place
-from comitia.ops.bootstrap import WITHIN_S, Founder, Founding, NotFounded, keep
+from comitia.ops.bootstrap import (
+    TIMEOUT_S,
+    Bootstrap,
+    BootstrapApplication,
+    BootstrapError,
+    write_stable_state,
+)
 from comitia.system.fsync import sync
 
 
-class Survivor(Founder):
+class SurvivorApplication(BootstrapApplication):
     """The application of a member that has data: `service` executes the decided values."""
 
     def __init__(self, mark: bytes, service: Application) -> None:
@@ -52,7 +58,7 @@ class Survivor(Founder):
         return self._service.digest()
 
 
-class Revival(Founding):
+class LogRecovery(Bootstrap):
     """A survivor and its replacements, until all decided values are known."""
 
     def __init__(
@@ -78,7 +84,7 @@ class Revival(Founding):
         await self._stand_in()
         try:
             await self._start(mark)
-            async with asyncio.timeout(WITHIN_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
             host = next(host for host in self._hosts.values() if self._knows(host))
             with path.open("wb") as file:
@@ -87,8 +93,8 @@ class Revival(Founding):
                 file.flush()
                 sync(file.fileno())
         except TimeoutError as error:
-            raise NotFounded(
-                f"those that are left did not come to an end in {WITHIN_S:.0f} s"
+            raise BootstrapError(
+                f"those that are left did not come to an end in {TIMEOUT_S:.0f} s"
             ) from error
         finally:
             await self._close()
@@ -102,14 +108,14 @@ class Revival(Founding):
             codec.restore(node, codec.values(survivor))
             if snapshots.is_dir():
                 shutil.copytree(snapshots, self._directory / f"n{node.id}" / "snapshots")
-        await keep([survivor, *nodes], self._protocol, self._cluster, self._directory)
+        await write_stable_state([survivor, *nodes], self._protocol, self._cluster, self._directory)
 
     def _decided(self) -> bool:
         return any(self._knows(host) for host in self._hosts.values())
 
     def _knows(self, host: Host) -> bool:
         application, view = host.application, host.view
-        if not isinstance(application, Survivor):
+        if not isinstance(application, SurvivorApplication):
             return False
         # If a pending change has removed the member, nobody tells it that the mark is decided.
         # Nothing but the mark comes after its removal: only one of the two may still be open here.
@@ -121,5 +127,7 @@ class Revival(Founding):
     def _host(self, id: NodeId, places: list[Place], mark: bytes) -> Host:
         node = self._protocol.make(id, self._founders_then)
         survives = id == self._survivor.id
-        application = Survivor(mark, self._service()) if survives else Founder(mark)
+        application = (
+            SurvivorApplication(mark, self._service()) if survives else BootstrapApplication(mark)
+        )
         return self._carry(node, places, application)

@@ -22,7 +22,7 @@ from comitia.protocols.viewstamped import ViewstampedReplica
 from comitia.protocols.zab import ZabServer
 
 
-def rank(protocol: Protocol, node: Node) -> Any:
+def log_rank(protocol: Protocol, node: Node) -> Any:
     """Return a value that is highest for the log with which a new leader would continue."""
     if isinstance(node, Raft):  # thesis, section 3.6.1
         return node.log[node.log.last].term, node.log.last
@@ -38,17 +38,17 @@ def rank(protocol: Protocol, node: Node) -> Any:
     return view.epoch, view.last
 
 
-def merged(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
+def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
     """Return one of `nodes`, extended with the missing parts of the others' logs."""
-    node = nodes[max(sorted(nodes), key=lambda id: rank(protocol, nodes[id]))]
+    node = nodes[max(sorted(nodes), key=lambda id: log_rank(protocol, nodes[id]))]
     if isinstance(node, MultiPaxos):
-        return _accepted(node, [n for n in nodes.values() if isinstance(n, MultiPaxos)])
+        return _merge_acceptors(node, [n for n in nodes.values() if isinstance(n, MultiPaxos)])
     if isinstance(node, PbftReplica):
-        return _executed(node, [n for n in nodes.values() if isinstance(n, PbftReplica)])
+        return _merge_pbft_replicas(node, [n for n in nodes.values() if isinstance(n, PbftReplica)])
     return node
 
 
-def replaced(protocol: Protocol, newest: Node, node: Node) -> int:
+def count_overwritten(protocol: Protocol, newest: Node, node: Node) -> int:
     """Return how many values of `node` differ from those of `newest`, whose log is kept.
 
     A later leader has replaced them.  Entries that either log has compacted away are not compared.
@@ -73,7 +73,7 @@ def _log_of(node: Node) -> Log[Any] | None:
     return node.log if isinstance(node, Raft | ViewstampedReplica) else None
 
 
-def _accepted(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
+def _merge_acceptors(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
     """Return for each slot the decided command if known, else that of the highest ballot."""
     found: dict[Slot, tuple[bool, PValue]] = {}
     first = node.accepted.first
@@ -96,7 +96,7 @@ def _accepted(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
     return gathered
 
 
-def _executed(node: PbftReplica, nodes: list[PbftReplica]) -> PbftReplica:
+def _merge_pbft_replicas(node: PbftReplica, nodes: list[PbftReplica]) -> PbftReplica:
     """Return the executed batches, and then those prepared in any copy, in their latest view."""
     gathered = node.clone()
     last = node.archive.last

@@ -7,7 +7,7 @@ import socket
 
 import click
 
-from comitia.cli.support.locked_process import Runs, run, running_options
+from comitia.cli.support.locked_process import WrapperCommand, run, wrapper_options
 
 
 @click.group(epilog="Example: comitia elect run scheduler -- python scheduler.py")
@@ -17,7 +17,7 @@ def command() -> None:
 
 @command.command(
     "run",
-    cls=Runs,
+    cls=WrapperCommand,
     epilog="Example: comitia elect run scheduler -- python scheduler.py",
 )
 @click.argument("name")
@@ -26,7 +26,7 @@ def command() -> None:
     default="",
     help="The value that others see for the leader. Default: the host's name.",
 )
-@running_options
+@wrapper_options
 def run_(
     name: str, value: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str
 ) -> None:

@@ -6,8 +6,14 @@ import json
 
 import click
 
-from comitia.cli.support.locked_process import Runs, holding_options, run, running_options, session
-from comitia.cli.support.node_options import Unreachable, output_option
+from comitia.cli.support.locked_process import (
+    WrapperCommand,
+    run,
+    session,
+    session_options,
+    wrapper_options,
+)
+from comitia.cli.support.node_options import ClusterUnreachable, output_option
 
 
 @click.group(epilog="Example: comitia lock run backup -- pg_dump -f /backup/db shop")
@@ -17,11 +23,11 @@ def command() -> None:
 
 @command.command(
     "run",
-    cls=Runs,
+    cls=WrapperCommand,
     epilog="Example: comitia lock run backup --wait 0 -- pg_dump -f /backup/db shop",
 )
 @click.argument("name")
-@running_options
+@wrapper_options
 def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str) -> None:
     """Run COMMAND while this program holds lock NAME.
 
@@ -33,7 +39,7 @@ def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, ur
 
 
 @command.command(epilog="Example: comitia lock status -o json")
-@holding_options
+@session_options
 @output_option
 def status(url: str, output: str) -> None:
     """Show the holders of locks, and the programs that wait.
@@ -45,7 +51,7 @@ def status(url: str, output: str) -> None:
         try:
             places = opened.places()
         except CoordinationError as error:
-            raise Unreachable(str(error)) from error
+            raise ClusterUnreachable(str(error)) from error
     if output == "json":
         click.echo(json.dumps([place._asdict() for place in places]))
         return

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from comitia.cli.support.node_options import node_option, output_option, statuses
+from comitia.cli.support.node_options import cluster_status, node_option, output_option
 from comitia.clients.admin import connected, entry
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.signals import stopping_like_ctrl_c
@@ -46,7 +46,7 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
     appears only when all of it is on disk and was read back.
 
     """
-    from comitia.cli.support.backup import read_back, show
+    from comitia.cli.support.backup import show, verify_backup
     from comitia.node.storage.backup_file import Backup, BackupError
 
     if not file.absolute().parent.is_dir():
@@ -58,7 +58,7 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
         with stopping_like_ctrl_c():
             _fetch(_candidates(nodes), part)
             with Backup(part, sealed=False) as copy:
-                held = read_back(copy)
+                held = verify_backup(copy)
             part.rename(file)
             sync_directory(file.parent)
     except BackupError as error:
@@ -74,7 +74,7 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
 
 def _candidates(nodes: tuple[str, ...]) -> list[str]:
     """Return the nodes to ask, in order: the most up-to-date follower first, the leader last."""
-    found, _, where = statuses(nodes)
+    found, _, where = cluster_status(nodes)
     ordered = sorted(found.values(), key=lambda s: (s.leader == s.node, -s.applied, s.node))
     return [where[status.node] for status in ordered]
 

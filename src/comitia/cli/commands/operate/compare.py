@@ -7,13 +7,13 @@ from typing import Any
 import click
 
 from comitia.cli.support.migration_options import Migration, source_options
-from comitia.cli.support.node_options import entry_options, output_option
+from comitia.cli.support.node_options import credential_options, output_option
 
 
 @click.command(epilog="Example: comitia compare zookeeper://10.0.0.9:2181")
 @click.argument("source")
 @source_options
-@entry_options
+@credential_options
 @output_option
 def command(**options: Any) -> None:
     """Compare a cluster with the source of an import.

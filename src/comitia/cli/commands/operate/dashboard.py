@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.node_options import DEFAULT, node_option, statuses
+from comitia.cli.support.node_options import DEFAULT_NODES, cluster_status, node_option
 from comitia.cli.support.web_pages import browser_option, port_option, serve
 
-USUAL_PORT = 8138
+DEFAULT_PORT = 8138
 
 
 @click.command(epilog="Example: comitia dashboard --node 10.0.0.1:7201")
 @node_option
-@port_option(USUAL_PORT)
+@port_option(DEFAULT_PORT)
 @browser_option
 def command(nodes: tuple[str, ...], port: int | None, no_browser: bool) -> None:
     """Show a running cluster in your browser.
@@ -24,9 +24,9 @@ def command(nodes: tuple[str, ...], port: int | None, no_browser: bool) -> None:
     """
     from comitia.explorer.dashboard import Dashboard
 
-    found = statuses(nodes).found.values()  # or report at once that no node answers
+    found = cluster_status(nodes).found.values()  # or report at once that no node answers
     cluster = next(iter(found)).cluster.partition("+")[0]
-    dashboard = Dashboard(nodes or DEFAULT)
+    dashboard = Dashboard(nodes or DEFAULT_NODES)
     dashboard.watch.start()
     says, path = f"cluster {cluster} is at", dashboard.path
-    serve(dashboard.app(), says, port, USUAL_PORT, not no_browser, path)
+    serve(dashboard.app(), says, port, DEFAULT_PORT, not no_browser, path)

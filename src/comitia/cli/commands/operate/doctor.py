@@ -13,12 +13,17 @@ from pathlib import Path
 import click
 
 from comitia import extension
-from comitia.cli.support.membership import spared
-from comitia.cli.support.node_options import Unreachable, node_option, output_option, statuses
+from comitia.cli.support.membership import tolerated_faults
+from comitia.cli.support.node_options import (
+    ClusterUnreachable,
+    cluster_status,
+    node_option,
+    output_option,
+)
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.status import Status
 from comitia.node.transport.frames import slow_checksums
-from comitia.ops.cluster_health import different_versions, extensions, judge
+from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
 from comitia.system.fsync import sync, sync_data
 
 SYNCS = 200
@@ -99,8 +104,10 @@ def sync_ms(where: Path) -> tuple[float, float]:
 def electorate(chief: Status) -> str:
     """Return how many voters may fail, or lie where they may, and whether fewer would do."""
     voters = len(chief.voters)
-    tolerated = spared(chief, voters)
-    enough = next(fewer for fewer in range(voters + 1) if spared(chief, fewer) == tolerated)
+    tolerated = tolerated_faults(chief, voters)
+    enough = next(
+        fewer for fewer in range(voters + 1) if tolerated_faults(chief, fewer) == tolerated
+    )
     more = "" if enough == voters else f"; {enough} would tolerate as many"
     return f"{voters} voters, {tolerated} of them may fail{more}"
 
@@ -108,16 +115,16 @@ def electorate(chief: Status) -> str:
 def cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
     """Check the cluster, if there is one."""
     try:
-        found, failed, _ = statuses(nodes)
-    except Unreachable:
+        found, failed, _ = cluster_status(nodes)
+    except ClusterUnreachable:
         yield not nodes, "no cluster answers" + ("" if nodes else " here; name one with --node")
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         yield open_files("a node started from here", files)
         yield True, f"the extension in C is {extension.described()}"
         return
-    outlook = judge(found, failed)
+    outlook = assess_health(found, failed)
     newest = outlook.lookout
-    tolerated = spared(newest, len(newest.voters))
+    tolerated = tolerated_faults(newest, len(newest.voters))
     yield tolerated > 0, electorate(newest)
     if outlook.tolerates < tolerated:
         yield False, f"{outlook.verdict}: now {max(0, outlook.tolerates)} more of them may fail"
@@ -126,7 +133,7 @@ def cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
         yield outlook.serves, f"leader: {leader}"
     if not different_versions(found):
         yield True, f"version: {newest.version}"
-    for line in extensions(found):
+    for line in extension_usage(found):
         yield True, line
     for note in outlook.notes:
         yield False, note

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from comitia.cli.support.node_options import node_option, output_option, statuses
+from comitia.cli.support.node_options import cluster_status, node_option, output_option
 
 if TYPE_CHECKING:
     from comitia.node.admin.event_log import Happening
 
-TOGETHER_MS = 2000
+DUPLICATE_WINDOW_MS = 2000
 """Equal reports of several nodes within this time are shown once."""
 
 
@@ -36,7 +36,7 @@ def command(nodes: tuple[str, ...], output: str, last: int) -> None:
     from comitia.node.admin.event_log import Happening
 
     found: list[Happening] = []
-    for id, at in sorted(statuses(nodes).where.items()):
+    for id, at in sorted(cluster_status(nodes).where.items()):
         try:
             code, answer = call("GET", at, "/events")
         except OSError as error:
@@ -50,16 +50,16 @@ def command(nodes: tuple[str, ...], output: str, last: int) -> None:
     if output == "json":
         click.echo(msgspec.json.encode(found[-last:]))
         return
-    for at_ms, who, text in told(found)[-last:]:
-        click.echo(f"{moment(at_ms)}  {', '.join(f'n{id}' for id in who)}: {text}")
+    for at_ms, who, text in merge_duplicates(found)[-last:]:
+        click.echo(f"{format_time(at_ms)}  {', '.join(f'n{id}' for id in who)}: {text}")
 
 
-def told(events: list[Happening]) -> list[tuple[int, list[int], str]]:
+def merge_duplicates(events: list[Happening]) -> list[tuple[int, list[int], str]]:
     """Return the time, the text and the reporters of each event, once; `events` are in order."""
     rows: list[tuple[int, list[int], str]] = []
     for event in events:
         for at_ms, who, text in reversed(rows):
-            if at_ms < event.at_ms - TOGETHER_MS:
+            if at_ms < event.at_ms - DUPLICATE_WINDOW_MS:
                 rows.append((event.at_ms, [event.node], event.text))
                 break
             if text == event.text and event.node not in who:
@@ -70,7 +70,7 @@ def told(events: list[Happening]) -> list[tuple[int, list[int], str]]:
     return rows
 
 
-def moment(at_ms: int) -> str:
+def format_time(at_ms: int) -> str:
     """Return a moment in the local time of this machine."""
     from datetime import datetime
 

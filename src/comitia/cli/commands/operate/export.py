@@ -12,7 +12,7 @@ from comitia.cli.support.migration_options import (
     export_snapshot,
     export_tree,
 )
-from comitia.cli.support.node_options import address, entry_options, output_option
+from comitia.cli.support.node_options import address, credential_options, output_option
 
 
 @click.command(epilog="Example: comitia export zookeeper://10.0.0.9:2181")
@@ -35,7 +35,7 @@ from comitia.cli.support.node_options import address, entry_options, output_opti
     type=click.IntRange(0),
     help="ZooKeeper: raise a node's version or sequence counter by at most this much.",
 )
-@entry_options
+@credential_options
 @output_option
 def command(
     destination: str,

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from comitia.cli.support.migration_options import Migration, source_options
-from comitia.cli.support.node_options import entry_options, output_option
+from comitia.cli.support.node_options import credential_options, output_option
 
 
 @click.command(epilog="Example: comitia import /var/lib/redis/dump.rdb")
@@ -21,7 +21,7 @@ from comitia.cli.support.node_options import entry_options, output_option
 @click.option(  # released versions needed it: now every number arrives as it is
     "--catch-up", default=1_000_000, type=click.IntRange(0), hidden=True, expose_value=False
 )
-@entry_options
+@credential_options
 @output_option
 def command(**options: Any) -> None:
     """Copy the data of Redis, ZooKeeper or etcd into a cluster.

@@ -9,13 +9,13 @@ from contextlib import suppress
 import click
 
 from comitia.cli.support.node_options import (
-    NotDone,
-    Unreachable,
-    leader_of,
+    ChangeRejected,
+    ClusterUnreachable,
+    find_leader,
+    node_id,
     node_option,
-    number,
-    operate,
     output_option,
+    request_change,
 )
 
 WAIT_S = 2.0
@@ -33,7 +33,7 @@ def command() -> None:
 @output_option
 def show(nodes: tuple[str, ...], output: str) -> None:
     """Print the leader."""
-    leader, at = leader_of(nodes)
+    leader, at = find_leader(nodes)
     if output == "json":
         click.echo(json.dumps({"leader": f"n{leader.node}", "epoch": leader.epoch, "http": at}))
     else:
@@ -45,19 +45,19 @@ def show(nodes: tuple[str, ...], output: str) -> None:
 @node_option
 def transfer(node: str, nodes: tuple[str, ...]) -> None:
     """Transfer leadership to NODE, for example before maintenance."""
-    id = number(node)
-    leader, at = leader_of(nodes)
+    id = node_id(node)
+    leader, at = find_leader(nodes)
     if leader.node == id:
         click.echo(f"n{id} leads already")
         return
-    operate(at, "/leader", {"to": id})
+    request_change(at, "/leader", {"to": id})
     for attempts_left in reversed(range(ATTEMPTS)):
         if (epoch := _epoch_led_by(id, nodes)) is not None:
             click.echo(f"n{id} leads, term {epoch}")
             return
         if attempts_left:
-            with suppress(Unreachable, NotDone):  # an election is still under way
-                operate(leader_of(nodes)[1], "/leader", {"to": id})
+            with suppress(ClusterUnreachable, ChangeRejected):  # an election is still under way
+                request_change(find_leader(nodes)[1], "/leader", {"to": id})
     raise click.ClickException(f"n{id} was asked to take over and has not: see `comitia status`")
 
 
@@ -65,8 +65,8 @@ def _epoch_led_by(id: int, nodes: tuple[str, ...]) -> int | None:
     """Wait until node `id` leads; return its epoch, or None if the time is over."""
     deadline_s = time.monotonic() + WAIT_S
     while time.monotonic() < deadline_s:
-        with suppress(Unreachable):
-            leader, _ = leader_of(nodes)
+        with suppress(ClusterUnreachable):
+            leader, _ = find_leader(nodes)
             if leader.node == id:
                 return leader.epoch
         time.sleep(0.05)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.node_options import node_option, number, operate, statuses
+from comitia.cli.support.node_options import cluster_status, node_id, node_option, request_change
 
 
 @click.command(epilog="Example: comitia log debug n2")
@@ -16,9 +16,9 @@ def command(nodes: tuple[str, ...], level: str, who: tuple[str, ...]) -> None:
 
     The nodes log messages of LEVEL and above until they restart.
     """
-    where = statuses(nodes).where
-    for id in map(number, who) if who else sorted(where):
+    where = cluster_status(nodes).where
+    for id in map(node_id, who) if who else sorted(where):
         if id not in where:
             raise click.ClickException(f"n{id} does not answer: see `comitia status`")
-        operate(where[id], "/log", {"level": level})
+        request_change(where[id], "/log", {"level": level})
         click.echo(f"n{id} logs {level} and above")

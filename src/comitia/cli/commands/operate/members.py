@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.confirm import go_on, yes_option
-from comitia.cli.support.membership import change, join, spared
-from comitia.cli.support.node_options import address, chief_of, node_option, number, output_option
+from comitia.cli.support.confirm import confirm, yes_option
+from comitia.cli.support.membership import add_voter, change_members, tolerated_faults
+from comitia.cli.support.node_options import (
+    address,
+    find_coordinator,
+    node_id,
+    node_option,
+    output_option,
+)
 from comitia.node.admin.status import Status
 
 
@@ -22,7 +28,7 @@ def list_(nodes: tuple[str, ...], output: str) -> None:
     """Show the members and their addresses."""
     import json
 
-    chief, at = chief_of(nodes)
+    chief, at = find_coordinator(nodes)
     addresses = {peer.node: peer.address for peer in chief.peers}
     addresses[chief.node] = chief.address or f"(asked at {at})"  # earlier versions lack it
     rows = [
@@ -60,25 +66,25 @@ def add(node: str, address: str | None, learner: bool, yes: bool, nodes: tuple[s
     before it votes.  If this command is interrupted, repeat it, or undo it: comitia members remove
     NODE.
     """
-    id = number(node)
-    chief, _ = chief_of(nodes)
+    id = node_id(node)
+    chief, _ = find_coordinator(nodes)
     if id in chief.voters or (learner and id in chief.learners):
         raise click.ClickException(f"n{id} is a member already")
     if learner:
         click.echo(f"plan: add n{id} as a learner, which does not vote")
     else:
         click.echo(f"plan: add n{id}; {_outcome(chief, len(chief.voters) + 1)}")
-    go_on(yes, harmless=True)
+    confirm(yes, harmless=True)
     if learner:
         places = {} if address is None else {id: address}
-        change(nodes, chief.voters, {*chief.learners, id}, places)
+        change_members(nodes, chief.voters, {*chief.learners, id}, places)
     else:
-        join(nodes, id, address)
+        add_voter(nodes, id, address)
     click.echo(f"n{id} is a {'learner' if learner else 'voter'}")
 
 
 def _outcome(chief: Status, voters: int) -> str:
-    return f"of the {voters} voters that there are then, {spared(chief, voters)} may fail"
+    return f"of the {voters} voters that there are then, {tolerated_faults(chief, voters)} may fail"
 
 
 @command.command(epilog="Example: comitia members promote n4")
@@ -87,13 +93,13 @@ def _outcome(chief: Status, voters: int) -> str:
 @node_option
 def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     """Make the learner NODE a voter once it has caught up."""
-    id = number(node)
-    chief, _ = chief_of(nodes)
+    id = node_id(node)
+    chief, _ = find_coordinator(nodes)
     if id not in chief.learners:
         raise click.ClickException(f"n{id} is no learner")
     click.echo(f"plan: make n{id} a voter; {_outcome(chief, len(chief.voters) + 1)}")
-    go_on(yes, harmless=True)
-    join(nodes, id, None)
+    confirm(yes, harmless=True)
+    add_voter(nodes, id, None)
     click.echo(f"n{id} is a voter")
 
 
@@ -118,12 +124,12 @@ def replace(
     place of the old member.  Its configuration may stay as it is.  If the command is interrupted,
     repeat it.
     """
-    from comitia.cli.support.member_replacement import replacement
+    from comitia.cli.support.member_replacement import plan_replacement
 
-    found = replacement(number(node), None if heir is None else number(heir), address, nodes)
+    found = plan_replacement(node_id(node), None if heir is None else node_id(heir), address, nodes)
     if not found.done:
         click.echo(found.plan())
-        go_on(yes)
+        confirm(yes)
         found.carry_out()
     click.echo(f"n{found.new} has taken the place of n{found.lost}")
 
@@ -138,15 +144,15 @@ def recover(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     Make the new key first: comitia keys renew.  The cluster never accepts the old key again, so it
     is useless to a thief.
     """
-    id = number(node)
-    chief, _ = chief_of(nodes, leaving=id)
+    id = node_id(node)
+    chief, _ = find_coordinator(nodes, leaving=id)
     if id not in chief.voters:
         raise click.ClickException(f"n{id} is no member")
     if not chief.quorum:
         raise click.ClickException(f"members of {chief.protocol} sign nothing: they have no keys")
     click.echo(f"plan: what was signed with older keys of n{id} counts no more")
-    go_on(yes)
-    change(nodes, chief.voters, chief.learners, leaving=id)
+    confirm(yes)
+    change_members(nodes, chief.voters, chief.learners, leaving=id)
     click.echo(f"n{id} is believed by its new key")
 
 
@@ -162,19 +168,19 @@ def remove(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     from comitia.node.admin.fault_tolerance import spare
     from comitia.quorums.byzantine import quorum_size
 
-    id = number(node)
-    chief, _ = chief_of(nodes, leaving=id)
+    id = node_id(node)
+    chief, _ = find_coordinator(nodes, leaving=id)
     voters, learners = set(chief.voters) - {id}, set(chief.learners) - {id}
     if id not in (*chief.voters, *chief.learners):
         raise click.ClickException(f"n{id} is no member")
     if not voters:
         raise click.ClickException(f"n{id} is the only voter")
     troubled = [other for other in sorted(voters) if f"n{other}" in chief.troubles]
-    needed = quorum_size(len(voters), spared(chief, len(voters))) if chief.quorum else 0
+    needed = quorum_size(len(voters), tolerated_faults(chief, len(voters))) if chief.quorum else 0
     tolerated = max(0, spare(voters, troubled, needed))
     click.echo(f"plan: remove n{id}; {len(voters)} voters remain, {tolerated} of them may fail")
     for other in troubled:
         click.echo(f"  n{other} is in trouble: {chief.troubles[f'n{other}']}")
-    go_on(yes)
-    change(nodes, voters, learners, leaving=id)
+    confirm(yes)
+    change_members(nodes, voters, learners, leaving=id)
     click.echo(f"n{id} is no longer a member; stop it")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.node_options import node_option, number, statuses
+from comitia.cli.support.node_options import cluster_status, node_id, node_option
 
 
 @click.command(epilog="Example: comitia profile n2 --seconds 10 >n2.stacks")
@@ -25,7 +25,7 @@ def command(nodes: tuple[str, ...], who: str, seconds: float) -> None:
     """
     from comitia.clients.admin import TIMEOUT_S, call
 
-    where, id = statuses(nodes).where, number(who)
+    where, id = cluster_status(nodes).where, node_id(who)
     if id not in where:
         raise click.ClickException(f"n{id} does not answer: see `comitia status`")
     try:

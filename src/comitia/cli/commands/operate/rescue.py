@@ -15,7 +15,7 @@ from comitia.cli.commands.operate.restore import (
     refuse_existing,
     tell_how_to_start,
 )
-from comitia.cli.support.confirm import go_on, yes_option
+from comitia.cli.support.confirm import confirm, yes_option
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
@@ -48,12 +48,12 @@ def command(
     """
     import tempfile
 
-    from comitia.cli.support.surviving_data import Remains
+    from comitia.cli.support.surviving_data import SurvivingData
 
     refuse_existing(data)
     data.absolute().parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".rescue-", dir=data.absolute().parent) as making:
-        remains = Remains(folders, Path(making))
+        remains = SurvivingData(folders, Path(making))
         click.echo("\n".join(remains.lines()))
         ids = tuple(range(1, (nodes or len(remains.voters)) + 1))
         name = new_name(cluster or remains.identity.cluster)
@@ -61,7 +61,7 @@ def command(
         click.echo(f"plan: make {made} of the new cluster {name} in {data}")
         click.echo("\n".join(numbers(remains.protocol)))
         click.echo("\n".join(beside(remains.identity.cluster, name, lost=True)))
-        go_on(yes)
+        confirm(yes)
         if remains.backup is not None:
             make(remains.backup, data, name, remains.protocol, ids, remains.origins)
         else:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli.support.confirm import go_on, yes_option
+from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.node_options import output_option
 from comitia.kernel.admission import Origin
 from comitia.system.fsync import sync_directory
@@ -73,7 +73,7 @@ def command(
     machine.
 
     """
-    from comitia.cli.support.backup import read_back, show
+    from comitia.cli.support.backup import show, verify_backup
     from comitia.cli.support.object_names import protocol_named
     from comitia.frontends.registry import further_doors, keeps_log
     from comitia.node.storage.backup_file import Backup, BackupError
@@ -91,7 +91,7 @@ def command(
         ids = tuple(range(1, (nodes or len(backup.header.voters)) + 1))
         if not dry_run:
             refuse_existing(data)
-        held = read_back(backup)
+        held = verify_backup(backup)
         lacking = held.services.keys() - {"redis", *further_doors(chosen)}
         if lacking:
             keys = " and ".join(f"{held.services[name]:,} of {name}" for name in sorted(lacking))
@@ -108,7 +108,7 @@ def command(
         plan = f"plan: make {made} of the new cluster {name} ({chosen.name}) in {data}"
         click.echo(plan, err=True)
         click.echo("\n".join([*numbers(chosen), *beside(held.cluster, name, lost)]), err=True)
-        go_on(yes, err=True)
+        confirm(yes, err=True)
         id = backup.header.cluster_id
         origins = (Origin(id, held.cluster, lost),) if id else ()
         make(backup, data, name, chosen, ids, origins)
@@ -188,15 +188,15 @@ def make(
     origins: tuple[Origin, ...] = (),
 ) -> None:
     """Make the directories, all or none.  Raises ClickException."""
-    from comitia.cli.support.backup import loaded
+    from comitia.cli.support.backup import load_backup
     from comitia.frontends.registry import further_doors
     from comitia.machines.multiplexer import Together
     from comitia.machines.sessions import RESTORED
     from comitia.machines.state_machine import Resuming
-    from comitia.ops.bootstrap import Founding
+    from comitia.ops.bootstrap import Bootstrap
 
     gc.collect()  # the state in which the backup was checked
-    service = loaded(backup)
+    service = load_backup(backup)
     machine = service.sessions.machine
     if isinstance(machine, Together) and not further_doors(protocol):
         machine.used.clear()  # they have no keys, and the new members have no such machines
@@ -207,7 +207,7 @@ def make(
         return filter(None, service.snapshot())
 
     def founding(making: Path) -> Coroutine[Any, Any, None]:
-        return Founding(protocol, name, ids, making).run(state, RESTORED, origins)
+        return Bootstrap(protocol, name, ids, making).run(state, RESTORED, origins)
 
     make_by(founding, data)
 
@@ -217,7 +217,7 @@ def make_by(founding: Callable[[Path], Coroutine[Any, Any, None]], data: Path) -
     import structlog
 
     from comitia.node.storage.backup_file import BackupError
-    from comitia.ops.bootstrap import NotFounded
+    from comitia.ops.bootstrap import BootstrapError
 
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
@@ -234,7 +234,7 @@ def make_by(founding: Callable[[Path], Coroutine[Any, Any, None]], data: Path) -
         sync_directory(data)
     except BackupError as error:
         raise click.ClickException(f"{error}; nothing was made") from error
-    except (OSError, NotFounded) as error:
+    except (OSError, BootstrapError) as error:
         raise click.ClickException(f"{data}: {error}; nothing was made") from error
     finally:
         shutil.rmtree(making, ignore_errors=True)

@@ -7,11 +7,11 @@ import sys
 
 import click
 
-from comitia.cli.support.node_options import node_option, output_option, statuses
+from comitia.cli.support.node_options import cluster_status, node_option, output_option
 from comitia.node.admin.service_summary import Service, described
 from comitia.node.admin.status import Status
 from comitia.node.service_reports import OUTDATED
-from comitia.ops.cluster_health import Outlook, extensions, judge
+from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 
 
 @click.command(epilog="Example: comitia status -o json")
@@ -30,8 +30,8 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
     """
     import msgspec
 
-    found, failed, _ = statuses(nodes)
-    outlook = judge(found, failed)
+    found, failed, _ = cluster_status(nodes)
+    outlook = assess_health(found, failed)
     if output == "json":
         report = {
             "cluster": outlook.lookout.cluster,
@@ -50,7 +50,7 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
     sys.exit(0 if outlook.fine and not alarmed else 1)
 
 
-def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -> None:
+def _table(outlook: ClusterHealth, found: dict[int, Status], failed: dict[int, str]) -> None:
     lookout, spare = outlook.lookout, outlook.tolerates
     last = max(status.committed for status in found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
@@ -92,7 +92,7 @@ def _table(outlook: Outlook, found: dict[int, Status], failed: dict[int, str]) -
         )
     _print_aligned(rows)
     _print_aligned([_service_row(service) for service in outlook.services])
-    for line in extensions(found):
+    for line in extension_usage(found):
         click.echo(line)
     for note in outlook.notes:
         click.echo(f"! {note}")

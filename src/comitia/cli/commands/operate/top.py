@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from comitia.cli.support.node_options import DEFAULT, node_option, statuses
+from comitia.cli.support.node_options import DEFAULT_NODES, cluster_status, node_option
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -31,25 +31,25 @@ def command(nodes: tuple[str, ...], once: bool) -> None:
 
     from comitia.explorer.cluster_monitor import WATCHED_S, Watch
 
-    statuses(nodes)  # or report at once that no node answers
-    watch, console = Watch(nodes or DEFAULT), Console(highlight=False)
+    cluster_status(nodes)  # or report at once that no node answers
+    watch, console = Watch(nodes or DEFAULT_NODES), Console(highlight=False)
     watch.look(time.time_ns() // 1_000_000)
     if once or not console.is_terminal:
         time.sleep(WATCHED_S)
         watch.look(time.time_ns() // 1_000_000)
-        console.print(shown(watch.picture))
+        console.print(render(watch.picture))
         return
-    with Live(shown(watch.picture), console=console, screen=True, auto_refresh=False) as live:
+    with Live(render(watch.picture), console=console, screen=True, auto_refresh=False) as live:
         try:
             while True:
                 time.sleep(WATCHED_S)
                 watch.look(time.time_ns() // 1_000_000)
-                live.update(shown(watch.picture, console.height), refresh=True)
+                live.update(render(watch.picture, console.height), refresh=True)
         except KeyboardInterrupt:
             return
 
 
-def shown(picture: Picture, height: int = 40) -> RenderableType:
+def render(picture: Picture, height: int = 40) -> RenderableType:
     """Return `picture` for a terminal of `height` lines."""
     from rich.console import Group
     from rich.table import Table
@@ -64,7 +64,7 @@ def shown(picture: Picture, height: int = 40) -> RenderableType:
         (verdict, COLOURS.get(verdict, "red")),
         f" · {max(picture.tolerates, 0)} may fail · ",
         (f"{rates[-1]:,.0f}" if rates else "-", "bold"),
-        f" commands/s  {spark(rates[-40:])}",
+        f" commands/s  {sparkline(rates[-40:])}",
     )
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for name in ("NODE", "ROLE", "TERM", "BEHIND", "RTT", "FSYNC p99", "LOG", "VERSION", ""):
@@ -100,17 +100,17 @@ def shown(picture: Picture, height: int = 40) -> RenderableType:
         services,
         *(Text(f"! {note}", "yellow") for note in picture.notes),
         Text(),
-        *(Text(told(change), "dim") for change in reversed(picture.changes[-room:])),
+        *(Text(describe_change(change), "dim") for change in reversed(picture.changes[-room:])),
     )
 
 
-def spark(rates: list[float]) -> str:
+def sparkline(rates: list[float]) -> str:
     """Return `rates` as a row of bars, the newest last."""
     most = max(rates, default=0) or 1
     return "".join(BARS[round(rate / most * (len(BARS) - 1))] for rate in rates)
 
 
-def told(change: Change) -> str:
+def describe_change(change: Change) -> str:
     """Return an event as one line."""
     texts = {
         "leads": f"n{change.who} leads, term {change.epoch}",

@@ -139,32 +139,32 @@ def command(path: Path | None, **flags: Any) -> None:
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
     except Outdated as error:
-        raise MustNotGoOn(f"{error}; do not start it again with these data") from error
-    except _damaged() as error:
+        raise OutdatedDataError(f"{error}; do not start it again with these data") from error
+    except _corruption_errors() as error:
         raise click.ClickException(
             f"{error}\nthis node cannot start from these data: while a majority of the others "
             f"serves, empty {config.data}, start the node again, and replace it: comitia members "
             f"replace n{config.node}; else make a new cluster of all data that are left: comitia "
             "rescue"
         ) from error
-    except _expected() as error:
+    except _startup_errors() as error:
         raise click.ClickException(str(error)) from error
 
 
-class MustNotGoOn(click.ClickException):
+class OutdatedDataError(click.ClickException):
     """Starting this node again without a change would be useless."""
 
     exit_code = OUTDATED
 
 
-def _damaged() -> tuple[type[Exception], ...]:
+def _corruption_errors() -> tuple[type[Exception], ...]:
     from comitia.node.storage.snapshots import SnapshotError
     from comitia.node.storage.wal_segment import Corrupt
 
     return Corrupt, SnapshotError
 
 
-def _expected() -> tuple[type[Exception], ...]:
+def _startup_errors() -> tuple[type[Exception], ...]:
     from comitia.node.listen_addresses import PortTaken
     from comitia.node.storage.durable_state import Locked
     from comitia.node.transport.address_book import BookError

@@ -30,17 +30,17 @@ from comitia.ops.local_cluster import (
     Ports,
 )
 
-STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 FIRST_PAUSE_S, LAST_PAUSE_S = 1.0, 60.0
 """How long a node that ended stays down: twice as long each time, unless it ran for a while."""
 STEADY_S = 60.0
-DASHBOARD = 249
+DASHBOARD_PORT_OFFSET = 249
 """The distance of the dashboard's port from the first Redis port."""
-USUAL = {"zookeeper": 300, "etcd": 400}
+FRONTEND_PORT_OFFSETS = {"zookeeper": 300, "etcd": 400}
 """The distance of a front door's ports from the Redis ports, unless --doors says otherwise."""
 
 
-class Stop(Exception):
+class StopRequested(Exception):
     """The user wants the cluster to stop."""
 
 
@@ -115,21 +115,21 @@ def command(
     The same command starts it again with its data.
     """
     from comitia.frontends.registry import further_doors, smallest
-    from comitia.ops.temporary_cluster import options_of
+    from comitia.ops.temporary_cluster import protocol_options
 
-    held = held_in(Path(data))
+    held = stored_identities(Path(data))
     settings = {"protocol": protocol or "raft", "reads": reads}
     if held:
         identity = next(iter(held.values()))
         settings["cluster"] = identity.cluster
         settings["protocol"] = protocol or identity.protocol
-    served = check_served(settings["protocol"])
-    size = check_size(Path(data), nodes, held) if held else nodes or smallest(served)
+    served = servable_protocol(settings["protocol"])
+    size = cluster_size(Path(data), nodes, held) if held else nodes or smallest(served)
     # Where members may lie the first port is the gateway's, which trusts no single member.
     gated = served.lies is not None
     try:
-        settings["options"] = options_of(served, options)
-        chosen = doors_of(doors, further_doors(served))
+        settings["options"] = protocol_options(served, options)
+        chosen = parse_frontend_ports(doors, further_doors(served))
         passwords = passwords_in(password_file or "", os.environ)
     except ConfigError as error:
         raise click.ClickException(str(error)) from error
@@ -141,7 +141,7 @@ def command(
     }
     if tls is not None:
         settings["tls"] = str(tls)
-        encrypt(tls, [*(f"n{id + 1}" for id in range(size)), *(["c1"] if gated else [])])
+        trust_certificates(tls, [*(f"n{id + 1}" for id in range(size)), *(["c1"] if gated else [])])
     if password_file is not None:
         settings["password_file"] = password_file
     cluster = LocalCluster(Path(data), ports, settings)
@@ -152,15 +152,15 @@ def command(
     check_ports(used)
     check_writable(Path(data))
     unnamed = [name for name in further_doors(served) if name not in chosen]
-    cluster.doors |= usual_doors(unnamed, port, size, used)
-    for number in STOPPING:
+    cluster.doors |= default_frontend_ports(unnamed, port, size, used)
+    for number in STOP_SIGNALS:
         signal.signal(number, _stop)
     try:
         cluster.start_all()
         show(cluster, gateway)
-        show_dashboard(cluster, port + DASHBOARD, chaos)
-        Keeper(cluster, gateway).watch()
-    except Stop:
+        show_dashboard(cluster, port + DASHBOARD_PORT_OFFSET, chaos)
+        Supervisor(cluster, gateway).watch()
+    except StopRequested:
         click.echo("\n  stopping ...", nl=False)
     except (NodeFailed, OSError) as error:
         raise click.ClickException(str(error)) from error
@@ -169,11 +169,11 @@ def command(
     click.echo(" stopped; the data are in " + data if clean else " some nodes had to be killed")
 
 
-def doors_of(text: str, offered: Collection[str]) -> dict[str, int | None]:
+def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int | None]:
     """Return the ports in `name=port,name=off`, each of an `offered` door.  Raises ConfigError."""
     found: dict[str, int | None] = {}
     for name, port in pairs(text).items():
-        if port == "off" and (name in offered or name in USUAL):
+        if port == "off" and (name in offered or name in FRONTEND_PORT_OFFSETS):
             found[name] = None
         elif name not in offered:
             there = f"there are {', '.join(offered)}" if offered else "there is none"
@@ -185,22 +185,26 @@ def doors_of(text: str, offered: Collection[str]) -> dict[str, int | None]:
     return found
 
 
-def usual_doors(names: Iterable[str], port: int, size: int, used: Sequence[int]) -> dict[str, int]:
+def default_frontend_ports(
+    names: Iterable[str], port: int, size: int, used: Sequence[int]
+) -> dict[str, int]:
     """Return the first port of each door whose usual ports are free.
 
     The user has not asked for these doors, so the cluster also starts without them, and says so.
     """
     found = {}
-    for name in (name for name in names if name in USUAL):
-        wanted = range(port + USUAL[name], port + USUAL[name] + size)
-        if taken := [each for each in wanted if each in used or why_taken(each)]:
+    for name in (name for name in names if name in FRONTEND_PORT_OFFSETS):
+        wanted = range(
+            port + FRONTEND_PORT_OFFSETS[name], port + FRONTEND_PORT_OFFSETS[name] + size
+        )
+        if taken := [each for each in wanted if each in used or bind_error(each)]:
             click.echo(f"  no {name}: port {taken[0]} is not free; choose one: --doors {name}=PORT")
         else:
             found[name] = wanted[0]
     return found
 
 
-def encrypt(folder: Path, names: Sequence[str]) -> None:
+def trust_certificates(folder: Path, names: Sequence[str]) -> None:
     """Trust the authority in `folder`, which has certified `names`.  Raises ClickException."""
     from comitia.node.tls.certificates import CertificateError, trusting
 
@@ -217,12 +221,12 @@ def encrypt(folder: Path, names: Sequence[str]) -> None:
 
 
 def _stop(number: int, frame: FrameType | None) -> None:
-    for other in STOPPING:  # stopping takes some seconds at most, and must not be interrupted
+    for other in STOP_SIGNALS:  # stopping takes some seconds at most, and must not be interrupted
         signal.signal(other, signal.SIG_IGN)
-    raise Stop
+    raise StopRequested
 
 
-def held_in(data: Path) -> dict[int, Identity]:
+def stored_identities(data: Path) -> dict[int, Identity]:
     """Return whose logs `data` holds, by the number of each folder.  Raises ClickException."""
     try:
         found = {
@@ -235,7 +239,7 @@ def held_in(data: Path) -> dict[int, Identity]:
     return {id: held for id, held in sorted(found.items()) if held is not None}
 
 
-def check_size(data: Path, nodes: int | None, held: dict[int, Identity]) -> int:
+def cluster_size(data: Path, nodes: int | None, held: dict[int, Identity]) -> int:
     """Return how many nodes to start.  Raises ClickException if the data belong to another number
     of nodes.
 
@@ -261,7 +265,7 @@ def check_size(data: Path, nodes: int | None, held: dict[int, Identity]) -> int:
     return size
 
 
-def check_served(name: str) -> Protocol:
+def servable_protocol(name: str) -> Protocol:
     """Return the protocol with this name.  Raises UsageError if it does not serve clients."""
     from comitia.cli.support.object_names import protocol_named
     from comitia.frontends.registry import front_of
@@ -275,7 +279,7 @@ def check_served(name: str) -> Protocol:
 def check_ports(ports: Iterable[int]) -> None:
     """Raise ClickException when a port is taken."""
     for port in ports:
-        if reason := why_taken(port):
+        if reason := bind_error(port):
             raise click.ClickException(
                 f"port {port} is taken ({reason}); is a cluster running "
                 "already? A second one needs other ports and a folder of its own: "
@@ -295,7 +299,7 @@ def check_writable(data: Path) -> None:
         ) from error
 
 
-def why_taken(port: int) -> str | None:
+def bind_error(port: int) -> str | None:
     """Return why no node can listen at `port`; None if one can."""
     with socket.socket() as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -312,7 +316,7 @@ def show(cluster: LocalCluster, gateway: LocalGateway | None = None) -> None:
     """Show the progress of starting nodes, then how to use them.  Raises NodeFailed."""
     up: list[Status] = []
     click.echo("  ", nl=False)
-    for status in coming_up(cluster):
+    for status in await_nodes(cluster):
         up.append(status)
         click.echo(f"n{status.node} {'✔' if status.outside is None else '✘'}  ", nl=False)
     if not up:
@@ -368,7 +372,7 @@ def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:
     click.echo(f"  dashboard http://127.0.0.1:{port}{dashboard.path}")
 
 
-def coming_up(cluster: LocalCluster) -> Iterator[Status]:
+def await_nodes(cluster: LocalCluster) -> Iterator[Status]:
     """Yield the status of each node that serves, or waits in vain.  Raises NodeFailed."""
     deadline_s = time.monotonic() + START_S
     missing = list(cluster.processes)
@@ -393,7 +397,7 @@ def _refused(cluster: LocalCluster, id: int) -> Status | None:
     return status if any(peer.refused for peer in status.peers) else None
 
 
-class Keeper:
+class Supervisor:
     """Restarts nodes that end, after a pause that grows while they keep failing."""
 
     def __init__(self, cluster: LocalCluster, gateway: LocalGateway | None = None) -> None:
@@ -407,7 +411,7 @@ class Keeper:
         while signal.getsignal(signal.SIGTERM) is not signal.SIG_IGN:
             self.look()
             time.sleep(0.2)
-        raise Stop
+        raise StopRequested
 
     def look(self) -> None:
         """Take note of ended nodes, and start those whose pause is over."""

@@ -7,8 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli.support.object_names import protocol_named, refined
-from comitia.cli.support.specification_options import loaded, recording, specification_options
+from comitia.cli.support.object_names import protocol_named, with_refinement
+from comitia.cli.support.specification_options import (
+    load_specification,
+    specification_options,
+    specification_settings,
+)
 from comitia.cli.support.web_pages import browser_option, port_option, serve
 from comitia.text_files import TextError, lines_in, text_in
 
@@ -17,13 +21,13 @@ if TYPE_CHECKING:
 
     from comitia.tla.step_navigation import Recording
 
-USUAL_PORT = 8137
+DEFAULT_PORT = 8137
 """A fixed port, so that links keep working from one day to the next."""
 
 
 @click.command()
 @click.argument("what", metavar="[PROTOCOL | FILE]", default="raft")
-@port_option(USUAL_PORT)
+@port_option(DEFAULT_PORT)
 @click.option(
     "--seed",
     type=click.IntRange(0),
@@ -64,46 +68,46 @@ def command(
     if refines and not refines.endswith(".tla"):
         raise click.UsageError(f"write the protocol first: comitia explore {refines} --refines")
     if what.endswith(".tla"):
-        wanted = recording(what, config, constants, invariants, properties)
-        app = _of_specification(wanted)
+        wanted = specification_settings(what, config, constants, invariants, properties)
+        app = _specification_app(wanted)
     else:
         if config or constants or invariants or properties:
             raise click.UsageError(f"{what} is no TLA+ specification that could be configured")
-        app = _of_run(what) or _of_protocol(what, seed, refines)
-    serve(app, f"{what} is at", port, USUAL_PORT, not no_browser)
+        app = _counterexample_app(what) or _protocol_app(what, seed, refines)
+    serve(app, f"{what} is at", port, DEFAULT_PORT, not no_browser)
 
 
-def _of_specification(wanted: Recording) -> Starlette:
+def _specification_app(wanted: Recording) -> Starlette:
     from comitia.explorer.specification_page import Page
 
-    return Page(wanted, loaded(wanted)).app()
+    return Page(wanted, load_specification(wanted)).app()
 
 
-def _of_run(what: str) -> Starlette | None:
+def _counterexample_app(what: str) -> Starlette | None:
     """Return the page of a run that `comitia check` found in a specification, if it is one."""
     from comitia.tla import SpecError
     from comitia.tla.step_navigation import recorded
 
     try:
         text = text_in(Path(what).read_bytes()).encode() if what.endswith(".json") else b""
-        return _of_specification(recorded(text)) if b'"specification"' in text else None
+        return _specification_app(recorded(text)) if b'"specification"' in text else None
     except OSError as error:
         raise click.ClickException(f"{what} cannot be read: {error.strerror}") from error
     except (SpecError, TextError) as error:
         raise click.ClickException(f"{what}: {error}") from error
 
 
-def _of_protocol(what: str, seed: int, refines: str | None) -> Starlette:
+def _protocol_app(what: str, seed: int, refines: str | None) -> Starlette:
     from comitia.explorer.page import of_protocols
     from comitia.explorer.server import Explorer
 
     own = None
     if _is_file(what):
-        about: dict[str, Any] = _of_file(Path(what))
+        about: dict[str, Any] = _read_trace(Path(what))
     else:
         own = protocol_named(what)
         if refines is not None:
-            own = refined(own, refines)
+            own = with_refinement(own, refines)
         about = {**of_protocols(own), "scenario": {"protocol": own.name, "seed": seed}}
         if ":" in what:  # a place where a test finds it
             path, _, name = what.rpartition(":")
@@ -115,7 +119,7 @@ def _is_file(what: str) -> bool:
     return what.endswith((".jsonl", ".json")) or ("/" in what and ":" not in what)
 
 
-def _of_file(path: Path) -> dict[str, Any]:
+def _read_trace(path: Path) -> dict[str, Any]:
     from comitia.explorer.page import of_trace
     from comitia.history.trace import TraceError, read_trace
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
-from comitia.cli.support.quorum_report import as_json, print_report, print_table, shown
+from comitia.cli.support.quorum_report import as_json, format_number, print_report, print_table
 from comitia.quorums import ExpressionError, ReadWrite, parse
 from comitia.quorums.byzantine import check_dissemination, check_masking
 from comitia.quorums.evaluation import TooIntricate
@@ -21,7 +21,7 @@ from comitia.quorums.parse import names_in, number
 from comitia.quorums.report import Report, analyse
 from comitia.quorums.strategy import Profile, Workload
 
-KNOWN = (
+NAMED_SYSTEMS = (
     ("majority", "majority(a, b, c, d, e)", "Thomas 1979"),
     ("threshold", "choose(2, a, b, c, d)", "Gifford 1979"),
     ("weighted", "weighted(3, a=2, b=1, c=1, d=1)", "Gifford 1979"),
@@ -42,7 +42,7 @@ else:
     NumberType = click.ParamType  # before Click 8.4 it takes no parameter
 
 
-class Decimal(NumberType):
+class ExactNumber(NumberType):
     """A number such as 0.25 or 1/3, kept exactly."""
 
     name = "number"
@@ -75,10 +75,10 @@ def _options(command: Any) -> Any:
         click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table"),
         click.option("-f", "--failures", default=0, type=click.IntRange(0),
                      help="Ask so many that any N may fail without asking again."),
-        click.option("--network-limit", type=Decimal(),
+        click.option("--network-limit", type=ExactNumber(),
                      help="How many members an operation may ask, on average."),
-        click.option("--latency-limit", type=Decimal(), help="The longest mean latency allowed."),
-        click.option("--load-limit", type=Decimal(), help="The highest load allowed, on average."),
+        click.option("--latency-limit", type=ExactNumber(), help="The highest mean latency."),
+        click.option("--load-limit", type=ExactNumber(), help="The highest mean load."),
         click.option("--optimize", type=click.Choice(["load", "latency", "network"]),
                      default="load", show_default=True, help="What the strategy keeps low."),
         click.option("--latency", "latencies", multiple=True, metavar="NAME=TIME",
@@ -125,7 +125,7 @@ def _known(name: str, ids: Mapping[str, int]) -> int:
     return ids[name]
 
 
-class Verbs(click.Group):
+class QuorumsGroup(click.Group):
     """Names the package to install when the extra `quorums` is missing."""
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -135,7 +135,7 @@ class Verbs(click.Group):
             raise click.ClickException(str(missing)) from missing
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=QuorumsGroup, context_settings={"help_option_names": ["-h", "--help"]})
 def command() -> None:
     """Compare quorum systems: load, capacity and resilience.
 
@@ -153,7 +153,7 @@ def command() -> None:
 @_options
 @click.option(
     "--up",
-    type=Decimal(),
+    type=ExactNumber(),
     default="0.99",
     show_default=True,
     help="Probability that a member is up.",
@@ -209,11 +209,11 @@ def analyze(
             check_masking(system, masking)
         report = analyse(system, workload, goal, up, exact=exact)
     except Infeasible as refused:
-        _broken(f"{refused}; raise a limit or leave it out")
+        _fail(f"{refused}; raise a limit or leave it out")
     except TooLittleShared as refused:
-        _broken(refused.show(names))
+        _fail(refused.show(names))
     except (ValueError, ArithmeticError) as refused:
-        _broken(str(refused))
+        _fail(str(refused))
     if plot is not None:
         _draw(plot, system, workload, failures, report, names)
     if output == "json":
@@ -267,7 +267,7 @@ def search(
             complete = False
             break
     if best is None:
-        _broken(f"none of {looked:,} systems will do; ask for less, or give it more --seconds")
+        _fail(f"none of {looked:,} systems will do; ask for less, or give it more --seconds")
     report = analyse(best.system, workload, goal)
     if output == "json":
         found_json = as_json(best.system, report, names)
@@ -286,7 +286,7 @@ def list_known(output: str) -> None:
     Example: comitia quorums list
     """
     rows = []
-    for name, text, source in KNOWN:
+    for name, text, source in NAMED_SYSTEMS:
         system = ReadWrite(parse(text))
         strategy = best_strategy(system, exact=True)
         report = analyse(system, Workload(), Goal())
@@ -295,7 +295,7 @@ def list_known(output: str) -> None:
                 "name": name,
                 "example": text,
                 "members": len(system.members),
-                "load": shown(strategy.load(system.members, Workload())),
+                "load": format_number(strategy.load(system.members, Workload())),
                 "read_resilience": report.reads.resilience,
                 "write_resilience": report.writes.resilience,
                 "source": source,
@@ -328,9 +328,9 @@ def _system(reads: str, writes: str | None) -> tuple[dict[str, int], ReadWrite]:
         return ids, ReadWrite(*expressions)
     except TooLittleShared as refused:
         hint = "" if writes == reads else "\nWithout --writes you get those that fit."
-        _broken(refused.show(_names(ids)) + hint)
+        _fail(refused.show(_names(ids)) + hint)
     except TooIntricate as refused:
-        _broken(str(refused))
+        _fail(str(refused))
 
 
 def _names(ids: Mapping[str, int]) -> dict[int, str]:
@@ -348,7 +348,7 @@ def _members(text: str) -> dict[str, int]:
     return number(names)
 
 
-def _broken(why: str) -> NoReturn:
+def _fail(why: str) -> NoReturn:
     """Report the broken property, and exit with 1."""
     click.echo(f"✘ {why}", err=True)
     raise SystemExit(1)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from comitia.cli.support.node_options import address, entry_options, output_option
+from comitia.cli.support.node_options import address, credential_options, output_option
 from comitia.system.event_loop import run
 
 if TYPE_CHECKING:
@@ -100,7 +100,7 @@ T = TypeVar("T")
     default=".",
     help="With --protocol: the folder, and so the disk, on which the nodes keep their data.",
 )
-@entry_options
+@credential_options
 @output_option
 @click.pass_context
 def command(
@@ -185,13 +185,13 @@ def _record(targets: list[Address], clients: int, seconds: float, keys: int, fil
     import time
 
     from comitia.bench.recorded_load import record
-    from comitia.cli.support.history_files import make_room
+    from comitia.cli.support.history_files import create_history_file
     from comitia.history.formats.readers import to_json_lines
     from comitia.history.recorder import Recorder
 
     recorder = Recorder(time.monotonic_ns)
     keys = min(keys, 16)
-    make_room(file)  # first: reject a file that cannot be written before the work
+    create_history_file(file)  # first: reject a file that cannot be written before the work
     try:
         with file.open("w") as written:
             _measured(record(targets, clients, seconds, keys, recorder))

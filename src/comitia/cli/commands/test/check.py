@@ -18,9 +18,13 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
-from comitia.cli.support.object_names import named, protocol_named, refined
-from comitia.cli.support.specification_options import loaded, recording, specification_options
-from comitia.cli.support.trace_directory import traces_folder
+from comitia.cli.support.object_names import load_object, protocol_named, with_refinement
+from comitia.cli.support.specification_options import (
+    load_specification,
+    specification_options,
+    specification_settings,
+)
+from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.resource_limits import free_memory, processors
 from comitia.system.signals import stopping_like_ctrl_c
 
@@ -163,7 +167,7 @@ def command(
         if search == "depth" or arguments:
             unknown = " ".join(arguments) or f"--search {search}"
             raise click.UsageError(f"a TLA+ specification is not checked with {unknown}")
-        wanted = recording(protocol, config, constants, invariants, properties)
+        wanted = specification_settings(protocol, config, constants, invariants, properties)
         if tlc and search == "walk":
             raise click.UsageError("--tlc compares whole searches, and not --search walk")
         _check_specification(
@@ -221,7 +225,7 @@ def _check_specification(
     """`seed`: that of random runs; None for a search of all states."""
     from comitia.tla import SpecError
 
-    spec = loaded(wanted)
+    spec = load_specification(wanted)
     target = Target(spec.module.name, None, (), None, None, "")
     try:
         with redirect_stdout(sys.stderr), _Display(target.name) as display:
@@ -320,7 +324,7 @@ def _space(protocol: str, words: list[str], refines: str | None) -> Space:
 
 
 def _usual_place(target: Target, ending: str = ".jsonl") -> str:
-    return str(traces_folder() / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
+    return str(default_trace_directory() / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
 
 
 def _write_trace(path: str, protocol: str, target: Target, report: Report) -> None:
@@ -343,13 +347,13 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     from comitia.kernel import Model, Protocol
     from comitia.kernel.error_origin import RAISED, culprit
 
-    found = named(protocol) if ":" in protocol else protocol_named(protocol)
+    found = load_object(protocol) if ":" in protocol else protocol_named(protocol)
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
     promises: tuple[Callable[[], Invariant], ...] = ()
     view = codec = None
     others: tuple[str, ...] = ()
     if refines is not None:
-        found = refined(found, refines, in_model=True)
+        found = with_refinement(found, refines, in_model=True)
     if isinstance(found, Protocol):
         promises, view, codec = found.promises, found.view, found.codec
         models: dict[str, Callable[..., Any]] = {}

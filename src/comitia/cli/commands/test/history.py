@@ -12,9 +12,20 @@ from pathlib import Path
 import click
 
 from comitia.cli.support.engine_options import PROCESSES, on_option
-from comitia.cli.support.history_files import histories, make_room
-from comitia.cli.support.history_verification import LEVELS, How, Judged, judge, own_model
-from comitia.cli.support.large_histories import judge_in_parts, judge_large, too_large, why_whole
+from comitia.cli.support.history_files import create_history_file, find_histories
+from comitia.cli.support.history_verification import (
+    ISOLATION_LEVELS,
+    FileVerdict,
+    VerifyOptions,
+    load_model_class,
+    verify_file,
+)
+from comitia.cli.support.large_histories import (
+    too_large,
+    verify_by_key,
+    verify_large_file,
+    why_unsplittable,
+)
 from comitia.system.resource_limits import processors
 from comitia.system.signals import stopping_like_ctrl_c
 
@@ -32,13 +43,13 @@ MODELS = (
     "lock",
     "bank",
 )
-CLAIMS = ("linearizable", "sequential", "sessions", *LEVELS)
+PROPERTIES = ("linearizable", "sequential", "sessions", *ISOLATION_LEVELS)
 
 
 def _known(context: click.Context, option: click.Parameter, name: str) -> str:
     """Refuse an unknown model before any file is read."""
     if ":" in name:
-        own_model(name)
+        load_model_class(name)
     elif name not in MODELS:
         raise click.BadParameter(f"no model {name!r}: {', '.join(MODELS)}, or MODULE:CLASS")
     return name
@@ -67,7 +78,7 @@ def command() -> None:
     "claim",
     default="linearizable",
     show_default=True,
-    type=click.Choice(CLAIMS),
+    type=click.Choice(PROPERTIES),
     help="sequential: one order that keeps each client's own; sessions: the four session "
     "guarantees; the others: isolation of transactions on lists or registers.",
 )
@@ -120,16 +131,16 @@ def verify(
 
     Example: comitia history verify run.jsonl other.edn --model register --html out.html
     """
-    how = How(model, claim, timeout, initial, independent, echo, html is not None)
+    how = VerifyOptions(model, claim, timeout, initial, independent, echo, html is not None)
     chosen = [file for path in files for file in _files(path)]
     if html is not None and Path(html).resolve() in {Path(file).resolve() for file in chosen}:
         raise click.BadParameter(f"{html} is a history: the picture would replace it")
-    if folder is not None and (why := why_whole(claim)):
+    if folder is not None and (why := why_unsplittable(claim)):
         raise click.UsageError(f"this history cannot be split: {why}.  Leave out --folder")
     if folder is None and on != PROCESSES:
         raise click.UsageError(f"the workers of {on} need a --folder that they all see")
     each = _all(chosen, how, jobs) if folder is None else _split(chosen, how, folder, on, jobs)
-    found: list[Judged] = []
+    found: list[FileVerdict] = []
     for judged in _progress(each, len(chosen)):
         found.append(judged)
         if output == "table":
@@ -162,7 +173,7 @@ def record(arguments: tuple[str, ...], out: str) -> None:
     Example: comitia history record --out run.jsonl -- python my_clients.py
     """
     path = Path(out)
-    make_room(path)
+    create_history_file(path)
     code = _run(arguments, {**os.environ, "COMITIA_HISTORY": str(path.resolve())})
     count, notes = _count(path)
     click.echo(f"{count} operations in {out}; the command ended with {code}", err=True)
@@ -212,47 +223,47 @@ def _files(path: str) -> list[str]:
     from comitia.history import HistoryError
 
     try:
-        return [str(file) for file in histories(Path(path))]
+        return [str(file) for file in find_histories(Path(path))]
     except HistoryError as error:
         raise click.BadParameter(f"{path}: {error}") from error
 
 
 def _split(
-    files: Sequence[str], how: How, folder: Path, on: str, jobs: int | None
-) -> Iterator[Judged]:
+    files: Sequence[str], how: VerifyOptions, folder: Path, on: str, jobs: int | None
+) -> Iterator[FileVerdict]:
     """Judge one file after the other, each in parts and with a folder of its own."""
     try:
         with stopping_like_ctrl_c():
             for number, file in enumerate(files, 1):
-                yield judge_in_parts(file, how, folder / f"history-{number}", on, jobs)
+                yield verify_by_key(file, how, folder / f"history-{number}", on, jobs)
     except KeyboardInterrupt:
         click.echo(f"interrupted: the same command goes on with the work in {folder}", err=True)
         sys.exit(130)
 
 
-def _all(files: Sequence[str], how: How, jobs: int | None) -> Iterator[Judged]:
+def _all(files: Sequence[str], how: VerifyOptions, jobs: int | None) -> Iterator[FileVerdict]:
     """Judge the files, several at once; yield each result when it is ready."""
     large = list(filter(too_large, files))
-    yield from (judge_large(file, how, jobs) for file in large)
+    yield from (verify_large_file(file, how, jobs) for file in large)
     files = [file for file in files if file not in large]
     workers = min(len(files), jobs or processors())
     if workers <= 1:
-        yield from (judge(file, how) for file in files)
+        yield from (verify_file(file, how) for file in files)
         return
     from concurrent.futures import ProcessPoolExecutor, as_completed  # slow to import
     from concurrent.futures.process import BrokenProcessPool
 
     with ProcessPoolExecutor(workers) as pool:
-        waiting = {pool.submit(judge, file, how): file for file in files}
+        waiting = {pool.submit(verify_file, file, how): file for file in files}
         for done in as_completed(waiting):
             try:
                 yield done.result()
             except BrokenProcessPool:
                 why = "a process that checked was killed; with --jobs 1 less memory is needed"
-                yield Judged(waiting[done], error=why)
+                yield FileVerdict(waiting[done], error=why)
 
 
-def _progress(found: Iterable[Judged], total: int) -> Iterator[Judged]:
+def _progress(found: Iterable[FileVerdict], total: int) -> Iterator[FileVerdict]:
     """Show on a terminal how many files are done, if there are several."""
     if total == 1 or not sys.stderr.isatty():
         yield from found
@@ -267,7 +278,7 @@ def _progress(found: Iterable[Judged], total: int) -> Iterator[Judged]:
             bar.advance(task)
 
 
-def _line(judged: Judged) -> str:
+def _line(judged: FileVerdict) -> str:
     if judged.error:
         return f"? {judged.file}: {judged.error}"
     mark = {True: "✔", False: "✘", None: "?"}[judged.ok]
@@ -275,7 +286,7 @@ def _line(judged: Judged) -> str:
     return f"{mark} {judged.file}: {judged.text}{notes}"
 
 
-def _summary(found: list[Judged]) -> str:
+def _summary(found: list[FileVerdict]) -> str:
     count = sum(judged.operations for judged in found)
     seconds = sum(judged.seconds for judged in found)
     right = sum(judged.ok is True for judged in found)
@@ -286,7 +297,7 @@ def _summary(found: list[Judged]) -> str:
     )
 
 
-def _write_page(path: str, found: list[Judged]) -> None:
+def _write_page(path: str, found: list[FileVerdict]) -> None:
     """Write the picture of the first file that is not correct, or of the first file."""
     shown = min(found, key=lambda judged: (judged.ok is not False, not judged.page))
     if not shown.page:
@@ -299,7 +310,7 @@ def _write_page(path: str, found: list[Judged]) -> None:
     click.echo(f"picture of {shown.file}: {path}", err=True)
 
 
-def _as_json(judged: Judged) -> dict[str, object]:
+def _as_json(judged: FileVerdict) -> dict[str, object]:
     return {
         "file": judged.file,
         "ok": judged.ok,
@@ -311,7 +322,7 @@ def _as_json(judged: Judged) -> dict[str, object]:
     }
 
 
-def _exit_code(found: list[Judged]) -> int:
+def _exit_code(found: list[FileVerdict]) -> int:
     if any(judged.ok is False for judged in found):
         return 1
     return 2 if any(judged.ok is None for judged in found) else 0

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
-from comitia.cli.support.object_names import protocol_named, refined
-from comitia.cli.support.trace_directory import traces_folder
+from comitia.cli.support.object_names import protocol_named, with_refinement
+from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
@@ -31,11 +31,11 @@ SUFFIXES = {"jsonl": "jsonl", "shiviz": "shiviz.log", "mermaid": "mmd"}
 FORMS = tuple(SUFFIXES)
 INTERRUPTED = 130
 """The exit code of a campaign that Ctrl-C ended before any failure was found."""
-ELSEWHERE = 300
+EXTRA_SEEDS = 300
 """The number of further seeds that a campaign searches for a shorter story."""
 REPORT_S = 60
 """Without a progress bar, a line is printed this often."""
-SHOWN = 20
+MAX_PRINTED_FAILURES = 20
 """The most failures that are printed while a campaign runs."""
 NO_PROGRESS = "  note: no node delivered a value or answered a client, so only safety was checked"
 
@@ -171,9 +171,9 @@ def command(
     if seed is not None and (on != PROCESSES or out is not None):
         raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
     span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
-    campaign = _Campaign(protocol, settings, span)
+    campaign = _CampaignRunner(protocol, settings, span)
     code = campaign.on_workers(on, jobs, out, timeout) if seed is None else campaign.here(found)
-    _tell(found, settings, campaign.results.tally, seed, trace, form)
+    _print_counterexamples(found, settings, campaign.results.tally, seed, trace, form)
     sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
 
 
@@ -182,7 +182,7 @@ def _protocol(name: str, refines: str | None) -> Protocol:
     from comitia.campaigns.code_bundle import shipped
 
     found = protocol_named(name)
-    return found if refines is None else refined(found, shipped(refines))
+    return found if refines is None else with_refinement(found, shipped(refines))
 
 
 def _check(protocol: Protocol, settings: Settings) -> None:
@@ -220,7 +220,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
     )
 
 
-class _Campaign:
+class _CampaignRunner:
     """Runs seeds, and shows their progress and their results."""
 
     def __init__(self, name: str, settings: Settings, span: range) -> None:
@@ -311,7 +311,7 @@ class _Campaign:
 
     def _show(self, results: Results, line: Line) -> None:
         self.results = results
-        if self._new.failed < SHOWN:
+        if self._new.failed < MAX_PRINTED_FAILURES:
             for failure in line.tally.first.values():
                 self._console.print(f"✘ {failure}")
         for seed, why in line.lost.items():
@@ -353,7 +353,7 @@ class _Campaign:
             say(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
 
 
-def _tell(
+def _print_counterexamples(
     protocol: Protocol,
     settings: Settings,
     tally: Tally,
@@ -365,11 +365,11 @@ def _tell(
     from comitia.sim.replay.counterexample import record, story
 
     for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
-        told = story(protocol, failure, settings, 0 if seed is not None else ELSEWHERE)
+        told = story(protocol, failure, settings, 0 if seed is not None else EXTRA_SEEDS)
         failure = told.failure
         click.echo(f"\n{told}")
         name = f"{protocol.name}-{failure.seed}.{SUFFIXES[form]}"
-        folder = traces_folder() if trace is None else trace
+        folder = default_trace_directory() if trace is None else trace
         is_file = trace is not None and seed is not None and not trace.is_dir()
         _write(folder if is_file else folder / name, form, told.header, told.events)
     if not tally.failed and seed is not None and trace is not None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from comitia.cli.support.object_names import protocol_named
-from comitia.cli.support.specification_options import loaded, recording
+from comitia.cli.support.specification_options import load_specification, specification_settings
 from comitia.text_files import TextError, lines_in
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def check(
             raise click.UsageError("the nodes give the constants: omit --config and --constant")
         if invariants:
             raise click.UsageError("--invariant serves a file of a program's steps, not a folder")
-        compared = _of_nodes(Path(trace), protocol, path)
+        compared = _check_node_traces(Path(trace), protocol, path)
         if output == "json":
             print(json.dumps(compared.as_json()))
         else:
@@ -105,7 +105,7 @@ def check(
             f"{trace} is a file of a program's steps: give only --spec FILE; for the steps of "
             "nodes, name their folder"
         )
-    spec = loaded(recording(path, config, constants, invariants, ()))
+    spec = load_specification(specification_settings(path, config, constants, invariants, ()))
     try:
         # The specification may print.
         with click.open_file(trace, "rb") as file, redirect_stdout(sys.stderr):
@@ -129,7 +129,7 @@ def check(
     sys.exit(0 if found.holds else 1)
 
 
-def _of_nodes(folder: Path, protocol: str | None, path: str | None) -> Compared:
+def _check_node_traces(folder: Path, protocol: str | None, path: str | None) -> Compared:
     from comitia import protocols
     from comitia.node.step_trace import Recording, TraceError
     from comitia.tla import SpecError

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import Stopped
+from comitia.cli.support.migration_report import MigrationError
 from comitia.system.fsync import sync, sync_directory
 from comitia.wire.etcd import bolt, snapshot_file
 from comitia.wire.etcd.protobuf import Malformed
@@ -23,7 +23,7 @@ HASH_BYTES: Final = 32
 
 
 @dataclass
-class Snapshot:
+class EtcdSnapshot:
     """The state of a store at one revision."""
 
     revision: int = 1
@@ -36,14 +36,14 @@ class Snapshot:
     authenticates: bool = False
 
 
-def read(path: Path) -> tuple[Snapshot, bytes]:
+def read(path: Path) -> tuple[EtcdSnapshot, bytes]:
     """Return the content of a file, and its hash.  Raises Stopped, OSError."""
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         try:
             database = bolt.Reader(content)
             return _snapshot(database, path), _verified(content)
         except (bolt.Damaged, Malformed, struct.error) as error:
-            raise Stopped(f"{path} is damaged: {error}; save the snapshot again") from error
+            raise MigrationError(f"{path} is damaged: {error}; save the snapshot again") from error
 
 
 def _verified(content: mmap.mmap) -> bytes:
@@ -56,10 +56,10 @@ def _verified(content: mmap.mmap) -> bytes:
     return digest
 
 
-def _snapshot(database: bolt.Reader, path: Path) -> Snapshot:
+def _snapshot(database: bolt.Reader, path: Path) -> EtcdSnapshot:
     if b"key" not in database or b"meta" not in database:
-        raise Stopped(f"{path} is a database of bbolt, but not that of etcd 3")
-    snapshot = Snapshot()
+        raise MigrationError(f"{path} is a database of bbolt, but not that of etcd 3")
+    snapshot = EtcdSnapshot()
     for revision, record in database.items(b"key"):
         snapshot.revision = REVISION.unpack_from(revision)[0]
         key = KEY_VALUE.decode(record).get("key", b"")
@@ -80,7 +80,7 @@ def _snapshot(database: bolt.Reader, path: Path) -> Snapshot:
     return snapshot
 
 
-def write(path: Path, snapshot: Snapshot) -> None:
+def write(path: Path, snapshot: EtcdSnapshot) -> None:
     """Write a file that is compacted at its revision; it appears whole or not at all."""
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:

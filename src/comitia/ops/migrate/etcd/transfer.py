@@ -9,26 +9,26 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.clients.admin import connected, entry
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.bulk_import import NOT_EMPTY
 from comitia.machines.etcd.leases import SHORTEST_S
 from comitia.ops.migrate.differences import Differences, key_name, listing
-from comitia.ops.migrate.etcd.snapshot_files import Snapshot
+from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import Malformed, Values
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
 
 PART_BYTES: Final = 256 << 10
 """Roughly this many bytes are sent or fetched at a time."""
-LEASES: Final = 5000
+LEASES_PER_REQUEST: Final = 5000
 """This many leases are sent at a time."""
-ANSWER_S: Final = 20.0
-AGAIN: Final = (4, 14)
+REPLY_TIMEOUT_S: Final = 20.0
+RETRYABLE_CODES: Final = (4, 14)
 """The codes of gRPC for a timeout and for a cluster without a leader."""
 EXPIRED_TOKEN: Final = 16
-SURE_BYTES: Final = 1 << 10
+ALWAYS_ACCEPTED_BYTES: Final = 1 << 10
 """Every cluster takes a request of this size."""
 TOO_LARGE: Final = ("too large", "larger than max", "the request exceeds")
 """Parts of the errors for a request beyond a limit."""
@@ -45,7 +45,7 @@ ADVICE: Final = {
 ACCOUNTS: Final = "users and roles do not move; create it again with etcdctl"
 
 
-class Store:
+class EtcdEndpoints:
     """The etcd ports of a cluster.  Every request of this module may be repeated."""
 
     def __init__(self, targets: Sequence[str]) -> None:
@@ -55,7 +55,7 @@ class Store:
 
     def call(self, name: str, **request: Any) -> Values:
         """Return the answer of any member.  Raises Stopped."""
-        deadline_s, reasons = time.monotonic() + PATIENCE_S, {}
+        deadline_s, reasons = time.monotonic() + RETRY_TIMEOUT_S, {}
         while True:
             at = self._targets[0]
             try:
@@ -66,7 +66,9 @@ class Store:
                 reasons[at] = f"{at}: {error or type(error).__name__}"
             nobody = not self._reached and len(reasons) == len(set(self._targets))
             if nobody or time.monotonic() > deadline_s:
-                raise Stopped("no node answers as etcd does:\n  " + "\n  ".join(reasons.values()))
+                raise MigrationError(
+                    "no node answers as etcd does:\n  " + "\n  ".join(reasons.values())
+                )
             self._targets.append(self._targets.pop(0))
             time.sleep(0.1)
 
@@ -77,7 +79,7 @@ class Store:
 
     def _post(self, at: str, name: str, request: Values) -> Values:
         """Raise OSError if another attempt may succeed, and Stopped otherwise."""
-        method, connection = METHODS[name], connected(at, ANSWER_S)
+        method, connection = METHODS[name], connected(at, REPLY_TIMEOUT_S)
         headers = {"authorization": self._token} if self._token else {}
         try:
             body = json.dumps(method.request.to_json(request))
@@ -87,7 +89,9 @@ class Store:
         finally:
             connection.close()
         if response.status == 404 and name in ("Load", "Range") and b'"code"' not in text:
-            raise Stopped(f"{at} takes no import: it is not the etcd port of a Comitia cluster")
+            raise MigrationError(
+                f"{at} takes no import: it is not the etcd port of a Comitia cluster"
+            )
         try:
             answer = json.loads(text)
             if response.status == 200:
@@ -99,13 +103,17 @@ class Store:
         self._reached = True
         if code == EXPIRED_TOKEN and self._token:
             self._token = ""
-        elif code not in AGAIN:
-            raise Stopped(f"{message}; {ADVICE[message]}" if message in ADVICE else message)
+        elif code not in RETRYABLE_CODES:
+            raise MigrationError(f"{message}; {ADVICE[message]}" if message in ADVICE else message)
         raise ConnectionError(message)
 
 
 def load(
-    store: Store, snapshot: Snapshot, digest: bytes, tally: Tally, tell: Callable[[], None]
+    store: EtcdEndpoints,
+    snapshot: EtcdSnapshot,
+    digest: bytes,
+    tally: MigrationReport,
+    tell: Callable[[], None],
 ) -> None:
     """Make `snapshot` the content of an empty store.  Raises Stopped.
 
@@ -122,20 +130,22 @@ def load(
             store.call("Load", ID=id, **part)
             tally.add({"copied": len(part.get("kvs", ()))})
             tell()
-    except Stopped as error:
+    except MigrationError as error:
         if str(error) != NOT_EMPTY.text:
             tally.counts["copied"] = 0  # clients see nothing of an unfinished import
             if large and any(part in str(error) for part in TOO_LARGE):
-                raise Stopped("\n".join(listing("keys too large to import", large))) from error
+                raise MigrationError(
+                    "\n".join(listing("keys too large to import", large))
+                ) from error
             raise
         tally.counts.update(copied=-tally.counts["copied"], there_already=count)
         repeated = True
     try:
         store.call("Load", ID=id, revision=snapshot.revision, count=count)
-    except Stopped as error:
+    except MigrationError as error:
         if str(error) != NOT_EMPTY.text:
             raise
-        raise Stopped(
+        raise MigrationError(
             "the cluster has revisions of its own, which a snapshot cannot keep beside its own: "
             "import it into a new cluster, before any etcd client writes"
         ) from error
@@ -144,19 +154,21 @@ def load(
         tally.differences = compare(store, snapshot, tell)
 
 
-def _too_large(store: Store, snapshot: Snapshot) -> dict[str, str]:
+def _too_large(store: EtcdEndpoints, snapshot: EtcdSnapshot) -> dict[str, str]:
     """Return the keys that no client could write again, each with advice."""
 
     def refused(size: int) -> bool:
         try:
             store.call("Range", key=bytes(size), count_only=True)
-        except Stopped as error:
+        except MigrationError as error:
             if any(part in str(error) for part in TOO_LARGE):
                 return True
             raise
         return False
 
-    sizes = sorted({len(each) for each in snapshot.records.values() if len(each) > SURE_BYTES})
+    sizes = sorted(
+        {len(each) for each in snapshot.records.values() if len(each) > ALWAYS_ACCEPTED_BYTES}
+    )
     if not sizes or not refused(sizes[-1]):
         return {}
     least = sizes[bisect_left(sizes, True, hi=len(sizes) - 1, key=refused)]
@@ -168,9 +180,9 @@ def _too_large(store: Store, snapshot: Snapshot) -> dict[str, str]:
     }
 
 
-def compare(store: Store, source: Snapshot, tell: Callable[[], None]) -> Differences:
+def compare(store: EtcdEndpoints, source: EtcdSnapshot, tell: Callable[[], None]) -> Differences:
     """Return how a store differs from a snapshot.  Raises Stopped."""
-    target, found = take(store, Tally("keys"), tell), Differences()
+    target, found = download(store, MigrationReport("keys"), tell), Differences()
     for key, record in source.records.items():
         ours, theirs = KEY_VALUE.decode(target.records.pop(key, b"")), KEY_VALUE.decode(record)
         if not ours:
@@ -196,10 +208,10 @@ def compare(store: Store, source: Snapshot, tell: Callable[[], None]) -> Differe
     return found
 
 
-def _parts(snapshot: Snapshot, tally: Tally) -> Iterator[Values]:
+def _parts(snapshot: EtcdSnapshot, tally: MigrationReport) -> Iterator[Values]:
     leases = [{"ID": id, "TTL": ttl_s} for id, ttl_s in snapshot.leases.items()]
-    for first in range(0, max(len(leases), 1), LEASES):
-        yield {"leases": leases[first : first + LEASES]}
+    for first in range(0, max(len(leases), 1), LEASES_PER_REQUEST):
+        yield {"leases": leases[first : first + LEASES_PER_REQUEST]}
     kvs: list[Values] = []
     size = 0
     for key, record in snapshot.records.items():
@@ -217,9 +229,11 @@ def _parts(snapshot: Snapshot, tally: Tally) -> Iterator[Values]:
     yield {"kvs": kvs}
 
 
-def take(store: Store, tally: Tally, tell: Callable[[], None]) -> Snapshot:
+def download(
+    store: EtcdEndpoints, tally: MigrationReport, tell: Callable[[], None]
+) -> EtcdSnapshot:
     """Return the content of a store at its present revision.  Raises Stopped."""
-    snapshot, attached = Snapshot(revision=0), set()
+    snapshot, attached = EtcdSnapshot(revision=0), set()
     start, limit = b"\0", 8
     while True:
         page = store.call(

@@ -37,14 +37,14 @@ _FIRST_KEY: Final = frozenset(
 """Commands that write their first key, and only read the others."""
 
 
-class Spoiled(bytes):
+class UnknownValue(bytes):
     """Takes the place of a value that is not known; its bytes give the reason.
 
     Commands find a wrong type in it, but they can delete, rename and replace it like any value.
     """
 
 
-class _Keys(Keyspace):
+class _KeyspaceWithoutExpiry(Keyspace):
     """A database in which no deadline passes."""
 
     def expired(self, key: bytes) -> bool:
@@ -61,10 +61,10 @@ class _Databases(Databases):
     def __init__(self, now_ms: int) -> None:
         super().__init__(LEVEL)
         self.time_ms = now_ms
-        self._used = {number: _Keys(self, number) for number in range(COUNT)}
+        self._used = {number: _KeyspaceWithoutExpiry(self, number) for number in range(COUNT)}
 
 
-class Replay:
+class AofReplay:
     """The data that the items of a saved file and the commands behind them lead to."""
 
     def __init__(self, now_ms: int) -> None:
@@ -130,7 +130,7 @@ class Replay:
     def _depends_on_spoiled(self, name: bytes, args: Args) -> bool:
         if name == b"SORT" and any(b"*" in each for each in args[2:]):  # patterns name more keys
             return True
-        return any(type(self._db.value(key)) is Spoiled for key in _keys_of(args))
+        return any(type(self._db.value(key)) is UnknownValue for key in _keys_of(args))
 
     def _fail(self, name: bytes, args: Args, why: str) -> None:
         """Spoil the keys that a command would have written."""
@@ -148,8 +148,8 @@ class Replay:
     def _spoil(self, db: Keyspace, keys: Sequence[bytes], why: str) -> None:
         self._spoiled = True
         for key in keys:
-            if type(db.value(key)) is not Spoiled:  # the first reason is the cause
-                db.put(key, Spoiled(why.encode(errors="backslashreplace")))
+            if type(db.value(key)) is not UnknownValue:  # the first reason is the cause
+                db.put(key, UnknownValue(why.encode(errors="backslashreplace")))
 
     def items(self) -> Iterator[Item]:
         """Yield the resulting items."""
@@ -160,7 +160,7 @@ class Replay:
                 for key in db.visible(index):
                     value = db.value(key)
                     assert value is not None
-                    if type(value) is Spoiled:
+                    if type(value) is UnknownValue:
                         yield Entry(db.number, key, Foreign(value.decode()), None)
                     else:
                         yield Entry(db.number, key, value, db.deadline(key))

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import hiredis
 
-from comitia.cli.support.migration_report import PATIENCE_S, Stopped
+from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.clients.redis import PortClient
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.rdb.reader import Entry, Library, Script
@@ -29,16 +29,16 @@ from comitia.node.transport.address_book import Address
 from comitia.ops.migrate.differences import Differences, key_name
 from comitia.ops.migrate.redis.aof_replay import Item
 from comitia.ops.migrate.redis.importer import (
-    AGAIN_S,
-    ANSWER_S,
-    BUILDING,
-    TOGETHER,
-    Again,
+    BATCH_BYTES,
+    REPLY_TIMEOUT_S,
+    RETRY_DELAY_S,
+    STAGING_PREFIX,
     Command,
-    check,
+    RetryableError,
+    check_reply,
     cluster_time_ms,
     name_of,
-    refused,
+    why_unsupported,
 )
 
 T = TypeVar("T")
@@ -63,7 +63,7 @@ class Probe(NamedTuple):
     """Returns the part of the reply that counts."""
 
 
-class Comparison:
+class RedisComparison:
     """One comparison with the cluster that has the Redis ports `targets`."""
 
     def __init__(self, targets: Sequence[Address]) -> None:
@@ -83,7 +83,7 @@ class Comparison:
             for item in items:
                 if isinstance(item, Entry):
                     for probe in self._probes(item):
-                        if batch and (size > TOGETHER or batch[0][0].database != item.database):
+                        if batch and (size > BATCH_BYTES or batch[0][0].database != item.database):
                             await self._probe(batch)
                             batch, size = [], 0
                             tell()
@@ -103,7 +103,7 @@ class Comparison:
 
     def _probes(self, entry: Entry) -> Iterator[Probe]:
         self._keys[entry.database].add(entry.key)
-        if (why := refused(entry)) is not None:
+        if (why := why_unsupported(entry)) is not None:
             self.found.missing[name_of(entry)] = why
             return
         self.found.equal += 1  # until a probe fails
@@ -166,31 +166,35 @@ class Comparison:
                     return
                 cursor, keys = reply
                 for key in keys:
-                    if key not in known and not key.startswith(BUILDING):
+                    if key not in known and not key.startswith(STAGING_PREFIX):
                         self.found.extra[key_name(key, database)] = ""
 
     async def _ask(self, database: int, *commands: Command) -> list[Any]:
         """Return the replies of any member.  Raises Stopped."""
-        deadline_s = time.monotonic() + PATIENCE_S
+        deadline_s = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
-                self._client = self._client or await PortClient.open(self._targets[0], ANSWER_S)
+                self._client = self._client or await PortClient.open(
+                    self._targets[0], REPLY_TIMEOUT_S
+                )
                 selected, *replies = await self._client.ask(
                     [b"SELECT", b"%d" % database], *commands
                 )
                 for reply in (selected, *replies):
-                    check(reply)
-            except (OSError, Again) as error:
+                    check_reply(reply)
+            except (OSError, RetryableError) as error:
                 if time.monotonic() > deadline_s:
-                    raise Stopped(f"no answer for {PATIENCE_S:.0f} s: {error}") from error
+                    raise MigrationError(
+                        f"no answer for {RETRY_TIMEOUT_S:.0f} s: {error}"
+                    ) from error
                 if self._client is not None:
                     self._client.close()
                 self._client = None
                 self._targets.append(self._targets.pop(0))
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_DELAY_S)
             else:
                 if isinstance(selected, hiredis.ReplyError):
-                    raise Stopped(f"database {database}: {selected}")
+                    raise MigrationError(f"database {database}: {selected}")
                 return replies
 
 
@@ -201,7 +205,7 @@ def _pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple
     for element in elements:
         page.append(element)
         size += size_of(element) + 10
-        if len(page) == PAGE or size > TOGETHER:
+        if len(page) == PAGE or size > BATCH_BYTES:
             yield page, size
             page, size = [], 0
     if page:

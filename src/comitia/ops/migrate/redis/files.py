@@ -16,24 +16,24 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import Stopped
+from comitia.cli.support.migration_report import MigrationError
 from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.rdb.encoding import Content
 from comitia.machines.redis.rdb.reader import Damaged, Newer, Saved, is_saved
-from comitia.ops.migrate.redis.aof_replay import Item, Replay
+from comitia.ops.migrate.redis.aof_replay import AofReplay, Item
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
 from comitia.wire.redis.parser import ProtocolError, split_inline
 
-_goes_on = re.compile(rb"\xfa\x0caof-preamble\xc0\x01|\xfa\x08aof-base\xc0\x01").search
-_FACTS: Final = 1 << 10
+_has_aof_marker = re.compile(rb"\xfa\x0caof-preamble\xc0\x01|\xfa\x08aof-base\xc0\x01").search
+_HEADER_BYTES: Final = 1 << 10
 """Within this many bytes, a saved file says whether commands follow it."""
 
 
-class Unreadable(Stopped):
+class NotRedisFiles(MigrationError):
     """These are not files of Redis; the text gives the reason, and advice."""
 
 
-class Source:
+class RedisFiles:
     """The data to be moved into a cluster."""
 
     def __init__(self, path: Path) -> None:
@@ -47,7 +47,7 @@ class Source:
         """The place where the files became unreadable, and the reason."""
         self.failed: Counter[str] = Counter()
         """Commands of an append-only file without effect here: how often each, and the reason."""
-        self._replay: Replay | None = None
+        self._replay: AofReplay | None = None
         self._open = ExitStack()
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class Source:
             yield from self._replay.items()
             return
         first = self._mapped(self.files[0])
-        if len(self.files) == 1 and is_saved(first) and not _goes_on(first[:_FACTS]):
+        if len(self.files) == 1 and is_saved(first) and not _has_aof_marker(first[:_HEADER_BYTES]):
             saved = Saved(first)
             try:
                 for item in saved:
@@ -78,7 +78,7 @@ class Source:
             except Damaged as damaged:
                 self._damaged(self.files[0], damaged)
             return
-        replay, before = Replay(time.time_ns() // 1_000_000), 0
+        replay, before = AofReplay(time.time_ns() // 1_000_000), 0
         for file in self.files:
             try:
                 for at in _replayed(self._mapped(file), replay):
@@ -94,7 +94,7 @@ class Source:
 
     def _damaged(self, file: Path, damaged: Damaged) -> None:
         if not damaged.at and file == self.files[0]:
-            raise Unreadable(f"{file} is not a file of Redis: {damaged}")
+            raise NotRedisFiles(f"{file} is not a file of Redis: {damaged}")
         if isinstance(damaged, Newer):
             self.damage = (
                 f"{file} is intact, but cannot be read beyond byte {damaged.at:,}: {damaged}; "
@@ -109,7 +109,7 @@ def _files(path: Path) -> list[Path]:
     if path.is_dir():
         manifests = [*path.glob("*.manifest")]
         if len(manifests) != 1:
-            raise Unreadable(
+            raise NotRedisFiles(
                 f"{path} has {'several' if manifests else 'no'} *.manifest: name a file, or the "
                 "folder in which Redis keeps its append-only files (appendonlydir)"
             )
@@ -131,11 +131,11 @@ def _listed(manifest: Path) -> list[Path]:
         if "file" in facts and facts.get("type") in ("b", "i"):
             found.append(manifest.parent / facts["file"])
     if not found:
-        raise Unreadable(f"{manifest} lists no files")
+        raise NotRedisFiles(f"{manifest} lists no files")
     return found
 
 
-def _replayed(content: Content, replay: Replay) -> Iterator[int]:
+def _replayed(content: Content, replay: AofReplay) -> Iterator[int]:
     """Execute one file; yield the progress now and then.  Raises Damaged."""
     at = 0
     commands = None
@@ -146,8 +146,8 @@ def _replayed(content: Content, replay: Replay) -> Iterator[int]:
             if number % 1000 == 0:
                 yield saved.at
         at = saved.at
-    elif _is_typed(content):
-        commands = _typed(content)
+    elif _is_inline(content):
+        commands = _inline_commands(content)
     elif content[:1] not in (b"*", b"#", b""):
         raise Damaged(0, "it begins neither as a saved file nor as an append-only one")
     queued: list[Sequence[bytes]] | None = None  # since MULTI
@@ -195,18 +195,18 @@ def _commands(content: Content, at: int) -> Iterator[tuple[list[bytes], int]]:
         begin = at
 
 
-def _is_typed(content: Content) -> bool:
+def _is_inline(content: Content) -> bool:
     """Return whether `content` begins with a command as people type it, for `redis-cli --pipe`."""
     name = b"".join(content[:64].split()[:1]).upper()
     return name in (b"SELECT", b"MULTI", *REWRITES) or DATA.get(name) is not None
 
 
-def _typed(content: Content) -> Iterator[tuple[list[bytes], int]]:
+def _inline_commands(content: Content) -> Iterator[tuple[list[bytes], int]]:
     """Yield commands that stand on one line each, with their ends.  Raises Damaged."""
     begin, size = 0, len(content)
     while begin < size:
         end = begin
-        while end < size and b"\n" not in (piece := content[end : end + _FACTS]):
+        while end < size and b"\n" not in (piece := content[end : end + _HEADER_BYTES]):
             end += len(piece)
         end = end + piece.find(b"\n") + 1 if end < size else size
         try:
@@ -220,7 +220,7 @@ def _typed(content: Content) -> Iterator[tuple[list[bytes], int]]:
 
 def _line_end(content: Content, at: int) -> int:
     """Return the end of the line at `at`, or 0 if it is incomplete."""
-    return (content[at : at + _FACTS].find(b"\n") + 1 or -at) + at
+    return (content[at : at + _HEADER_BYTES].find(b"\n") + 1 or -at) + at
 
 
 def _number(content: Content, at: int, kind: bytes) -> tuple[int, int]:

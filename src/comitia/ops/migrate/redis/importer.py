@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import hiredis
 
-from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.clients.redis import PortClient
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
@@ -27,33 +27,33 @@ from comitia.node.transport.address_book import Address
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
 
-TOGETHER: Final = 128 << 10
+BATCH_BYTES: Final = 128 << 10
 """Roughly this many bytes are sent at a time."""
-LARGE: Final = 1 << 20
+LARGE_BYTES: Final = 1 << 20
 """A container with more bytes is built step by step."""
-STEPS: Final = 4
+STEPS_PER_BATCH: Final = 4
 """This many steps are sent at a time."""
 CLIENTS: Final = 4
-ANSWER_S: Final = 20.0
-AGAIN_S: Final = 0.3
-AGAIN: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MASTERDOWN")
+REPLY_TIMEOUT_S: Final = 20.0
+RETRY_DELAY_S: Final = 0.3
+RETRYABLE: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MASTERDOWN")
 """Temporary errors."""
 FATAL: Final = ("OOM", "NOAUTH", "NOPERM", "WRONGPASS")
 """Errors that would affect every other key as well."""
-BUILDING: Final = b"comitia:import:"
+STAGING_PREFIX: Final = b"comitia:import:"
 """Begins the name of a large container while it is built."""
 
 Command = Sequence[bytes]
 
 
-class Again(Exception):
+class RetryableError(Exception):
     """The cluster could not do it at this moment; the text is its answer."""
 
 
-class Moving:
+class RedisImporter:
     """Moves items into the cluster with the Redis ports `targets`."""
 
-    def __init__(self, targets: Sequence[Address], replace: bool, tally: Tally) -> None:
+    def __init__(self, targets: Sequence[Address], replace: bool, tally: MigrationReport) -> None:
         """Existing keys stay as they are, unless they are to be replaced."""
         self._targets, self._replace = targets, replace
         self._now_ms = 0  # by a member's clock: that of this machine may be wrong
@@ -63,7 +63,7 @@ class Moving:
 
     async def run(self, items: Iterator[Item | None], tell: Callable[[], None]) -> None:
         """Move all `items`; `tell` is called at times.  Raises Stopped, and errors of `items`."""
-        self._now_ms = await reach(self._targets)
+        self._now_ms = await check_reachable(self._targets)
         batches = self._batches(items)
         try:
             async with asyncio.TaskGroup() as group:
@@ -84,7 +84,7 @@ class Moving:
                 yield []
                 continue
             if isinstance(item, Entry):
-                if (why := refused(item)) is not None:
+                if (why := why_unsupported(item)) is not None:
                     self._tally.leave_out(name_of(item), why)
                     continue
                 if item.deadline_ms is not None and item.deadline_ms <= self._now_ms:
@@ -100,7 +100,7 @@ class Moving:
                 size += _size(item)
             batch.append(item)
             size += 50
-            if size > TOGETHER:
+            if size > BATCH_BYTES:
                 yield batch
                 batch, size = [], 0
         if batch:
@@ -119,9 +119,9 @@ class Moving:
                     try:
                         if client is None:
                             at = self._targets[number % len(self._targets)]
-                            client = await PortClient.open(at, ANSWER_S)
+                            client = await PortClient.open(at, REPLY_TIMEOUT_S)
                         left = await self._send(client, left, first)
-                    except (OSError, Again) as error:  # a TimeoutError is an OSError, too
+                    except (OSError, RetryableError) as error:  # a TimeoutError is an OSError, too
                         await self._rest(str(error) or type(error).__name__)
                         if client is not None:
                             client.close()
@@ -136,9 +136,11 @@ class Moving:
 
     async def _rest(self, why: str) -> None:
         """Wait before the next attempt.  Raises Stopped when nothing has succeeded for long."""
-        if time.monotonic() - self._progress_s > PATIENCE_S:
-            raise Stopped(f"the cluster has taken nothing for {PATIENCE_S:.0f} s: {why}")
-        await asyncio.sleep(AGAIN_S)
+        if time.monotonic() - self._progress_s > RETRY_TIMEOUT_S:
+            raise MigrationError(
+                f"the cluster has taken nothing for {RETRY_TIMEOUT_S:.0f} s: {why}"
+            )
+        await asyncio.sleep(RETRY_DELAY_S)
 
     async def _send(self, client: PortClient, items: list[Item], first: bool) -> list[Item]:
         """Send `items` together; return those to repeat.  Raises Again, Stopped, OSError."""
@@ -146,16 +148,16 @@ class Moving:
         select = [b"SELECT", b"%d" % database]
         if _is_large(items[0]):
             (selected,) = await client.ask(select)
-            check(selected)
+            check_reply(selected)
             replies = [await self._build(client, items[0])]
         else:
             selected, *replies = await client.ask(select, *map(self._command, items))
-            check(selected)
+            check_reply(selected)
         left = []
         for item, reply in zip(items, replies, strict=True):
             try:
                 self._count(item, reply, first)
-            except Again as again:
+            except RetryableError as again:
                 left.append(item)
                 why = str(again)
         if left:
@@ -186,15 +188,17 @@ class Moving:
             (there,) = await client.ask([b"EXISTS", entry.key])
             if there == 1:
                 return 0
-        name = BUILDING + os.urandom(8).hex().encode()
+        name = STAGING_PREFIX + os.urandom(8).hex().encode()
         parts = steps(name, entry.value)
-        while some := [*islice(parts, STEPS)]:
+        while some := [*islice(parts, STEPS_PER_BATCH)]:
             built = await self._execute(client, some)
             if isinstance(built, hiredis.ReplyError):
                 return built
         (count,) = await client.ask(counting(name, entry.value))
         if count != len(entry.value):
-            raise Stopped("the cluster removes keys to make room: it needs a higher `maxmemory`")
+            raise MigrationError(
+                "the cluster removes keys to make room: it needs a higher `maxmemory`"
+            )
         last = last_step(name, entry.key, entry.deadline_ms, self._replace)
         replies = await self._execute(client, [last])
         return replies if isinstance(replies, hiredis.ReplyError) else replies[1]
@@ -217,7 +221,7 @@ class Moving:
         """Count a reply.  Raises Again, Stopped."""
         there = isinstance(reply, hiredis.ReplyError) and "already exists" in str(reply)
         if isinstance(reply, hiredis.ReplyError) and not there:
-            check(reply)
+            check_reply(reply)
             self._tally.leave_out(name_of(item), str(reply))
         elif not isinstance(item, Entry):
             self._tally.counts["others"] += not there
@@ -228,7 +232,7 @@ class Moving:
         self._progress_s = time.monotonic()
 
 
-async def reach(targets: Sequence[Address]) -> int:
+async def check_reachable(targets: Sequence[Address]) -> int:
     """Return the time of the first node that answers, in ms; 0 if it does not tell.
 
     Raises Stopped if no node answers at the start: then waiting is useless.
@@ -236,16 +240,16 @@ async def reach(targets: Sequence[Address]) -> int:
     reasons = []
     for at in targets:
         try:
-            client = await PortClient.open(at, ANSWER_S)
+            client = await PortClient.open(at, REPLY_TIMEOUT_S)
             with closing(client):
                 pong, now = await client.ask([b"PING"], [b"TIME"])
         except OSError as error:
             reasons.append(f"{at}: {error or 'no answer'}")
             continue
-        if not isinstance(pong, hiredis.ReplyError) or str(pong).startswith(AGAIN):
+        if not isinstance(pong, hiredis.ReplyError) or str(pong).startswith(RETRYABLE):
             return cluster_time_ms(now)
         reasons.append(f"{at}: {pong}")
-    raise Stopped("no node takes data:\n  " + "\n  ".join(reasons))
+    raise MigrationError("no node takes data:\n  " + "\n  ".join(reasons))
 
 
 def cluster_time_ms(reply: Any) -> int:
@@ -253,7 +257,7 @@ def cluster_time_ms(reply: Any) -> int:
     return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
 
 
-def refused(entry: Entry) -> str | None:
+def why_unsupported(entry: Entry) -> str | None:
     """Return why the cluster cannot accept this key, if it cannot."""
     if isinstance(entry.value, Foreign):
         return str(entry.value)
@@ -282,13 +286,15 @@ def _size(item: Entry) -> int:
 
 def _is_large(item: Item) -> bool:
     """Return whether the item must be built step by step."""
-    return isinstance(item, Entry) and isinstance(item.value, Container) and _size(item) > LARGE
+    return (
+        isinstance(item, Entry) and isinstance(item.value, Container) and _size(item) > LARGE_BYTES
+    )
 
 
-def check(reply: Any) -> None:
+def check_reply(reply: Any) -> None:
     """Raise Again or Stopped if `reply` is an error that concerns more than one key."""
     if isinstance(reply, hiredis.ReplyError):
-        if str(reply).startswith(AGAIN):
-            raise Again(str(reply))
+        if str(reply).startswith(RETRYABLE):
+            raise RetryableError(str(reply))
         if str(reply).startswith(FATAL):
-            raise Stopped(str(reply))
+            raise MigrationError(str(reply))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import Stopped, Tally
+from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.machines.zookeeper.bulk_import import Znode
 from comitia.machines.zookeeper.tree import parent_of
 from comitia.wire.zookeeper import snappy
@@ -21,17 +21,21 @@ from comitia.wire.zookeeper.data_files import (
     transactions,
 )
 
-FOLDER: Final = "version-2"
+VERSION_DIRECTORY: Final = "version-2"
 """ZooKeeper keeps its files in this folder, below `dataDir` and below `dataLogDir`."""
 _NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]+)(\.gz|\.snappy)?")
 _COUNTER: Final = 0xFFFF_FFFF
 """The lower half of a zxid counts the transactions of the epoch in its upper half."""
 
 
-def is_of_zookeeper(path: Path) -> bool:
+def is_zookeeper_data(path: Path) -> bool:
     """Return whether `path` is a file of ZooKeeper, or a folder with some.  Raises OSError."""
     if path.is_dir():
-        return path.name == FOLDER or (path / FOLDER).is_dir() or bool(_files(path, "snapshot"))
+        return (
+            path.name == VERSION_DIRECTORY
+            or (path / VERSION_DIRECTORY).is_dir()
+            or bool(_files(path, "snapshot"))
+        )
     with path.open("rb") as file:
         head = file.read(len(snappy.MAGIC))
     named = _NAME.fullmatch(path.name) is not None
@@ -40,13 +44,13 @@ def is_of_zookeeper(path: Path) -> bool:
 
 def _files(folder: Path, kind: str) -> list[tuple[int, Path]]:
     """Return the snapshots or logs of a folder, each with the zxid in its name, oldest first."""
-    folder = folder / FOLDER if (folder / FOLDER).is_dir() else folder
+    folder = folder / VERSION_DIRECTORY if (folder / VERSION_DIRECTORY).is_dir() else folder
     named = ((_NAME.fullmatch(file.name), file) for file in folder.iterdir())
     return sorted((int(name[2], 16), file) for name, file in named if name and name[1] == kind)
 
 
 def read(
-    path: Path, log_folder: Path | None, tally: Tally, tell: Callable[[], None]
+    path: Path, log_folder: Path | None, tally: MigrationReport, tell: Callable[[], None]
 ) -> dict[bytes, Znode]:
     """Return the nodes that are not ephemeral, by path.  Raises Stopped, OSError.
 
@@ -54,15 +58,15 @@ def read(
     """
     folder = path if path.is_dir() else path.absolute().parent
     logs = _files(log_folder or folder, "log")
-    if path.is_dir() or folder.name == FOLDER or (logs and _NAME.fullmatch(path.name)):
+    if path.is_dir() or folder.name == VERSION_DIRECTORY or (logs and _NAME.fullmatch(path.name)):
         snapshots = _files(folder, "snapshot")
         if not snapshots:
-            raise Stopped(
+            raise MigrationError(
                 f"{folder} has no snapshot, without which its logs may be incomplete: name "
                 "ZooKeeper's dataDir, and give its dataLogDir with --log-dir"
             )
         if not logs:
-            raise Stopped(
+            raise MigrationError(
                 f"{log_folder or folder} has no transaction log, and a snapshot lacks the latest "
                 "writes: give ZooKeeper's dataLogDir with --log-dir"
             )
@@ -74,7 +78,7 @@ def read(
         zxid = database.newest
     zxid = _replay(database, zxid, logs, tell)
     if zxid < (needed := max(database.newest, snapshots[-1][0])):
-        raise Stopped(
+        raise MigrationError(
             f"{damage}the files are incomplete: the snapshots show traces of transaction "
             f"{needed:#x}, but the logs end at {zxid:#x}; are they in a --log-dir?"
         )
@@ -96,7 +100,7 @@ def _newest(snapshots: list[tuple[int, Path]]) -> tuple[Database, int, str]:
             return Database(file.read_bytes()), zxid, damage
         except Damaged as damaged:  # the server may have stopped while it wrote this one
             damage += f"{file} is damaged: {damaged}\n"
-    raise Stopped(damage.rstrip())
+    raise MigrationError(damage.rstrip())
 
 
 def _replay(
@@ -114,14 +118,16 @@ def _replay(
                     transaction.zxid > zxid | _COUNTER and transaction.zxid & _COUNTER < 2
                 )
                 if transaction.zxid != zxid + 1 and not begins_epoch:
-                    raise Stopped(
+                    raise MigrationError(
                         f"the files are incomplete: no log has the transactions between {zxid:#x} "
                         f"and {transaction.zxid:#x}, which is in {file}"
                     )
                 database.apply(transaction)
                 zxid = transaction.zxid
         except Damaged as damaged:
-            raise Stopped(f"{file} is damaged: {damaged}; use another server's files") from damaged
+            raise MigrationError(
+                f"{file} is damaged: {damaged}; use another server's files"
+            ) from damaged
     return zxid
 
 
@@ -131,7 +137,7 @@ def _check(database: Database) -> None:
     for path, node in nodes.items():
         if node.acl == UNKNOWN_ACL or parent_of(path) not in nodes:
             lacking = "ACL" if node.acl == UNKNOWN_ACL else "parent"
-            raise Stopped(
+            raise MigrationError(
                 f"the files are incomplete: they lack the {lacking} of "
                 f"{path.decode(errors='replace')}; use another server's files"
             )

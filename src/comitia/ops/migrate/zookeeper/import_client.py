@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from comitia.cli.support.migration_report import PATIENCE_S, Stopped
+from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
 from comitia.machines.zookeeper.records import INT, RESULT, Refused, string
@@ -22,10 +22,10 @@ PART_BYTES: Final = 256 << 10
 """Roughly this many bytes of nodes are sent at a time."""
 OVERHEAD: Final = 20
 """The bytes of a request beside its nodes."""
-ANSWER_S: Final = 20.0
+REPLY_TIMEOUT_S: Final = 20.0
 CONNECT_S: Final = 10.0
 """The time in which some member must give the first session."""
-AGAIN_S: Final = 0.3
+RETRY_DELAY_S: Final = 0.3
 SESSION_MS: Final = 30_000
 _CONNECT: Final = struct.pack(">iqiq", 0, 0, SESSION_MS, 0) + string(bytes(16))
 _REFUSALS: Final = {
@@ -38,7 +38,7 @@ _REFUSALS: Final = {
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-class Link:
+class ImportClient:
     """The ZooKeeper ports of a cluster.  Each request is repeated until a member answers it."""
 
     def __init__(
@@ -95,11 +95,11 @@ class Link:
             return self.ask(operation, string(_encode(nodes)))
         except Refused as refused:
             if refused.code == records.QUOTA_EXCEEDED:
-                raise Stopped(
+                raise MigrationError(
                     "the tree exceeds the cluster's quota: raise zookeeper_quota_bytes on all "
                     "members, and give them enough memory"
                 ) from refused
-            raise Stopped(f"the cluster answered with error {refused.code}") from refused
+            raise MigrationError(f"the cluster answered with error {refused.code}") from refused
 
     def ask(self, operation: int, request: bytes) -> bytes:
         """Return the body of the reply.  Raises Refused for its error, and Stopped."""
@@ -116,18 +116,18 @@ class Link:
             except KeyboardInterrupt:
                 self._drop()  # its reply may still come
                 raise
-            late = time.monotonic() - began_s > (PATIENCE_S if self._reached else CONNECT_S)
+            late = time.monotonic() - began_s > (RETRY_TIMEOUT_S if self._reached else CONNECT_S)
             if late and len(reasons) == len(set(self._targets)):
-                raise Stopped(
+                raise MigrationError(
                     "no node answers as ZooKeeper does; check the addresses, and whether the ports "
                     "speak TLS:\n  " + "\n  ".join(reasons.values())
                 )
             self._targets.append(self._targets.pop(0))
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_DELAY_S)
 
     def _connect(self, at: str) -> None:
         address = Address.parse(at)
-        self._socket = socket.create_connection((address.host, address.port), ANSWER_S)
+        self._socket = socket.create_connection((address.host, address.port), REPLY_TIMEOUT_S)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._tls is not None:
             self._socket = self._tls.wrap_socket(self._socket, server_hostname=address.host)
@@ -141,7 +141,7 @@ class Link:
         except Refused as refused:
             self._drop()
             why = _REFUSALS.get(refused.code, f"it answers with error {refused.code}")
-            raise Stopped(f"{at} takes no import: {why}") from refused
+            raise MigrationError(f"{at} takes no import: {why}") from refused
 
     def _exchange(self, operation: int, request: bytes) -> bytes:
         assert self._socket is not None

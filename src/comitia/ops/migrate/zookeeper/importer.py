@@ -17,16 +17,16 @@ from typing import Final
 
 from msgspec.structs import replace as replaced
 
-from comitia.cli.support.migration_report import Tally
+from comitia.cli.support.migration_report import MigrationReport
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper import bulk_import, records
 from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERIFY, Znode
 from comitia.machines.zookeeper.records import INT, OWNER, STAT, Refused, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, parent_of
 from comitia.ops.migrate.differences import Differences
-from comitia.ops.migrate.zookeeper.import_client import Link
+from comitia.ops.migrate.zookeeper.import_client import ImportClient
 
-Verdict = tuple[int, int, int, int]
+NodeComparison = tuple[int, int, int, int]
 """The fields of a `VERDICT`."""
 
 _ASPECTS: Final = {
@@ -50,7 +50,7 @@ def name_of(path: bytes) -> str:
     return path.decode(errors="backslashreplace")
 
 
-class Source:
+class SourceTree:
     """The nodes to be imported: the subtree at `root`, without what ZooKeeper would remove."""
 
     def __init__(
@@ -84,10 +84,16 @@ class Source:
         return count - len(self.nodes)
 
 
-class Import:
+class TreeImporter:
     """One import, or one comparison."""
 
-    def __init__(self, source: Source, link: Link, tally: Tally, tell: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        source: SourceTree,
+        link: ImportClient,
+        tally: MigrationReport,
+        tell: Callable[[], None],
+    ) -> None:
         self._source, self._link, self._tally, self._tell = source, link, tally, tell
         self._key = b""  # the further entry in the ACL of a provisional node
         self._refused: set[bytes] = set()  # the nodes that are left out, with all below them
@@ -197,7 +203,7 @@ class Import:
 
     def _verdicts(
         self, nodes: Iterable[Znode], skipping: bool = False
-    ) -> Iterator[tuple[Znode, Verdict]]:
+    ) -> Iterator[tuple[Znode, NodeComparison]]:
         """Yield each node with its verdict, and each parent before its children.
 
         With `skipping`, the cluster is not asked about a node whose parent is known to be missing.

@@ -24,13 +24,13 @@ from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandl
 from kazoo.protocol.serialization import SetData
 from kazoo.security import ACL, ANYONE_ID_UNSAFE, Permissions, make_digest_acl
 
-from comitia.cli.support.migration_report import PATIENCE_S, Stopped, Tally
+from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.bulk_import import Znode, counter_of
 
 T = TypeVar("T")
 
-TOGETHER: Final = 200
+MAX_IN_FLIGHT: Final = 200
 """This many nodes are under way at a time."""
 STEPS: Final = 500
 """One transaction raises a number by at most this much."""
@@ -44,12 +44,12 @@ RESERVED: Final = "/zookeeper"
 SCRATCH: Final = "comitia-import"
 """The child that a transaction creates and deletes again to raise its parent's counter."""
 OPEN: Final = ACL(Permissions.ALL, ANYONE_ID_UNSAFE)
-PASSING: Final = (errors.ConnectionLoss, errors.SessionExpiredError, KazooTimeoutError)
+RETRYABLE: Final = (errors.ConnectionLoss, errors.SessionExpiredError, KazooTimeoutError)
 """Errors after which a later attempt may succeed."""
 
 
 @dataclass(frozen=True)
-class Service:
+class Ensemble:
     """The way to a ZooKeeper service."""
 
     hosts: str
@@ -74,7 +74,7 @@ class Service:
         try:
             client.start(CONNECT_S)
         except KazooTimeoutError as error:
-            raise Stopped(
+            raise MigrationError(
                 f"{self.hosts} gave no ZooKeeper session in {CONNECT_S:.0f} s: check the address, "
                 "the password, and whether the port speaks TLS"
             ) from error
@@ -99,7 +99,7 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class SourceNode:
     """A persistent node of the source."""
 
     path: str
@@ -108,33 +108,33 @@ class Node:
     stat: Any
 
 
-def counter(stat: Any) -> int:
+def sequence_counter(stat: Any) -> int:
     """Return the number that a node gives its next sequential child."""
     return counter_of(stat.cversion, stat.numChildren)
 
 
-def below(path: str, name: str) -> str:
+def child_path(path: str, name: str) -> str:
     """Return the path of a child."""
     return f"{path.rstrip('/')}/{name}"
 
 
 def _children(path: str, names: list[str]) -> list[str]:
-    return [child for name in names if (child := below(path, name)) != RESERVED]
+    return [child for name in names if (child := child_path(path, name)) != RESERVED]
 
 
-def _znode(node: Node) -> Znode:
+def _znode(node: SourceNode) -> Znode:
     grants = [(each.perms, each.id.scheme.encode(), each.id.id.encode()) for each in node.acl]
     acl, stat = access.read_acl(access.encoded(grants), 0)[0], node.stat
     return Znode(
         node.path.encode(), node.data, acl, 0, stat.czxid, stat.mzxid, stat.ctime, stat.mtime,
-        stat.version, counter(stat), stat.aversion, stat.pzxid,
+        stat.version, sequence_counter(stat), stat.aversion, stat.pzxid,
     )  # fmt: skip
 
 
-class Walk:
+class TreeReader:
     """Reads the tree of a connected client."""
 
-    def __init__(self, source: Any, tally: Tally, tell: Callable[[], None]) -> None:
+    def __init__(self, source: Any, tally: MigrationReport, tell: Callable[[], None]) -> None:
         """`tell` is called at times."""
         self._source, self._tally, self._tell = source, tally, tell
         self.unread: set[bytes] = set()
@@ -145,7 +145,7 @@ class Walk:
         self._patiently(self._find, root)
         found, waiting = {}, [root]
         while waiting:
-            paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
+            paths, waiting[-MAX_IN_FLIGHT:] = waiting[-MAX_IN_FLIGHT:], []
             counts, read = self._patiently(self._read, paths)
             self._tally.add({**counts, "read": len(read)})
             for node, names in read:
@@ -156,7 +156,7 @@ class Walk:
     def _find(self, root: str) -> None:
         _answer(self._source.sync_async(root))
         if _answer(self._source.exists_async(root)) is None:
-            raise Stopped(f"the source has no node {root}")
+            raise MigrationError(f"the source has no node {root}")
 
     def _patiently(self, step: Callable[[Any], T], argument: Any) -> T:
         """Repeat `step` until no connection breaks during it.  Raises Stopped."""
@@ -164,18 +164,20 @@ class Walk:
         while True:
             try:
                 done = step(argument)
-            except PASSING as error:
-                if time.monotonic() - self._progress_s > PATIENCE_S:
+            except RETRYABLE as error:
+                if time.monotonic() - self._progress_s > RETRY_TIMEOUT_S:
                     lost = "target" if self._source.connected else "source"
-                    raise Stopped(f"the {lost} has not answered for {PATIENCE_S:.0f} s") from error
+                    raise MigrationError(
+                        f"the {lost} has not answered for {RETRY_TIMEOUT_S:.0f} s"
+                    ) from error
                 time.sleep(0.3)
             except errors.KazooException as error:
-                raise Stopped(f"a server answered with {type(error).__name__}") from error
+                raise MigrationError(f"a server answered with {type(error).__name__}") from error
             else:
                 self._tell()
                 return done
 
-    def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[Node, list[str]]]]:
+    def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[SourceNode, list[str]]]]:
         """Return counts, and the persistent nodes among `paths` with their children's names."""
         counts: Counter[str] = Counter()
         read = []
@@ -197,7 +199,7 @@ class Walk:
             elif any(entry.id.scheme == "digest" and entry.id.id.endswith(":x") for entry in acl):
                 self._leave_out(path, "the source shows its ACL to admins only (--digest-file)")
             else:
-                read.append((Node(path, data, acl, stat), names))
+                read.append((SourceNode(path, data, acl, stat), names))
         return counts, read
 
     def _leave_out(self, path: str, why: str) -> None:
@@ -205,14 +207,14 @@ class Walk:
         self._tally.leave_out(f"{path} and all below it", why)
 
 
-class Copy(Walk):
+class TreeCopier(TreeReader):
     """One copy between two connected clients."""
 
     def __init__(
         self,
         source: Any,
         target: Any,
-        tally: Tally,
+        tally: MigrationReport,
         tell: Callable[[], None],
         digests: Sequence[str],
         replace: bool,
@@ -223,7 +225,7 @@ class Copy(Walk):
         self._target, self._replace, self._catch_up = target, replace, catch_up
         self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
         """The entry that lets the copy work on a protected node until the node is complete."""
-        self._unfinished: dict[str, Node] = {}
+        self._unfinished: dict[str, SourceNode] = {}
         """The nodes whose numbers or ACL are still to be set, parents before their children."""
 
     def run(self, root: str) -> None:
@@ -231,10 +233,10 @@ class Copy(Walk):
         self._patiently(self._begin, root)
         waiting = [root]
         while waiting:
-            paths, waiting[-TOGETHER:] = waiting[-TOGETHER:], []
+            paths, waiting[-MAX_IN_FLIGHT:] = waiting[-MAX_IN_FLIGHT:], []
             waiting += self._patiently(self._create, paths)
         while self._unfinished:
-            count = min(TOGETHER, len(self._unfinished))
+            count = min(MAX_IN_FLIGHT, len(self._unfinished))
             self._patiently(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
 
     def _begin(self, root: str) -> None:
@@ -274,7 +276,7 @@ class Copy(Walk):
         self._tally.add(counts)
         return children
 
-    def _fits(self, node: Node) -> bool:
+    def _fits(self, node: SourceNode) -> bool:
         """Return whether the target takes a node.  It answers a larger request by disconnecting."""
         if (size := len(node.data or b"")) <= REQUEST_BYTES:
             return True
@@ -289,7 +291,7 @@ class Copy(Walk):
         self._leave_out(node.path, f"it has {size:,} bytes: raise jute.maxbuffer at the target")
         return False
 
-    def _find_extra(self, parents: list[tuple[Node, list[str]]]) -> None:
+    def _find_extra(self, parents: list[tuple[SourceNode, list[str]]]) -> None:
         """Name the children that only the target has, unless they are ephemeral."""
         asked = [self._target.get_children_async(node.path) for node, _ in parents]
         for (node, names), result in zip(parents, asked, strict=True):
@@ -299,7 +301,7 @@ class Copy(Walk):
                     if stat is not None and not stat.ephemeralOwner:
                         self._tally.differences.extra[path] = ""
 
-    def _may_exist(self, result: Any, node: Node) -> bool:
+    def _may_exist(self, result: Any, node: SourceNode) -> bool:
         """Return whether the target has a node that it refused to create."""
         if isinstance(result.exception, errors.NodeExistsError):
             return True
@@ -308,7 +310,7 @@ class Copy(Walk):
         self._leave_out(node.path, "the target does not let this client create it")
         return False
 
-    def _compare(self, nodes: list[Node], counts: Counter[str]) -> None:
+    def _compare(self, nodes: list[SourceNode], counts: Counter[str]) -> None:
         """Decide what happens to nodes that the target has already."""
         target = self._target
         asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
@@ -332,19 +334,19 @@ class Copy(Walk):
             except errors.NoAuthError:
                 self._tally.leave_out(node.path, "the target has it, closed to this client")
 
-    def _provisional(self, node: Node) -> list[Any]:
+    def _provisional(self, node: SourceNode) -> list[Any]:
         """Return the ACL of a node while it is incomplete."""
         return node.acl if OPEN in node.acl or self._key in node.acl else [*node.acl, self._key]
 
-    def _remember(self, node: Node) -> None:
+    def _remember(self, node: SourceNode) -> None:
         """Keep the node for the second pass, if creating it and its children is not enough."""
         stat = node.stat
-        if stat.version or counter(stat) or self._provisional(node) != node.acl:
-            self._unfinished[node.path] = Node(node.path, None, node.acl, stat)
+        if stat.version or sequence_counter(stat) or self._provisional(node) != node.acl:
+            self._unfinished[node.path] = SourceNode(node.path, None, node.acl, stat)
 
     # -- second pass, from the leaves up: numbers and ACLs --
 
-    def _finish(self, nodes: list[Node]) -> None:
+    def _finish(self, nodes: list[SourceNode]) -> None:
         """Raise the nodes' numbers, then give the nodes their own ACLs."""
         behind = nodes
         while behind:
@@ -367,11 +369,13 @@ class Copy(Walk):
         for result in closing:
             _answer(result)
 
-    def _raising(self, node: Node, data: bytes | None, stat: Any) -> Any:
+    def _raising(self, node: SourceNode, data: bytes | None, stat: Any) -> Any:
         """Return a transaction that brings the target's numbers closer to those of the source."""
         transaction = self._target.transaction()
         versions = self._gap(node, "version", node.stat.version % (1 << 32), stat.version)
-        children = self._gap(node, "sequence counter", counter(node.stat), counter(stat))
+        children = self._gap(
+            node, "sequence counter", sequence_counter(node.stat), sequence_counter(stat)
+        )
         room = (REQUEST_BYTES - len(data or b"")) // (2 * len(node.path.encode()) + 120)
         most = max(1, min(STEPS, room))
         if versions:
@@ -380,13 +384,13 @@ class Copy(Walk):
                 transaction.set_data(node.path, b"", version)
             transaction.operations.append(SetData(node.path, data, last))  # data may be None
         elif children:
-            scratch = below(node.path, SCRATCH)
+            scratch = child_path(node.path, SCRATCH)
             for _ in range(min(children, most)):
                 transaction.create(scratch, acl=[OPEN])
                 transaction.delete(scratch)
         return transaction
 
-    def _gap(self, node: Node, name: str, wanted: int, reached: int) -> int:
+    def _gap(self, node: SourceNode, name: str, wanted: int, reached: int) -> int:
         """Return by how much the copy has to raise a number."""
         if wanted - reached > self._catch_up:
             why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"
@@ -394,7 +398,7 @@ class Copy(Walk):
             return 0
         return max(0, wanted - reached)
 
-    def _raised(self, node: Node, results: list[Any]) -> bool:
+    def _raised(self, node: SourceNode, results: list[Any]) -> bool:
         """Return whether a transaction succeeded; note the reason if it did not."""
         harmless = (errors.RolledBackError, errors.RuntimeInconsistency)
         for result in results:
@@ -408,4 +412,4 @@ class Copy(Walk):
 
 def _answer(result: Any) -> Any:
     """Wait for the answer to a request."""
-    return result.get(timeout=PATIENCE_S)
+    return result.get(timeout=RETRY_TIMEOUT_S)
