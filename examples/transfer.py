@@ -16,7 +16,7 @@ import os
 import sys
 from pathlib import Path
 
-from comitia.transactions import Party
+from comitia.transactions import Participant
 
 
 class Bank:
@@ -87,7 +87,7 @@ async def main() -> None:
     bank = Bank(directory / "accounts.json", options.approval)
     patience_ms = options.patience_ms, 2 * options.patience_ms
     how = {"two_phase": options.two_phase, "patience_ms": patience_ms}
-    party = Party(options.node, members, directory / "log", bank, **how)
+    party = Participant(options.node, members, directory / "log", bank, **how)
     await party.start()
     tell("ready")
     while line := await asyncio.to_thread(sys.stdin.readline):

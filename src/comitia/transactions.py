@@ -66,13 +66,13 @@ PART_BYTES = 16 << 20
 """The most bytes of a part, so that it fits into a message."""
 RECORD_BYTES = 256 << 10
 """The most bytes of keys and values in a transaction of Consus, whose messages all carry them."""
-REPEAT_S = 0.5
+RETRY_S = 0.5
 """The pause before `commit` or `abort` of an owner is tried again after an exception."""
 
 log = logging.getLogger("comitia.transactions")
 
 
-class Owner(Protocol):
+class ResourceManager(Protocol):
     """Holds this process's parts of transactions, which it knows by name."""
 
     async def prepare(self, name: str, part: bytes) -> bool:
@@ -106,7 +106,7 @@ def _checked(name: str, value: Any) -> Any:
     raise ValueError(f"{name}: want whole milliseconds above 0, or (least, most), not {value!r}")
 
 
-class Process(Application):
+class TransactionProcess(Application):
     """A process that runs one node of `protocol`, and awaits its answers."""
 
     def __init__(
@@ -204,7 +204,7 @@ class Process(Application):
             answer.set_exception(NotBegun(reason))
 
 
-class Party(Process):
+class Participant(TransactionProcess):
     """One process that takes part in two-phase commit or Paxos Commit."""
 
     def __init__(
@@ -212,7 +212,7 @@ class Party(Process):
         node: int,
         members: Mapping[int, str],
         directory: Path | str,
-        owner: Owner,
+        owner: ResourceManager,
         cluster: str = "transactions",
         **options: Any,
     ) -> None:
@@ -286,7 +286,7 @@ class Party(Process):
                 break
             except Exception:
                 log.exception("%s of %s is to be tried again", task.do, name)
-                await asyncio.sleep(REPEAT_S)
+                await asyncio.sleep(RETRY_S)
         self._ask(Finished(task.coordinator, task.number))
 
     # The host's side: see `Application`.
@@ -326,7 +326,7 @@ class Party(Process):
             self._ask(request)
 
 
-class Centre(Process):
+class DataCentre(TransactionProcess):
     """One data centre of Consus, with a copy of all keys."""
 
     def __init__(

@@ -29,8 +29,8 @@ from comitia.bft.reply_quorum import Poll
 from comitia.kernel import BYTES_A_MS, NodeId, replace
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply, pack_replies
-from comitia.machines.sessions import Sessions
-from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
+from comitia.machines.sessions import SessionTable
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 
 NOW_MS = 1_800_000_000_000
 EXPIRE_ALL = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('PEXPIRE', key, 50) end"
@@ -72,7 +72,7 @@ class Replicas:
     def __init__(self, size: int = 4) -> None:
         self.members = tuple(range(1, size + 1))
         self.connected: Sequence[NodeId] = self.members
-        self.sessions = {id: Sessions(Redis(LEVEL)) for id in self.members}
+        self.sessions = {id: SessionTable(Redis(LEVEL)) for id in self.members}
         self.lies: dict[NodeId, Callable[[Told], Told | None]] = {}
         self.clocks = dict.fromkeys(self.members, NOW_MS)
         self.sent: list[int] = []
@@ -139,7 +139,7 @@ class Replicas:
         act = self.gateway.read if words[0] == "GET" else self.gateway.write
         act([[word.encode() for word in words]], size, done.set_result)
         replies = await asyncio.wait_for(done, 20)
-        self.given_up = isinstance(replies, GivenUp)
+        self.given_up = isinstance(replies, FailedOutcomes)
         return replies[0]
 
 

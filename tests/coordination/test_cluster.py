@@ -16,7 +16,7 @@ from comitia.coordination.backends.redis_client import NoAnswer, Refused
 from comitia.coordination.errors import CoordinationError
 from comitia.coordination.lease import Lease, elapsed_s
 from comitia.coordination.session import Session
-from comitia.machines.locks import Coordination
+from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Failure, Reply
 
 Connect = Callable[..., Session]
@@ -178,7 +178,7 @@ def test_who_asks_while_a_cluster_wakes_up_gets_the_lock() -> None:
 class Slow:
     """A member that is cut off from the others: what it was asked it does when it is told to."""
 
-    def __init__(self, cluster: Coordination) -> None:
+    def __init__(self, cluster: LockMachine) -> None:
         self.cluster = cluster
         self.late: list[tuple[str | int, ...]] = []
 
@@ -206,14 +206,14 @@ class Quick(Slow):
         return reply
 
 
-def in_the_hands_of(kept: Coordination) -> Reply:
+def in_the_hands_of(kept: LockMachine) -> Reply:
     return kept.read([[b"AT", b"lock:x"]])[0]
 
 
 @pytest.mark.parametrize("now", [False, True])
 def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(now: bool) -> None:
     async def main() -> None:
-        kept = Coordination()
+        kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
         cluster, claim = Cluster(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
@@ -228,7 +228,7 @@ def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(now: bool)
 
 def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
     async def main() -> None:
-        kept = Coordination()
+        kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
         other, first = Cluster(lambda _: [quick], 60, ""), Claim("lock", "x", 1, "")
         assert await other.hold(first, now=True)
@@ -246,10 +246,10 @@ def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
 
 def test_a_cluster_that_does_not_know_the_session_gets_another_at_once() -> None:
     async def main() -> None:
-        kept = Coordination()
+        kept = LockMachine()
         cluster, claim = Cluster(lambda _: [Quick(kept)], 60, ""), Claim("lock", "x", 1, "")
         assert await cluster.hold(claim, now=True)
-        kept.restore(Coordination().snapshot())  # of a backup from before
+        kept.restore(LockMachine().snapshot())  # of a backup from before
         with pytest.raises(comitia.Lost):
             await cluster.hold(Claim("lock", "y", 1, ""), now=True)
         assert claim.lease is not None and claim.lease.over
@@ -260,7 +260,7 @@ def test_a_cluster_that_does_not_know_the_session_gets_another_at_once() -> None
 
 def test_what_was_refused_leaves_nothing_to_be_remembered() -> None:
     async def main() -> None:
-        kept = Coordination()
+        kept = LockMachine()
         cluster = Cluster(lambda _: [Quick(kept)], 60, "")
         assert await cluster.hold(Claim("lock", "x", 1, ""), now=True)
         before = list(kept.snapshot())
@@ -276,7 +276,7 @@ def test_what_was_refused_leaves_nothing_to_be_remembered() -> None:
 
 
 def test_who_waited_in_vain_leaves_nothing_to_be_remembered() -> None:
-    kept = Coordination()
+    kept = LockMachine()
     with Session(lambda: Cluster(lambda _: [Quick(kept)], 60, "")) as session:
         kept.apply([[b"OPEN", b"other", b"1", b""], b"HOLD other 1 lock:x 1 -".split()])
         with pytest.raises(comitia.NotAcquired), session.lock("x", wait=0.01):
@@ -291,7 +291,7 @@ def test_a_cluster_that_was_taken_back_to_a_backup_ends_the_sessions_it_had_then
     """Else two hold what was taken since, and what was given back since is held by nobody."""
 
     async def main() -> None:
-        kept = Coordination()
+        kept = LockMachine()
         cluster, claim = Cluster(lambda _: [Quick(kept)], 0.5, ""), Claim("lock", "x", 1, "")
         opened = await cluster._session()
         backup = list(kept.snapshot())

@@ -13,7 +13,7 @@ from comitia.coordination import lease
 from comitia.coordination.backends.cluster import Cluster
 from comitia.coordination.backends.redis_client import Refused
 from comitia.coordination.session import Session
-from comitia.machines.locks import Coordination
+from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Failure
 
 TTL_S = 1000
@@ -31,7 +31,7 @@ class Servers:
     """A cluster that ends no session by itself, and a clock for its clients that can jump."""
 
     def __init__(self, monkeypatch):
-        self.machine, self.down, self.refused = Coordination(), False, 0
+        self.machine, self.down, self.refused = LockMachine(), False, 0
         self._guard, self.ahead_s, self.sessions = threading.Lock(), 0, []
         self.now_s = lambda: time.monotonic() + self.ahead_s
         for module in "lease", "backends.cluster", "locks":

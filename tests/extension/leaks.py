@@ -20,7 +20,7 @@ from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
-from comitia.machines.sessions import Batch, Sessions, decode_batch, encode_batch
+from comitia.machines.sessions import Batch, SessionTable, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.records import string
 from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -50,7 +50,7 @@ def doors() -> None:
 
 
 def main(rounds: int) -> None:
-    random, sessions = Random(1), Sessions(Redis())
+    random, sessions = Random(1), SessionTable(Redis())
     portions = [[command(random, KNOWN) for _ in range(20)] for _ in range(20)]
     numbers = count(1)
 

@@ -14,16 +14,16 @@ from fake_cluster import Cluster
 from plain_commands import KEYS, KNOWN, MISFITS, OTHERS, command
 
 from comitia import extension
-from comitia.frontends.redis import RedisFront
+from comitia.frontends.redis import RedisFrontend
 from comitia.frontends.redis.permissions import plain
-from comitia.machines.locks import Coordination
-from comitia.machines.multiplexer import Together
+from comitia.machines.locks import LockMachine
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.node.flow_control import Intake
-from comitia.service.key_expiry import Expiry
+from comitia.service.key_expiry import KeyExpiry
 from comitia.wire.redis.encoder import bulk_command
 
 pytestmark = pytest.mark.usefixtures("native")
@@ -33,8 +33,8 @@ SETTINGS = ["WATCH 1 k", "UNWATCH 1", "UNWATCH 1", "QUOTA 2", "QUOTA 0", "LIMIT 
 SETTINGS += ["LIMIT 9999999 allkeys-lru"]
 
 
-def together() -> Together:
-    return Together(Redis(), {b"LOCKS": Coordination})
+def together() -> Multiplexer:
+    return Multiplexer(Redis(), {b"LOCKS": LockMachine})
 
 
 def packed(commands):
@@ -112,7 +112,7 @@ CHANGES = [
 def clients_of_three_members(seed: int):
     """Let six clients send random commands in random pieces; return all that can be observed."""
     random, cluster = Random(seed), Cluster(together)
-    doors = [RedisFront(host.service).door for host in cluster.hosts.values()]
+    doors = [RedisFrontend(host.service).door for host in cluster.hosts.values()]
     clients = [door.connection() for door in doors * 2]
     wires, unsent = [Wire() for _ in clients], [b"" for _ in clients]
     for client, wire in zip(clients, wires, strict=True):
@@ -158,8 +158,8 @@ def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> N
     monkeypatch.setattr(Intake, "worked", lambda *_: None)  # how fast they are may not matter
     monkeypatch.setattr("comitia.service.input_scheduler.SLICE_S", 3600)
     monkeypatch.setattr("comitia.service.replicated.FIRST_UNDER_WAY", 1 << 30)
-    monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
-    monkeypatch.setattr("comitia.service.proposals.Outbox.answers_soon", lambda self: False)
+    monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
+    monkeypatch.setattr("comitia.service.proposals.ProposalQueue.answers_soon", lambda self: False)
     monkeypatch.setattr(
         "comitia.frontends.redis.commands.diagnostics.time", SimpleNamespace(time=lambda: 1.0)
     )

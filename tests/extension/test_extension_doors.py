@@ -17,17 +17,17 @@ from comitia.frontends.etcd.connection import Client
 from comitia.frontends.etcd.dispatch import Services
 from comitia.machines.etcd.key_value import following, record
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.multiplexer import Together
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import GET_DATA, INT, STAT, VERSION, read_string, string
 from comitia.node.config import Config
-from comitia.service.batching.pending import Gathered
-from comitia.service.client_budget import Budget
-from comitia.service.command_stats import Measures, Several, Vocabulary
-from comitia.service.outcome import GivenUp
+from comitia.service.batching.pending import PendingBatch
+from comitia.service.client_budget import ClientBudget
+from comitia.service.command_stats import CommandNaming, CommandStats, MultiplexedNaming
+from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import BEHIND, UNKNOWN
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import connection as http2
@@ -109,15 +109,15 @@ def test_trees_stay_equal_and_hand_out_the_same_replies_at_the_same_moments(take
 
 def test_packed_commands_reach_their_machine_and_are_logged_and_counted_alike(native) -> None:
     random, names, packed = Random(1), (b"etcd", b"zookeeper"), 0
-    machines = [Together(Redis(), {b"etcd": Etcd, b"zookeeper": ZooKeeper}) for _ in "12"]
-    measures = [Measures(Several(Vocabulary(), names)) for _ in "12"]
+    machines = [Multiplexer(Redis(), {b"etcd": Etcd, b"zookeeper": ZooKeeper}) for _ in "12"]
+    measures = [CommandStats(MultiplexedNaming(CommandNaming(), names)) for _ in "12"]
     for step in range(1, 500):
         parts = {
             b"etcd": of_etcd(random, machines[0].others[b"etcd"].store, writing=True),
             b"zookeeper": of_zookeeper(random, machines[0].others[b"zookeeper"]),
             b"SET": [[b"k", b"v"]],
         }
-        listed, gathered = [], Gathered()
+        listed, gathered = [], PendingBatch()
         for name in random.sample([*parts], random.choice((1, 1, 2, 3))):
             named = [[name, *each] for each in parts[name]]
             gathered.add(native.pack(name, parts[name]) or named, 0, None)
@@ -221,7 +221,7 @@ class Connection:
         door = SimpleNamespace(
             backend=self, machine=self.machine, intake=SimpleNamespace(full=False, size=0)
         )
-        door.host, door.budget, door.strangers = None, Budget(), {}
+        door.host, door.budget, door.strangers = None, ClientBudget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()
         services = Services(door)
@@ -242,7 +242,7 @@ class Connection:
 
     def answer(self, gives_up: bool) -> None:
         execute, commands, done = self.waiting.pop(0)
-        done(GivenUp([UNKNOWN] * len(commands), BEHIND) if gives_up else execute(commands))
+        done(FailedOutcomes([UNKNOWN] * len(commands), BEHIND) if gives_up else execute(commands))
 
 
 def _input(random: Random, id: int) -> bytes:

@@ -16,7 +16,7 @@ from comitia.bft import Answering
 from comitia.bft.messages import Told, decode_told, digest, encode
 from comitia.cli import main
 from comitia.frontends import registry
-from comitia.frontends.redis import RedisFront
+from comitia.frontends.redis import RedisFrontend
 from comitia.kernel import NodeId
 from comitia.machines.redis import Redis
 from comitia.machines.reply import pack_replies
@@ -60,14 +60,14 @@ def liar(attacks: tuple[str, ...]) -> Any:
 
 if __name__ == "__main__":
     attacks = tuple(sys.argv.pop(1).split(","))
-    front_of = registry.front_of
+    front_of = registry.server_factory
 
     def lying(protocol: Any, *settings: Any) -> Any:
         told = tuple(ATTACKS) if "all" in attacks else tuple(set(attacks) & set(ATTACKS))
         if told:
             protocol = replace(pbft.PROTOCOL, make=liar(told))
         service = Lying if {"all", "replies"} & set(attacks) else Answering
-        return protocol, lambda: RedisFront(service(Redis()))
+        return protocol, lambda: RedisFrontend(service(Redis()))
 
-    registry.front_of = lying
+    registry.server_factory = lying
     main()

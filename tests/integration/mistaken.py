@@ -14,7 +14,7 @@ from comitia.frontends.zookeeper.connection import Client
 from comitia.machines.etcd import transactions
 from comitia.machines.zookeeper.tree import Tree
 from comitia.protocols.raft.configuration import Configuration
-from comitia.service.lease_deadlines import Deadlines
+from comitia.service.lease_deadlines import LeaseDeadlines
 
 find, create = Index.find, Tree.create
 
@@ -27,7 +27,11 @@ def create_twice(tree: Tree, path: bytes, *more: Any) -> bytes:
 
 MISTAKES = {
     "one-copy-commits": (Configuration, "reached", lambda self, of: max(map(of, self.voters))),
-    "sessions-end-early": (Deadlines, "_end", lambda self, ttl_ms: self._running_ms + ttl_ms // 50),
+    "sessions-end-early": (
+        LeaseDeadlines,
+        "_end",
+        lambda self, ttl_ms: self._running_ms + ttl_ms // 50,
+    ),
     "writes-count-twice": (Tree, "create", create_twice),
     "watches-are-silent": (Client, "notify", lambda *_: None),
     "guards-always-hold": (transactions, "_compares", lambda *_: True),

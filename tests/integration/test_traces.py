@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from processes import Cluster, Load, comitia, serving
 
-from comitia.frontends.registry import served
+from comitia.frontends.registry import servable_protocols
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("protocol", served())
+@pytest.mark.parametrize("protocol", servable_protocols())
 def test_the_steps_of_nodes_that_are_killed_under_load_are_allowed(tmp_path, steps, protocol):
     cluster = Cluster(tmp_path, 4 if protocol == "pbft" else 3, protocol=protocol)
     cluster.start_all()

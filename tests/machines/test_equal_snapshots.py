@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, Sessions, encode_batch
+from comitia.machines.sessions import Batch, SessionTable, encode_batch
 
 
 def commands(random: Random) -> list[list[bytes]]:
@@ -27,7 +27,7 @@ def commands(random: Random) -> list[list[bytes]]:
 
 
 def test_a_replica_that_began_with_a_snapshot_writes_the_same_ones_as_the_others() -> None:
-    random, one, other = Random(1), Sessions(Redis()), Sessions(Redis())
+    random, one, other = Random(1), SessionTable(Redis()), SessionTable(Redis())
     for sequence in range(1, 200):
         batch = Batch(7, 1, sequence, sequence, 1000 * sequence, commands(random))
         for replica in (one, other):
@@ -35,6 +35,6 @@ def test_a_replica_that_began_with_a_snapshot_writes_the_same_ones_as_the_others
         if sequence % 40 == 0:
             chunks = list(one.snapshot())
             assert chunks == list(other.snapshot())
-            other = Sessions(Redis())
+            other = SessionTable(Redis())
             other.restore(chunks)
             assert chunks == list(other.snapshot())

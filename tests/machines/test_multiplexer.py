@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from comitia.kernel import DecodeError
-from comitia.machines.locks import Coordination
-from comitia.machines.multiplexer import MARK, Together, part_of
+from comitia.machines.locks import LockMachine
+from comitia.machines.multiplexer import MARK, Multiplexer, find_machine
 from comitia.machines.redis import Redis
 from comitia.machines.reply import OK
 
@@ -14,8 +14,8 @@ SET = [b"SET", b"k", b"v"]
 OPEN = [b"LOCKS", b"OPEN", b"a", b"1000", b"-"]
 
 
-def together() -> Together:
-    return Together(Redis(1), {b"LOCKS": Coordination})
+def together() -> Multiplexer:
+    return Multiplexer(Redis(1), {b"LOCKS": LockMachine})
 
 
 def test_each_command_goes_to_the_machine_that_it_names_and_replies_keep_their_order() -> None:
@@ -52,7 +52,7 @@ def test_a_snapshot_brings_all_machines_back_and_empties_those_it_lacks() -> Non
     assert other.read([[b"LOCKS", b"SESSIONS"]]) == [[]]
 
 
-class Marked(Coordination):
+class Marked(LockMachine):
     """Its chunks begin as those do that name a machine."""
 
     def snapshot(self):  # type: ignore[no-untyped-def]
@@ -63,16 +63,16 @@ class Marked(Coordination):
 
 
 def test_no_chunk_of_a_machine_is_taken_for_the_name_of_another() -> None:
-    machine = Together(Redis(1), {b"LOCKS": Marked})
+    machine = Multiplexer(Redis(1), {b"LOCKS": Marked})
     machine.apply([OPEN])
-    Together(Redis(1), {b"LOCKS": Marked}).restore(list(machine.snapshot()))
+    Multiplexer(Redis(1), {b"LOCKS": Marked}).restore(list(machine.snapshot()))
 
 
 def test_a_snapshot_with_a_machine_that_this_version_lacks_is_refused_by_name() -> None:
     machine = together()
     machine.apply([OPEN])
     with pytest.raises(DecodeError, match="no LOCKS"):
-        Together(Redis(1), {}).restore(machine.snapshot())
+        Multiplexer(Redis(1), {}).restore(machine.snapshot())
 
 
 def test_leases_of_each_machine_are_told_apart() -> None:
@@ -86,6 +86,6 @@ def test_leases_of_each_machine_are_told_apart() -> None:
 
 def test_a_machine_is_found_alone_and_beside_others() -> None:
     machine = together()
-    assert part_of(machine, Redis) is machine.first
-    assert part_of(machine.first, Redis) is machine.first
-    assert part_of(machine.first, Coordination) is None
+    assert find_machine(machine, Redis) is machine.first
+    assert find_machine(machine.first, Redis) is machine.first
+    assert find_machine(machine.first, LockMachine) is None

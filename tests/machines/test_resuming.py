@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from comitia import __version__, protocols
 from comitia.cli import main
 from comitia.cli.support.backup import verify_backup
-from comitia.frontends.registry import front_of
+from comitia.frontends.registry import server_factory
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.reply import Failure
@@ -26,7 +26,7 @@ def do(*words: str) -> list[bytes]:
 
 
 def service_with(*commands):
-    service = front_of(protocols.load("raft"))[1]().application
+    service = server_factory(protocols.load("raft"))[1]().application
     service.apply(1, encode_batch(Batch(1, 1, 1, 1, MONDAY_MS, [[b"LEVEL", b"3"], *commands])))
     return service
 

@@ -15,12 +15,12 @@ from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.machines.sessions import (
     RESTORED,
     Batch,
-    Fate,
-    Sessions,
+    BatchStatus,
+    SessionTable,
     StateMissing,
     decode_batch,
     encode_batch,
-    stamped,
+    with_timestamp,
 )
 
 INCR = [b"INCR", b"n"]
@@ -38,11 +38,11 @@ def batch(
     return encode_batch(made)
 
 
-def sessions() -> Sessions:
-    return Sessions(Redis())
+def sessions() -> SessionTable:
+    return SessionTable(Redis())
 
 
-def counter(at: Sessions) -> object:
+def counter(at: SessionTable) -> object:
     return at.machine.read([[b"GET", b"n"]])[0]
 
 
@@ -52,17 +52,17 @@ def test_the_beginning_of_a_restored_log_is_not_taken_for_a_state() -> None:
 
 
 def test_the_leader_puts_its_time_on_a_batch_and_changes_nothing_else() -> None:
-    assert stamped(batch(3, INCR, [b"SET", b"k", b""], time_ms=9), 7) == batch(
+    assert with_timestamp(batch(3, INCR, [b"SET", b"k", b""], time_ms=9), 7) == batch(
         3, INCR, [b"SET", b"k", b""], time_ms=7
     )
-    assert stamped(b"no batch", 7) == b"no batch"
+    assert with_timestamp(b"no batch", 7) == b"no batch"
 
 
 def test_a_batch_that_arrives_twice_is_executed_once_and_answered_alike() -> None:
     at = sessions()
-    assert at.apply(batch(1))[1:] == (Fate.EXECUTED, [1])
-    assert at.apply(batch(2))[1:] == (Fate.EXECUTED, [2])
-    assert at.apply(batch(1))[1:] == (Fate.REPEATED, [1])
+    assert at.apply(batch(1))[1:] == (BatchStatus.EXECUTED, [1])
+    assert at.apply(batch(2))[1:] == (BatchStatus.EXECUTED, [2])
+    assert at.apply(batch(1))[1:] == (BatchStatus.REPEATED, [1])
     assert counter(at) == b"2"
 
 
@@ -72,7 +72,7 @@ def test_however_late_a_batch_is_repeated_it_is_executed_once() -> None:
     at.apply(batch(1, time_ms=1000))
     for sequence in range(1, 2000):
         at.apply(batch(sequence, [b"PING"], origin=2, finished=sequence, time_ms=sequence * day_ms))
-    assert at.apply(batch(1, time_ms=2000 * day_ms))[1:] == (Fate.REPEATED, [1])
+    assert at.apply(batch(1, time_ms=2000 * day_ms))[1:] == (BatchStatus.REPEATED, [1])
     assert counter(at) == b"1"
 
 
@@ -85,7 +85,7 @@ def test_who_proposed_a_batch_executes_it_as_the_others_do_and_need_not_decode_i
     answers = [other.apply(value)[1:] for value in values]
     assert proposer.apply(bytes(bytearray(values[0])))[1:] == answers[0]  # back from elsewhere
     monkeypatch.setattr("comitia.machines.sessions.decode_batch", None)
-    assert proposer.apply(values[1])[1:] == answers[1] == (Fate.EXECUTED, [11, 3])
+    assert proposer.apply(values[1])[1:] == answers[1] == (BatchStatus.EXECUTED, [11, 3])
     assert proposer.digest() == other.digest()
 
 
@@ -106,22 +106,22 @@ def test_a_machine_that_leaves_a_command_without_a_reply_is_found_out() -> None:
             return super().apply(*arguments, **more)[1:]
 
     with pytest.raises(AssertionError, match="1, 2"):
-        Sessions(Silent()).apply(batch(1, INCR, INCR))
+        SessionTable(Silent()).apply(batch(1, INCR, INCR))
 
 
 def test_a_batch_waits_for_the_one_before_it() -> None:
     at = sessions()
     at.apply(batch(1))
-    assert at.apply(batch(3))[1:] == (Fate.EARLY, ())
-    assert at.apply(batch(2))[1] is Fate.EXECUTED
-    assert at.apply(batch(3))[1:] == (Fate.EXECUTED, [3])
+    assert at.apply(batch(3))[1:] == (BatchStatus.EARLY, ())
+    assert at.apply(batch(2))[1] is BatchStatus.EXECUTED
+    assert at.apply(batch(3))[1:] == (BatchStatus.EXECUTED, [3])
 
 
 def test_a_batch_given_up_lets_the_next_one_go_and_is_never_executed_later() -> None:
     at = sessions()
     at.apply(batch(1))
-    assert at.apply(batch(3, finished=3))[1:] == (Fate.EXECUTED, [2])
-    assert at.apply(batch(2))[1:] == (Fate.FINISHED, ())
+    assert at.apply(batch(3, finished=3))[1:] == (BatchStatus.EXECUTED, [2])
+    assert at.apply(batch(2))[1:] == (BatchStatus.FINISHED, ())
     assert counter(at) == b"2"
 
 
@@ -132,14 +132,14 @@ def test_replies_are_forgotten_once_the_member_has_them() -> None:
     assert [at.replies(1, 1, sequence) for sequence in (1, 2, 3)] == [[1], [2], [3]]
     at.apply(batch(4, finished=3))
     assert [at.replies(1, 1, sequence) for sequence in (1, 2, 3, 4)] == [None, None, [3], [4]]
-    assert at.apply(batch(2))[1] is Fate.FINISHED
+    assert at.apply(batch(2))[1] is BatchStatus.FINISHED
 
 
 def test_an_incarnation_that_has_ended_is_refused_for_ever() -> None:
     at = sessions()
     at.apply(batch(1, incarnation=5))
-    assert at.apply(batch(1, incarnation=6))[1:] == (Fate.EXECUTED, [2])
-    assert at.apply(batch(2, incarnation=5))[1:] == (Fate.OUTDATED, ())
+    assert at.apply(batch(1, incarnation=6))[1:] == (BatchStatus.EXECUTED, [2])
+    assert at.apply(batch(2, incarnation=5))[1:] == (BatchStatus.OUTDATED, ())
     assert at.incarnation(1) == 6
     assert at.replies(1, 5, 1) is None
 
@@ -147,8 +147,8 @@ def test_an_incarnation_that_has_ended_is_refused_for_ever() -> None:
 def test_members_number_their_batches_apart() -> None:
     at = sessions()
     at.apply(batch(1, origin=1))
-    assert at.apply(batch(1, origin=2))[1:] == (Fate.EXECUTED, [2])
-    assert at.apply(batch(2, origin=1))[1:] == (Fate.EXECUTED, [3])
+    assert at.apply(batch(1, origin=2))[1:] == (BatchStatus.EXECUTED, [2])
+    assert at.apply(batch(2, origin=1))[1:] == (BatchStatus.EXECUTED, [3])
 
 
 def test_what_a_member_held_open_is_released_when_it_starts_again() -> None:
@@ -171,8 +171,8 @@ def test_sessions_and_replies_survive_a_snapshot() -> None:
     want = ["OK", b"v", Failure("ERR value is not an integer or out of range"), [b"v", None]]
     assert other.replies(1, 1, 2) == [*want, NULL_ARRAY]
     for each in (at, other):
-        assert each.apply(batch(2))[1] is Fate.REPEATED
-        assert each.apply(batch(3))[1:] == (Fate.EXECUTED, [1])
+        assert each.apply(batch(2))[1] is BatchStatus.REPEATED
+        assert each.apply(batch(3))[1:] == (BatchStatus.EXECUTED, [1])
     assert other.digest() == at.digest()
 
 
@@ -187,7 +187,7 @@ def test_long_replies_do_not_travel_in_snapshots_but_their_batches_stay_executed
     assert replies is not None
     assert {str(reply)[:17] for reply in replies} == {"Failure('UNKNOWN "}
     assert other.replies(1, 1, 2) == [bytes(50_000)]
-    assert other.apply(batch(1))[1] is Fate.REPEATED
+    assert other.apply(batch(1))[1] is BatchStatus.REPEATED
     assert other.digest() == at.digest()
 
 
@@ -207,12 +207,12 @@ def test_bytes_that_are_no_batch_are_ignored(value: bytes) -> None:
     at.apply(batch(1))
     before = at.digest()
     fate = at.apply(value)[1]
-    assert fate is not Fate.EXECUTED
-    assert at.digest() == before or fate is Fate.FINISHED
+    assert fate is not BatchStatus.EXECUTED
+    assert at.digest() == before or fate is BatchStatus.FINISHED
 
 
 def test_an_empty_command_makes_a_batch_malformed() -> None:
-    assert sessions().apply(encode_batch(Batch(1, 1, 1, 1, 0, [[]])))[1] is Fate.MALFORMED
+    assert sessions().apply(encode_batch(Batch(1, 1, 1, 1, 0, [[]])))[1] is BatchStatus.MALFORMED
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(1, 8), st.integers(1, 8)), max_size=60))
@@ -223,7 +223,7 @@ def test_no_order_of_arrival_executes_a_batch_twice_or_two_in_the_wrong_order(
     executed = []
     for incarnation, sequence, finished in arrivals:
         value = batch(sequence, incarnation=incarnation, finished=min(finished, sequence))
-        if at.apply(value)[1] is Fate.EXECUTED:
+        if at.apply(value)[1] is BatchStatus.EXECUTED:
             executed.append((incarnation, sequence))
     assert all(earlier < later for earlier, later in pairwise(executed))
     assert counter(at) == (b"%d" % len(executed) if executed else None)

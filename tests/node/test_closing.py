@@ -15,17 +15,17 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.address_book import Address, Book, Place
 from comitia.node.transport.links import Links
 from comitia.node.transport.peer_connection import Inbound
-from comitia.service.connection import Connection
-from comitia.service.listener import Port
+from comitia.service.connection import ClientConnection
+from comitia.service.listener import Listener
 
 
 def links_in(directory: Path) -> Links:
     return Links(Identity("demo", 1, "raft", 1), Book(directory / "book", []))
 
 
-def port() -> Port:
-    made = Port(Mock(), max_clients=10)
-    made.connection = lambda: Connection(made)
+def port() -> Listener:
+    made = Listener(Mock(), max_clients=10)
+    made.connection = lambda: ClientConnection(made)
     return made
 
 
@@ -65,7 +65,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
         owner = links_in(tmp_path) if kind == "peers" else port()
         arrivals: asyncio.Queue[tuple[asyncio.Task[None], bool]] = asyncio.Queue()
 
-        class Late(Inbound if kind == "peers" else Connection):
+        class Late(Inbound if kind == "peers" else ClientConnection):
             def __init__(self, owner) -> None:
                 super().__init__(owner)
                 self.stopping = asyncio.create_task(owner.close())

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from comitia.frontends.registry import keeps_log, served
+from comitia.frontends.registry import keeps_log, servable_protocols
 from comitia.kernel import Node, Propose, View
 from comitia.ops.bootstrap import Bootstrap, BootstrapApplication
 from comitia.protocols import load
@@ -108,7 +108,7 @@ def test_a_mark_that_fell_with_its_leader_is_proposed_again(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [name for name in served() if keeps_log(load(name))])
+@pytest.mark.parametrize("name", [name for name in servable_protocols() if keeps_log(load(name))])
 def test_no_member_is_told_again_what_was_before_the_state(tmp_path: Path, name: str) -> None:
     """Nor is one that has its state long before another."""
     written: list[int] = []

@@ -14,7 +14,7 @@ from net_cluster import Cluster, eventually
 
 from comitia.cli.commands.operate.doctor import electorate, machine
 from comitia.cli.commands.operate.status import _table
-from comitia.frontends.registry import served
+from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
 from comitia.node.admin.admin_requests import Refused
 from comitia.node.admin.metrics import Metrics
@@ -30,7 +30,7 @@ def seen(cluster: Cluster) -> dict[int, Status]:
     return {id: status(host, {}) for id, host in cluster.hosts.items()}
 
 
-@pytest.mark.parametrize("protocol", served())
+@pytest.mark.parametrize("protocol", servable_protocols())
 def test_a_node_that_was_never_added_is_no_member_and_told_how_to_become_one(
     tmp_path: Path, protocol: str
 ) -> None:

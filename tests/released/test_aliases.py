@@ -31,9 +31,9 @@ def test_a_renamed_member_is_the_same_under_its_old_name() -> None:
 
 
 def test_a_pickle_finds_a_class_under_its_old_name() -> None:
-    from comitia.service.replicated import Service
+    from comitia.service.replicated import ReplicatedService
 
-    assert pickle.loads(b"ccomitia.serve.service\nService\n.") is Service  # noqa: S301
+    assert pickle.loads(b"ccomitia.serve.service\nService\n.") is ReplicatedService  # noqa: S301
 
 
 def test_a_patch_under_the_old_name_reaches_the_module(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,24 +8,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.service.change_stream import Changes
-from comitia.service.connection import Connection
-from comitia.service.listener import Port
-from comitia.service.machine_backend import Beside
-from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
+from comitia.service.change_stream import ChangeStream
+from comitia.service.connection import ClientConnection
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 
 CODES = {reason: b"busy" if reason.passes else b"elsewhere" for reason in Reason}
 """What clients are told of a command that was not executed: the one table of this front door."""
 
 
-class Hatch(Port["Client"]):
+class Hatch(Listener["Client"]):
     full = b"full\n"
 
-    def __init__(self, backend: Beside, machine: Any) -> None:
+    def __init__(self, backend: MachineBackend, machine: Any) -> None:
         super().__init__(backend.intake)
         self.backend = backend
         self.watched: dict[bytes, dict[Client, None]] = {}
-        self._changes = Changes(machine)
+        self._changes = ChangeStream(machine)
         self._changes.read(self._changed)
 
     def connection(self) -> Client:
@@ -46,7 +46,7 @@ class Hatch(Port["Client"]):
             clients.pop(connection, None)
 
 
-class Client(Connection):
+class Client(ClientConnection):
     def __init__(self, hatch: Hatch) -> None:
         super().__init__(hatch)
         self.hatch = hatch
@@ -69,11 +69,11 @@ class Client(Connection):
         act = self.hatch.backend.read if reads else self.hatch.backend.write
         act(commands, len(data), self._answer)
 
-    def _answer(self, replies: Sequence[Any] | GivenUp) -> None:
+    def _answer(self, replies: Sequence[Any] | FailedOutcomes) -> None:
         self._due -= len(replies)
         self.busy = self._due > 0
         self.write(b"".join(map(line_of, replies)))
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             self.finish()  # what was sent behind it must not be executed
         self.proceed()
 

@@ -9,9 +9,9 @@ import pytest
 
 from comitia.node.flow_control import Intake
 from comitia.service import client_budget, file_descriptors
-from comitia.service.client_budget import STALLED_S, STRANGERS, Budget
-from comitia.service.connection import Connection
-from comitia.service.listener import Port
+from comitia.service.client_budget import STALLED_S, UNAUTHENTICATED_BYTES, ClientBudget
+from comitia.service.connection import ClientConnection
+from comitia.service.listener import Listener
 
 MB = 1 << 20
 
@@ -39,7 +39,7 @@ def member(monkeypatch):
         for _ in range(len(timers)):
             timers.pop(0)()
 
-    made = Budget()
+    made = ClientBudget()
     return SimpleNamespace(unread=made.unread, unfinished=made.unfinished, wait=wait, timers=timers)
 
 
@@ -102,7 +102,7 @@ def test_clients_that_have_not_authenticated_hold_little_and_displace_nobody(mem
     (known,) = noted(member.unfinished, Client(90 * MB))
     member.wait(3600)
     strangers = noted(member.unfinished, *(Client(MB, stranger=True) for _ in range(500)))
-    assert sum(each.unfinished for each in strangers) <= 2 * STRANGERS
+    assert sum(each.unfinished for each in strangers) <= 2 * UNAUTHENTICATED_BYTES
     member.wait(1)
     assert not known.aborted
     assert member.unfinished.size <= 100 * MB
@@ -117,7 +117,7 @@ def test_a_pool_that_holds_nothing_never_wakes_the_member(member):
 
 def ports(monkeypatch, count, most_files):
     monkeypatch.setattr(resource, "getrlimit", lambda _: (most_files, most_files))
-    shared, made = Budget(), [Port(Intake()) for _ in range(count)]
+    shared, made = ClientBudget(), [Listener(Intake()) for _ in range(count)]
     for port in made:
         port.budget = shared
         port.max_clients = port.possible(port.max_clients)
@@ -126,7 +126,7 @@ def ports(monkeypatch, count, most_files):
 
 def connect(port, count, strangers=False):
     for _ in range(count):
-        connection = Connection(port)
+        connection = ClientConnection(port)
         connection.connection_made(Mock(get_extra_info=lambda _: None))
         port.note_stranger(connection.id, strangers)
 
@@ -159,19 +159,19 @@ def test_a_system_that_grants_fewer_files_than_it_reports_gets_a_smaller_request
 
     monkeypatch.setattr(resource, "getrlimit", lambda _: tuple(limits))
     monkeypatch.setattr(resource, "setrlimit", setrlimit)
-    shared = file_descriptors.Files()
-    for port in Port(Intake()), Port(Intake()):
+    shared = file_descriptors.DescriptorBudget()
+    for port in Listener(Intake()), Listener(Intake()):
         shared.request(port, 10_000)
     assert limits == [soft, resource.RLIM_INFINITY]
     assert shared.limit == soft - file_descriptors.RESERVED
 
 
 def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():
-    class Pipelining(Connection):
+    class Pipelining(ClientConnection):
         pipelines = True
 
     async def scene():
-        port, transport = Port(Intake()), Mock(get_extra_info=lambda _: None)
+        port, transport = Listener(Intake()), Mock(get_extra_info=lambda _: None)
         transport.get_write_buffer_size.return_value = 0
         port.budget.unfinished.limit = 8 * MB
         (client := Pipelining(port)).connection_made(transport)
@@ -187,8 +187,8 @@ def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():
 
 def test_a_connection_counts_while_its_client_does_not_read_and_no_longer_when_it_is_gone():
     async def scene():
-        port = Port(Intake())
-        connection = Connection(port)
+        port = Listener(Intake())
+        connection = ClientConnection(port)
         transport = Mock(get_extra_info=lambda _: None, get_write_buffer_size=lambda: MB)
         connection.connection_made(transport)
         connection.pause_writing()

@@ -9,16 +9,16 @@ import pytest
 from fake_cluster import Cluster
 
 from comitia.service import proposals
-from comitia.service.backend import nobody
+from comitia.service.backend import ignore_replies
 from comitia.service.batching import leader as pacing
-from comitia.service.batching.leader import LONGEST_S, Pacing
+from comitia.service.batching.leader import LONGEST_S, LeaderPacing
 
 CYCLE_S, ROUND_S = 0.002, 0.001
 
 
-def after_rounds(commands: dict[int, int], cycle_s=CYCLE_S, round_s=ROUND_S) -> Pacing:
+def after_rounds(commands: dict[int, int], cycle_s=CYCLE_S, round_s=ROUND_S) -> LeaderPacing:
     """Return the leader's view at time 0, when it has proposed the batches of many rounds."""
-    paced = Pacing()
+    paced = LeaderPacing()
     for now_s in (cycle_s * number for number in range(-100, 1)):
         for member in commands:
             paced.came(member, now_s)
@@ -70,7 +70,7 @@ def test_a_pipeline_does_not_wait_out_the_pauses_of_another_client() -> None:
 
 
 def test_a_quick_member_does_not_wait_for_a_slower_one_that_is_not_due() -> None:
-    paced = Pacing()
+    paced = LeaderPacing()
     for tick in range(-300, 1):  # n1 sends a batch in every round, n2 in every third
         members = (1, 2) if tick % 3 == 0 else (1,)
         for member in members:
@@ -96,7 +96,9 @@ def test_the_leader_proposes_a_held_batch_when_another_comes_or_its_time_is_over
         leader.service._outbox.pacing = after_rounds({1: 20, 2: 20})
 
         def write(member: int) -> None:
-            cluster.hosts[member].service.write([[b"INCR", b"n"]] * 4 * pacing.MANY, 0, nobody)
+            cluster.hosts[member].service.write(
+                [[b"INCR", b"n"]] * 4 * pacing.MANY, 0, ignore_replies
+            )
             cluster.run(3)
 
         write(2)

@@ -20,7 +20,7 @@ from comitia.frontends import registry
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.node.config import Config, ConfigError
 from comitia.protocols.raft import PROTOCOL
-from comitia.service.member_process import Member
+from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_block, free_ports
 
 
@@ -51,12 +51,12 @@ class Talk:
 
 
 @contextlib.asynccontextmanager
-async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[Member]:
+async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[ServerMember]:
     """A cluster of one, with a Redis port and a hatch."""
     redis, hatch, peer, http = (f"127.0.0.1:{port}" for port in ports)
     config = Config(data=str(data), redis=redis, doors={"hatch": hatch}, peer=peer, http=http)
     config.options["election_timeout_ms"] = 50
-    made = Member(config, *registry.front_of(PROTOCOL, timeout_ms=20_000))
+    made = ServerMember(config, *registry.server_factory(PROTOCOL, timeout_ms=20_000))
     await made.open()
     try:
         yield made
@@ -66,7 +66,9 @@ async def member(data: Path, ports: tuple[int, ...]) -> AsyncIterator[Member]:
 
 @pytest.fixture(autouse=True)
 def offered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(registry.FURTHER, "hatch", registry.Further(Pantry, Hatch, needs=LEVEL))
+    monkeypatch.setitem(
+        registry.FRONTENDS, "hatch", registry.FrontendSpec(Pantry, Hatch, needs=LEVEL)
+    )
 
 
 def test_two_front_doors_share_a_member_and_its_log(tmp_path: Path) -> None:
@@ -131,7 +133,7 @@ def test_comitia_up_refuses_a_door_that_it_cannot_open(
 def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
     config = Config(data=str(tmp_path), doors={"hach": "127.0.0.1:0"})
     with pytest.raises(ConfigError, match=r"'hach' here, only redis, .*hatch"):
-        Member(config, *registry.front_of(PROTOCOL))
+        ServerMember(config, *registry.server_factory(PROTOCOL))
 
 
 def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:

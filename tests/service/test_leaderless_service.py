@@ -18,8 +18,14 @@ from comitia.node.flow_control import Intake
 from comitia.protocols.caspaxos import PROTOCOL
 from comitia.protocols.caspaxos.messages import Change, Register, State
 from comitia.service.backend import NO_MEMBER
-from comitia.service.leaderless_backend import MAX_ASKED, NO_QUORUM, SHARE, UNKNOWN, Leaderless
-from comitia.service.outcome import GivenUp, NotExecuted, Reason
+from comitia.service.leaderless_backend import (
+    MAX_REQUESTS,
+    NO_QUORUM,
+    SHARE,
+    UNKNOWN,
+    LeaderlessBackend,
+)
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
 from comitia.system.periodic import Regularly
 
 
@@ -35,7 +41,7 @@ class Registry:
         self.values: dict[bytes, bytes] = {}
         self.behind: Failure | None = None
         """Of the replies that were told last."""
-        self.service = Leaderless(CasPaxosRegisters())
+        self.service = LeaderlessBackend(CasPaxosRegisters())
         self.service.attach(self)
 
     @property
@@ -63,7 +69,7 @@ class Registry:
 
         def tell(replies: Sequence[Reply]) -> None:
             told.extend(replies)
-            self.behind = replies.behind if isinstance(replies, GivenUp) else None
+            self.behind = replies.behind if isinstance(replies, FailedOutcomes) else None
 
         self.service.write([line.encode().split() for line in lines], 1, tell)
         return told
@@ -92,7 +98,7 @@ def test_a_long_pipeline_on_one_key_is_asked_piece_by_piece_and_others_take_turn
 ) -> None:
     long, short = host.call(*["INCR n"] * 3000), host.call("INCR m")
     host.take()
-    assert len(host.asked) < MAX_ASKED + SHARE < host.node.queue_limit
+    assert len(host.asked) < MAX_REQUESTS + SHARE < host.node.queue_limit
     host.turn()
     assert short == [1]
     for _ in range(100):
@@ -115,7 +121,7 @@ def test_replies_are_told_in_order_whatever_is_answered_first(host: Registry) ->
 
 
 def test_what_is_behind_a_refused_command_is_refused(host: Registry) -> None:
-    told = host.call(*(f"SET k{n} v" for n in range(3 * MAX_ASKED)))
+    told = host.call(*(f"SET k{n} v" for n in range(3 * MAX_REQUESTS)))
     host.take()
     host.service.refused(host.asked.popleft(), "too many changes of this key are waiting")
     host.turn()
@@ -123,11 +129,11 @@ def test_what_is_behind_a_refused_command_is_refused(host: Registry) -> None:
     refused = NotExecuted(Reason.BUSY, "too many changes of this key are waiting")
     assert host.behind == refused
     asked = len(host.values) + 1
-    assert told == [refused, *[OK] * (asked - 1), *[refused] * (3 * MAX_ASKED - asked)]
+    assert told == [refused, *[OK] * (asked - 1), *[refused] * (3 * MAX_REQUESTS - asked)]
 
 
 def test_without_a_quorum_only_what_was_asked_has_an_unknown_outcome(host: Registry) -> None:
-    told = host.call(*["INCR n"] * (2 * MAX_ASKED))
+    told = host.call(*["INCR n"] * (2 * MAX_REQUESTS))
     other = host.call("INCR m")
     host.turn(lambda request: False)
     host.now += host.service.intake.deadline_ms + 1
@@ -144,7 +150,7 @@ def test_without_a_quorum_only_what_was_asked_has_an_unknown_outcome(host: Regis
     unknown = sum(reply == UNKNOWN for reply in (*told, *other))
     assert host.call("INCR n") == []
     host.turn()
-    assert MAX_ASKED <= unknown < MAX_ASKED + SHARE
+    assert MAX_REQUESTS <= unknown < MAX_REQUESTS + SHARE
     assert host.service.facts()["requests_in_flight"] == 0
 
 

@@ -15,12 +15,12 @@ from redis_peer import Peer
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.redis import Redis
 from comitia.machines.state_machine import Command
-from comitia.service.lease_deadlines import GRACE_MS, Deadlines
-from comitia.service.lease_expiry import GAP_MS, MOST_ENDING, Leases
+from comitia.service.lease_deadlines import GRACE_MS, LeaseDeadlines
+from comitia.service.lease_expiry import GAP_MS, MAX_EXPIRING, LeaseExpiry
 
 
 def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 1000)], 0)
     for now_ms, over in ((900, []), (1125, []), (1126, [(b"a", 1)]), (1200, [])):
         deadlines.renew((), now_ms)
@@ -28,7 +28,7 @@ def test_a_lease_ends_an_eighth_after_its_time_to_live() -> None:
 
 
 def test_an_expired_lease_is_reported_again_until_its_end_is_decided() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 8000)], 0)
     found = []
     for now_ms in range(250, 11_000, 250):
@@ -38,7 +38,7 @@ def test_an_expired_lease_is_reported_again_until_its_end_is_decided() -> None:
 
 
 def test_a_renewal_begins_the_time_anew() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 1000)], 0)
     deadlines.renew([(b"a", 2, 1000)], 900)
     for now_ms, over in ((1800, []), (2025, []), (2026, [(b"a", 2)])):
@@ -47,7 +47,7 @@ def test_a_renewal_begins_the_time_anew() -> None:
 
 
 def test_a_member_that_was_stopped_itself_ends_nothing_for_that() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 1000)], 0)
     for now_ms, over in ((60_000, []), (60_900, []), (61_200, [(b"a", 1)])):
         deadlines.renew((), now_ms)
@@ -55,7 +55,7 @@ def test_a_member_that_was_stopped_itself_ends_nothing_for_that() -> None:
 
 
 def test_what_is_left_of_a_lease_is_its_own_time_and_not_the_spare() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 1000)], 0)
     deadlines.renew((), 400)
     assert (deadlines.left_ms(b"a"), deadlines.left_ms(b"b")) == (600, None)
@@ -64,7 +64,7 @@ def test_what_is_left_of_a_lease_is_its_own_time_and_not_the_spare() -> None:
 
 
 def test_leases_at_rest_are_not_looked_at() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     leases = [(b"%d" % n, 1, 10_000 + n) for n in range(10_000)]
     deadlines.renew(leases, 0)
     deadlines._leases = None  # type: ignore[assignment]  # whoever looked would fail
@@ -74,7 +74,7 @@ def test_leases_at_rest_are_not_looked_at() -> None:
 
 
 def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"renewed", 1, 80), (b"gone", 1, 80), (b"a", 1, 160)], 0)
     deadlines.renew([(b"renewed", 2, 800)], 50)
     deadlines.forget(b"gone")
@@ -83,7 +83,7 @@ def test_the_next_check_is_due_when_a_lease_ends_and_not_when_it_would_have() ->
     assert deadlines.over() == [(b"a", 1)]
 
 
-def ends_after_ms(deadlines: Deadlines, now_ms: int) -> int:
+def ends_after_ms(deadlines: LeaseDeadlines, now_ms: int) -> int:
     """Let time pass in which clients are served; return how much it takes to end a lease."""
     for passed_ms in count(100, 100):
         deadlines.renew((), now_ms + passed_ms)
@@ -92,9 +92,9 @@ def ends_after_ms(deadlines: Deadlines, now_ms: int) -> int:
     raise AssertionError
 
 
-def timed(ttl_ms: int, used_ms: int, gap_ms: int) -> Deadlines:
+def timed(ttl_ms: int, used_ms: int, gap_ms: int) -> LeaseDeadlines:
     """Return the deadlines of one lease after some of its time, and then a gap."""
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, ttl_ms)], 0)
     for now_ms in range(100, used_ms + gap_ms + 1, 100):
         deadlines.renew((), now_ms, served=now_ms <= used_ms)
@@ -139,7 +139,7 @@ def test_a_member_that_started_during_an_outage_learns_of_the_grace_period_too()
 def test_a_long_lease_ends_seconds_late_except_while_older_members_count_on_an_eighth() -> None:
     month_ms = 30 * 86_400_000
     for upgrading, late_ms in (False, 3000), (True, month_ms // 8):
-        deadlines = Deadlines(0)
+        deadlines = LeaseDeadlines(0)
         deadlines.upgrading = upgrading
         deadlines.renew([(b"a", 1, month_ms)], 0)
         assert deadlines.rest_ms(2 * month_ms) == month_ms + late_ms + 1
@@ -147,7 +147,7 @@ def test_a_long_lease_ends_seconds_late_except_while_older_members_count_on_an_e
 
 
 def service(**more: object) -> SimpleNamespace:
-    """Return as much of a leader's service as `Leases` looks at."""
+    """Return as much of a leader's service as `LeaseExpiry` looks at."""
     return SimpleNamespace(leads=True, takes_writes=True, disturbances=0, level=1, knows=1, **more)
 
 
@@ -193,7 +193,7 @@ def test_a_member_ends_a_lease_promptly_and_never_wakes_without_one(
         ended_ms.append(loop.now_ms)
         machine.apply(commands)
 
-    leases = Leases(cast(Any, service(write=write)), machine)
+    leases = LeaseExpiry(cast(Any, service(write=write)), machine)
     leases.start()
     loop.run(after_ms)
     assert loop.woken == 0
@@ -211,7 +211,7 @@ def test_a_leader_ends_no_lease_during_trouble_or_right_after_it(trouble: str, l
     machine, ended = Redis(1), []
     member = service(write=lambda commands, *_: ended.append(machine.apply(commands)))
     machine.apply([[b"COORDINATION.DO", b"OPEN", b"a", b"4000", b"-"]])
-    Leases(cast(Any, member), machine).start()
+    LeaseExpiry(cast(Any, member), machine).start()
     loop.run(4000)
     if trouble == "outage":
         member.takes_writes = False
@@ -228,12 +228,12 @@ def test_a_leader_ends_no_lease_during_trouble_or_right_after_it(trouble: str, l
 def test_leases_that_expire_together_end_in_portions_and_none_is_left(loop: Loop) -> None:
     machine, in_flight = Etcd(), []
     member = service(write=lambda commands, _, done: in_flight.append((commands, done)))
-    ids = range(1, 3 * MOST_ENDING + 1)
+    ids = range(1, 3 * MAX_EXPIRING + 1)
     machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 2})] for id in ids])
-    Leases(cast(Any, member), machine).start()
+    LeaseExpiry(cast(Any, member), machine).start()
     for _ in range(3):
         loop.run(5000)  # a slow log gets no more ends, and none twice
-        assert len({commands[0][2] for commands, _ in in_flight}) == len(in_flight) == MOST_ENDING
+        assert len({commands[0][2] for commands, _ in in_flight}) == len(in_flight) == MAX_EXPIRING
         while in_flight:
             commands, done = in_flight.pop()
             done(machine.apply(commands))
@@ -242,7 +242,7 @@ def test_leases_that_expire_together_end_in_portions_and_none_is_left(loop: Loop
 
 def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> None:
     machine = Etcd()
-    leases = Leases(cast(Any, service()), machine)
+    leases = LeaseExpiry(cast(Any, service()), machine)
     for id in range(1, 2001):
         machine.apply([[b"GRANT", b"", encode({"ID": id, "TTL": 86_400})]])
         deadlines = leases.present()
@@ -254,7 +254,7 @@ def test_revoked_leases_do_not_pile_up_until_their_time_is_over(loop: Loop) -> N
 
 
 def test_a_lease_that_has_ended_is_forgotten() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 100), (b"b", 1, 100)], 0)
     deadlines.renew((), 200)
     assert deadlines.over() == [(b"a", 1), (b"b", 1)]
@@ -307,7 +307,7 @@ def test_a_wait_for_news_ends_with_nothing_when_its_time_is_up(
 
 
 def test_a_lease_that_is_renewed_for_a_shorter_time_ends_after_that_time() -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"session", 1, 600_000)], 0)
     deadlines.renew([(b"session", 2, 800)], 100)
     deadlines.renew((), 1000)

@@ -11,8 +11,8 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.redis import Redis
-from comitia.service.lease_deadlines import Deadlines
-from comitia.service.lease_recovery import Recall
+from comitia.service.lease_deadlines import LeaseDeadlines
+from comitia.service.lease_recovery import LeaseRecovery
 
 OPEN, CLOSE = "COORDINATION.DO OPEN a 8000 -", "COORDINATION.DO CLOSE a"
 
@@ -22,9 +22,10 @@ class Members(Cluster):
 
     def __init__(self) -> None:
         super().__init__(partial(Redis, 1))
-        self.deadlines = {id: Deadlines(0) for id in self.hosts}
+        self.deadlines = {id: LeaseDeadlines(0) for id in self.hosts}
         self.recalls = {
-            id: Recall(host.service, partial(self.present, id)) for id, host in self.hosts.items()
+            id: LeaseRecovery(host.service, partial(self.present, id))
+            for id, host in self.hosts.items()
         }
         self.running_ms = dict.fromkeys(self.hosts, 0)
         for id in (1, 2):
@@ -36,7 +37,7 @@ class Members(Cluster):
                 self.running_ms[id] = now_ms
                 self.present(id)
 
-    def present(self, id: int) -> Deadlines:
+    def present(self, id: int) -> LeaseDeadlines:
         machine: Any = self.hosts[id].service.machine
         self.deadlines[id].renew(machine.renewed(), self.running_ms[id])
         return self.deadlines[id]
@@ -113,7 +114,7 @@ def test_a_member_asks_again_if_nobody_could_answer(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.parametrize("told", [(b"a", 1, 9500), (b"a", 2, 10), (b"b", 1, 10)])
 def test_only_an_earlier_end_of_the_same_renewal_is_adopted(told: tuple[bytes, int, int]) -> None:
-    deadlines = Deadlines(0)
+    deadlines = LeaseDeadlines(0)
     deadlines.renew([(b"a", 1, 8000)], 0)
     deadlines.shorten([told], deadlines.known())
     assert deadlines.left(10) == [(b"a", 1, 9000)]

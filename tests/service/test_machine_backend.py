@@ -7,28 +7,28 @@ import asyncio
 import pytest
 from fake_cluster import Cluster
 
-from comitia.machines.locks import Coordination
-from comitia.machines.multiplexer import Together
+from comitia.machines.locks import LockMachine
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import Intake
-from comitia.service.key_expiry import Expiry
-from comitia.service.machine_backend import OUTDATED, Beside
-from comitia.service.server import Front
+from comitia.service.key_expiry import KeyExpiry
+from comitia.service.machine_backend import OUTDATED, MachineBackend
+from comitia.service.server import Server
 
 OPEN = [b"OPEN", b"a", b"1000", b"-"]
 
 
 def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    monkeypatch.setattr(Expiry, "_look_later", lambda self: None)
+    monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
 
     async def play() -> None:
-        cluster, told = Cluster(lambda: Together(Redis(), {b"LOCKS": Coordination})), []
+        cluster, told = Cluster(lambda: Multiplexer(Redis(), {b"LOCKS": LockMachine})), []
         cluster.knows[3] = 0
         service = cluster.hosts[1].service
-        behind = Beside(service, b"LOCKS", needs=LEVEL, guard=Front(service, {}))
+        behind = MachineBackend(service, b"LOCKS", needs=LEVEL, guard=Server(service, {}))
         behind.write([OPEN], 1, told.append)
         await asyncio.sleep(0)
         assert told == [[OUTDATED]]

@@ -74,7 +74,7 @@ import asyncio, gc, os, signal, sys, weakref
 from comitia import protocols
 from comitia.service import member_process as process
 from comitia.node.config import Config
-from comitia.frontends.registry import front_of
+from comitia.frontends.registry import server_factory
 
 members = []
 
@@ -102,7 +102,7 @@ async def main():
     config = Config(data=sys.argv[1], protocol=sys.argv[2], peer="127.0.0.1:" + sys.argv[3], **at)
     process.Member = Noted
     playing = asyncio.create_task(starts_again())
-    await process.run(config, *front_of(protocols.load(config.protocol)))
+    await process.run(config, *server_factory(protocols.load(config.protocol)))
     await playing
 
 asyncio.run(main())

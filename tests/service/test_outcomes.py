@@ -9,7 +9,7 @@ from comitia.embedded.member import told as told_to_a_caller
 from comitia.frontends.redis.pipeline_abort import CODES, error_of
 from comitia.machines.reply import Failure
 from comitia.machines.sessions import NOT_KEPT
-from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 from comitia.wire.redis.outcomes import Said, said
 
 BEHIND = NotExecuted(Reason.BEHIND, "why")
@@ -22,10 +22,10 @@ def test_redis_has_a_code_for_each_reason() -> None:
 @pytest.mark.parametrize("text", ["why", "UNKNOWN outcome: why", "not executed: why", "TIMEOUT"])
 def test_no_text_changes_what_became_of_a_command(text: str) -> None:
     for reason in Reason:
-        refused = GivenUp([NotExecuted(reason, text)], BEHIND)
+        refused = FailedOutcomes([NotExecuted(reason, text)], BEHIND)
         assert isinstance(told_to_a_caller(refused), comitia.NotExecuted)
         assert said(error_of(NotExecuted(reason, text)).text) is Said.NOT_EXECUTED
-    lost = GivenUp([Unknown(text)], BEHIND)
+    lost = FailedOutcomes([Unknown(text)], BEHIND)
     assert isinstance(told_to_a_caller(lost), comitia.OutcomeUnknown)
     assert said(error_of(Unknown(text)).text) is Said.UNKNOWN
     assert told_to_a_caller([Failure(text)]) == Failure(text)

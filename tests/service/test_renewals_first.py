@@ -7,7 +7,7 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.etcd.machine import Etcd
-from comitia.machines.multiplexer import Together
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import decode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper
@@ -120,5 +120,5 @@ def test_a_new_leader_and_a_write_that_times_out_each_count_as_a_disturbance():
     ],
 )
 def test_every_service_names_its_renewals(line, renews):
-    machine = Together(Redis(), {b"etcd": Etcd, b"zookeeper": ZooKeeper})
+    machine = Multiplexer(Redis(), {b"etcd": Etcd, b"zookeeper": ZooKeeper})
     assert machine.renews(line.encode().split()) is renews

@@ -9,9 +9,9 @@ import pytest
 
 from comitia.node.flow_control import LEAST_UNDER_WAY, MAX_COMMANDS, MAX_UNDER_WAY, WORK_S, Intake
 from comitia.service import input_scheduler
-from comitia.service.client_budget import Budget
-from comitia.service.connection import Connection
-from comitia.service.listener import Port
+from comitia.service.client_budget import ClientBudget
+from comitia.service.connection import ClientConnection
+from comitia.service.listener import Listener
 
 LIMIT = 400_000
 
@@ -20,9 +20,9 @@ class Member:
     """Two ports, whose clients' bytes are commands until the test answers them."""
 
     def __init__(self):
-        self.intake, budget = Intake(), Budget()
+        self.intake, budget = Intake(), ClientBudget()
         self.intake.limit = LIMIT
-        self.ports = Port(self.intake), Port(self.intake)
+        self.ports = Listener(self.intake), Listener(self.intake)
         for port in self.ports:
             port.budget = budget
         self.in_flight = []
@@ -42,7 +42,7 @@ class Member:
             await asyncio.sleep(0)
 
 
-class Client(Connection):
+class Client(ClientConnection):
     def __init__(self, port, member):
         super().__init__(port)
         self.member, self.taken = member, b""

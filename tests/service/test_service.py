@@ -15,7 +15,7 @@ from comitia.node.flow_control import MAX_UNDER_WAY, Intake
 from comitia.service import key_expiry, proposals
 from comitia.service import replicated as service_module
 from comitia.service.backend import NO_MEMBER
-from comitia.service.batching.pending import Gathered
+from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import NotExecuted, Reason
 from comitia.service.proposals import MAX_PROPOSED
 from comitia.service.replicated import NO_ANSWER, NO_LEADER, UNKNOWN
@@ -25,7 +25,7 @@ from comitia.service.replicated import NO_ANSWER, NO_LEADER, UNKNOWN
 def no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tests call `tick` themselves, and what a batch waits for is not the machine's speed."""
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    monkeypatch.setattr(key_expiry.Expiry, "_look_later", lambda self: None)
+    monkeypatch.setattr(key_expiry.KeyExpiry, "_look_later", lambda self: None)
     monkeypatch.setattr(proposals, "SOON_S", 0.0)
 
 
@@ -47,7 +47,7 @@ def test_all_commands_of_all_connections_of_one_turn_are_one_value() -> None:
 def test_every_client_is_told_its_own_replies_however_they_come(
     counts: list[int], pieces: list[int]
 ) -> None:
-    gathered, told = Gathered(), []
+    gathered, told = PendingBatch(), []
     for client, count in enumerate(counts):
         gathered.add([[b"PING"]] * count, 1, lambda some, c=client: told.append((c, list(some))))
     replies = [(client, n) for client, count in enumerate(counts) for n in range(count)]
@@ -308,7 +308,7 @@ def test_until_clients_are_served_values_are_only_applied() -> None:
     cluster = Cluster()
     Client(cluster.hosts[1]).write("SET k v PX 1000")
     cluster.run()
-    waiting = service_module.Service(Redis())
+    waiting = service_module.ReplicatedService(Redis())
     assert waiting.requests() == []
     waiting.apply(1, cluster.log[0])
     waiting.after_turn()

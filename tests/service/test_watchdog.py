@@ -10,7 +10,7 @@ from types import FunctionType
 import pytest
 
 from comitia.service import heartbeat_watchdog
-from comitia.service.heartbeat_watchdog import Watchdog
+from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 
 
 def compute(seconds, inner=None):
@@ -36,7 +36,7 @@ def signs_of_life(*turns):
         counts[-1] += 1
 
     async def main():
-        with Watchdog(at_work).running():
+        with HeartbeatWatchdog(at_work).running():
             for turn in turns:
                 counts.append(0)
                 turn()

@@ -17,9 +17,9 @@ import h2.events
 import h2.settings
 
 from comitia import protocols
-from comitia.frontends.registry import front_of
+from comitia.frontends.registry import server_factory
 from comitia.node.config import Config
-from comitia.service.member_process import Member
+from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_ports
 from comitia.wire.etcd.messages import HEALTH, METHODS
 
@@ -245,8 +245,10 @@ class Stage:
 
     def start(self, *ids):
         async def one(config):
-            fronts = front_of(protocols.load(config.protocol), config.reads, config.timeout_ms)
-            self.members[config.node] = Member(config, *fronts)
+            fronts = server_factory(
+                protocols.load(config.protocol), config.reads, config.timeout_ms
+            )
+            self.members[config.node] = ServerMember(config, *fronts)
             await self.members[config.node].open()
 
         async def all():

@@ -10,9 +10,9 @@ from comitia.kernel import NodeId, Propose, Read, Replica, Request, View
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import decode_batch
-from comitia.machines.state_machine import Machine
+from comitia.machines.state_machine import StateMachine
 from comitia.node.transport.address_book import Address
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 
 
 class Member(Replica):
@@ -32,21 +32,21 @@ class Member(Replica):
 
 
 class FakeHost:
-    """What `Hosting` promises, one turn at a time."""
+    """What `HostAPI` promises, one turn at a time."""
 
     cluster_name = "demo"
     memories = ()
     has_reserve = True
 
     def __init__(
-        self, id: NodeId, cluster: Cluster, machine: Callable[[], Machine], **options: Any
+        self, id: NodeId, cluster: Cluster, machine: Callable[[], StateMachine], **options: Any
     ) -> None:
         self.id, self.cluster = id, cluster
         self.node = Member(id, cluster)
         self.applied = 0
         self.requests: deque[Request] = deque()
         self.woken = False
-        self.service = Service(machine(), **options)
+        self.service = ReplicatedService(machine(), **options)
         self.service.attach(self)
         self.service._outbox.pacing.begins_s = lambda: 0.0  # no test depends on the machine's speed
 
@@ -94,7 +94,7 @@ class FakeHost:
 class Cluster:
     """Three members and their log."""
 
-    def __init__(self, machine: Callable[[], Machine] = Redis, **options: Any) -> None:
+    def __init__(self, machine: Callable[[], StateMachine] = Redis, **options: Any) -> None:
         self.leader: NodeId | None = 1
         self.members = {1, 2, 3}
         self.up = {1, 2, 3}

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 
 from comitia import protocols
-from comitia.frontends.registry import REGISTERS, served
+from comitia.frontends.registry import REGISTERS, servable_protocols
 
 LOGS = tuple(
-    name for name in served() if name not in REGISTERS and protocols.load(name).keys is None
+    name
+    for name in servable_protocols()
+    if name not in REGISTERS and protocols.load(name).keys is None
 )
 """Found by what a protocol makes (`comitia.kernel.Replica`), so a new one is tested at once.
 

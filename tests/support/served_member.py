@@ -10,7 +10,7 @@ from typing import Any
 
 from fake_cluster import Cluster
 
-from comitia.frontends.redis import RedisFront
+from comitia.frontends.redis import RedisFrontend
 from comitia.node.config import TIMEOUT_MS
 
 
@@ -21,7 +21,7 @@ class Stage:
         self.loop = asyncio.new_event_loop()
         self.cluster = Cluster(deadline_ms=deadline_ms, **options)
         self.host = host = self.cluster.hosts[1]
-        self.front = RedisFront(host.service)
+        self.front = RedisFrontend(host.service)
         self.listen = socket.socket()
         self.listen.bind(("127.0.0.1", 0))
         self.port: int = self.listen.getsockname()[1]

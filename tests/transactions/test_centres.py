@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from comitia.system.ports import free_ports
-from comitia.transactions import RECORD_BYTES, Centre, NotBegun, NotCommitted
+from comitia.transactions import RECORD_BYTES, DataCentre, NotBegun, NotCommitted
 
 
-class Centres(dict[int, Centre]):
+class Centres(dict[int, DataCentre]):
     """The centres that run, by number."""
 
     def __init__(self, folder: Path, size: int) -> None:
@@ -22,7 +22,7 @@ class Centres(dict[int, Centre]):
 
     async def start(self, id: int) -> None:
         timers = {"patience_ms": (300, 900), "tidy_ms": (50, 100)}
-        self[id] = Centre(id, self.members, self.folder / str(id), **timers)
+        self[id] = DataCentre(id, self.members, self.folder / str(id), **timers)
         await self[id].start()
 
     async def stop(self, id: int) -> None:
@@ -44,7 +44,7 @@ def tell(folder: Path, story: Callable[[Centres], Awaitable[None]], size: int = 
     asyncio.run(main())
 
 
-async def move(centre: Centre, amount: int) -> tuple[int, int]:
+async def move(centre: DataCentre, amount: int) -> tuple[int, int]:
     """Move money from Ann to Bob, however often that takes; return both new balances."""
     for attempt in count():
         transaction = centre.begin()

@@ -12,7 +12,7 @@ import pytest
 from comitia.node.storage.wal_segment import Corrupt
 from comitia.node.transport.address_book import BookError
 from comitia.system.ports import free_ports
-from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Party
+from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Participant
 
 
 class Slow:
@@ -34,10 +34,10 @@ class Slow:
         raise AssertionError("it was willing")
 
 
-def alone(tmp_path: Path, story: Callable[[Party, Slow], Awaitable[None]]) -> None:
+def alone(tmp_path: Path, story: Callable[[Participant, Slow], Awaitable[None]]) -> None:
     async def main() -> None:
         owner = Slow()
-        party = Party(1, {1: "127.0.0.1:0"}, tmp_path, owner, patience_ms=(60_000, 60_000))
+        party = Participant(1, {1: "127.0.0.1:0"}, tmp_path, owner, patience_ms=(60_000, 60_000))
         await party.start()
         try:
             async with asyncio.timeout(30):
@@ -51,7 +51,7 @@ def alone(tmp_path: Path, story: Callable[[Party, Slow], Awaitable[None]]) -> No
 def test_what_the_owner_said_while_the_disk_was_full_counts_when_there_is_space(
     tmp_path: Path,
 ) -> None:
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         outcome = asyncio.create_task(party.commit({1: b"part"}))
         await owner.asked.wait()
         storage = party.host.storage
@@ -75,7 +75,7 @@ def test_what_the_owner_said_while_the_disk_was_full_counts_when_there_is_space(
 def test_who_waits_for_an_outcome_is_told_that_the_process_stops(tmp_path: Path) -> None:
     outcomes: list[asyncio.Task[bool]] = []
 
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         outcomes.append(asyncio.create_task(party.commit({1: b"part"})))
         await owner.asked.wait()
 
@@ -87,7 +87,7 @@ def test_who_waits_for_an_outcome_is_told_that_the_process_stops(tmp_path: Path)
 def test_who_asks_a_party_that_has_stopped_is_told_and_stopping_twice_is_once(
     tmp_path: Path,
 ) -> None:
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         await party.close()
         async with asyncio.timeout(10):
             with pytest.raises(NotBegun, match="stopped"):
@@ -97,7 +97,7 @@ def test_who_asks_a_party_that_has_stopped_is_told_and_stopping_twice_is_once(
 
 
 def test_a_part_that_is_no_bytes_is_refused_before_anything_begins(tmp_path: Path) -> None:
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         for part in ("-30", -30):
             with pytest.raises(TypeError, match=r"the part of 1 is (str|int), not bytes"):
                 await party.commit({1: part})  # type: ignore[dict-item]
@@ -110,13 +110,13 @@ def test_a_part_that_is_no_bytes_is_refused_before_anything_begins(tmp_path: Pat
 
 def test_who_is_no_member_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="7 is none of the members"):
-        Party(7, {1: "127.0.0.1:0"}, str(tmp_path), Slow())
+        Participant(7, {1: "127.0.0.1:0"}, str(tmp_path), Slow())
 
 
 def test_a_part_that_fits_into_no_message_is_refused_before_anything_begins(
     tmp_path: Path,
 ) -> None:
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         with pytest.raises(ValueError, match="bytes"):
             await party.commit({1: bytes(PART_BYTES + 1)})
         assert party.host.view.last == 0
@@ -133,17 +133,17 @@ def test_a_party_that_cannot_be_made_or_started_leaves_neither_port_nor_lock(
         book = tmp_path / "book"
         book.write_bytes(b"no book at all")
         with pytest.raises(BookError):
-            Party(1, members, tmp_path, Slow())
+            Participant(1, members, tmp_path, Slow())
         book.unlink()
         with pytest.raises(TypeError):
-            Party(1, members, tmp_path, Slow(), three_phase=True)
+            Participant(1, members, tmp_path, Slow(), three_phase=True)
         log = tmp_path / "wal" / f"{1:016x}.wal"
         log.parent.mkdir()
         log.write_bytes(bytes(4096))
         with pytest.raises(Corrupt):
-            await Party(1, members, tmp_path, Slow()).start()
+            await Participant(1, members, tmp_path, Slow()).start()
         log.unlink()
-        party = Party(1, members, tmp_path, Slow())
+        party = Participant(1, members, tmp_path, Slow())
         await party.start()
         await party.close()
 
@@ -151,7 +151,7 @@ def test_a_party_that_cannot_be_made_or_started_leaves_neither_port_nor_lock(
 
 
 def test_each_caller_learns_the_name_that_the_owner_sees(tmp_path: Path) -> None:
-    async def story(party: Party, owner: Slow) -> None:
+    async def story(party: Participant, owner: Slow) -> None:
         seen: dict[bytes, str] = {}
 
         async def prepare(name: str, part: bytes) -> bool:
@@ -174,7 +174,7 @@ def test_a_number_is_a_patience_and_nothing_is_printed(
     async def main() -> bool:
         owner = Slow()
         owner.let.set()
-        party = Party(1, {1: "127.0.0.1:0"}, tmp_path, owner, patience_ms=60_000)
+        party = Participant(1, {1: "127.0.0.1:0"}, tmp_path, owner, patience_ms=60_000)
         await party.start()
         try:
             return await party.commit({1: b"part"})
@@ -188,5 +188,5 @@ def test_a_number_is_a_patience_and_nothing_is_printed(
 @pytest.mark.parametrize("wrong", [0, -1, 1.5, "5000", True, (2, 1), (1, 2, 3), None], ids=repr)
 def test_a_wrong_time_is_refused_before_anything_starts(tmp_path: Path, wrong: object) -> None:
     with pytest.raises(ValueError, match="tidy_ms: want whole milliseconds"):
-        Party(1, {1: "127.0.0.1:0"}, tmp_path, Slow(), tidy_ms=wrong)
+        Participant(1, {1: "127.0.0.1:0"}, tmp_path, Slow(), tidy_ms=wrong)
     assert not any(tmp_path.iterdir())

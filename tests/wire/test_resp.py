@@ -10,10 +10,10 @@ from comitia.machines.reply import (
     BigNumber,
     Decimal,
     Failure,
-    Members,
-    Pairs,
+    PairsReply,
     Push,
     Reply,
+    SetReply,
     Verbatim,
 )
 from comitia.wire.redis.encoder import ENCODERS, join
@@ -37,10 +37,10 @@ from comitia.wire.redis.encoder import ENCODERS, join
         (2.0, b"$1\r\n2\r\n", b",2\r\n"),
         (0.1, b"$19\r\n0.10000000000000001\r\n", b",0.10000000000000001\r\n"),
         (float("-inf"), b"$4\r\n-inf\r\n", b",-inf\r\n"),
-        (Members([b"a"]), b"*1\r\n$1\r\na\r\n", b"~1\r\n$1\r\na\r\n"),
+        (SetReply([b"a"]), b"*1\r\n$1\r\na\r\n", b"~1\r\n$1\r\na\r\n"),
         (Push([1, 2]), b"*2\r\n:1\r\n:2\r\n", b">2\r\n:1\r\n:2\r\n"),
         (
-            Pairs([(b"a", 3.0), (b"b", None)]),
+            PairsReply([(b"a", 3.0), (b"b", None)]),
             b"*4\r\n$1\r\na\r\n$1\r\n3\r\n$1\r\nb\r\n$-1\r\n",
             b"*2\r\n*2\r\n$1\r\na\r\n,3\r\n*2\r\n$1\r\nb\r\n_\r\n",
         ),

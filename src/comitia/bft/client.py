@@ -16,7 +16,7 @@ from comitia.bft.gateway_process import Dialled, Settings
 from comitia.frontends.redis.pipeline_abort import error_of
 from comitia.machines.redis import only_reads
 from comitia.machines.reply import Failure, Reply
-from comitia.service.outcome import GivenUp, NotExecuted, Unknown
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Unknown
 
 
 class Refused(Exception):
@@ -54,13 +54,13 @@ class Client:
         command = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         gateway, answer = self._dialled.gateway, asyncio.get_running_loop().create_future()
 
-        def done(replies: Sequence[Reply] | GivenUp) -> None:
+        def done(replies: Sequence[Reply] | FailedOutcomes) -> None:
             if not answer.done():  # the caller may have given up
                 answer.set_result(replies)
 
         ask = gateway.read if only_reads(command) else gateway.write
         ask([command], sum(map(len, command)), done)
-        replies: Sequence[Reply] | GivenUp = await answer
+        replies: Sequence[Reply] | FailedOutcomes = await answer
         reply = replies[0]
         if isinstance(reply, NotExecuted):
             self._check_key()

@@ -41,8 +41,8 @@ from comitia.machines.sessions import Batch, encode_batch
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import Intake
-from comitia.service.batching.pending import Gathered
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason, Unknown
+from comitia.service.batching.pending import PendingBatch
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.replicated import BEHIND, UNKNOWN
 
 AGAIN_S = 0.2
@@ -97,8 +97,8 @@ class Gateway:
         self._roster = Roster(members)
         self.intake = Intake(timeout_ms)
         self.intake.give_up = self._give_up
-        self._waiting: deque[Gathered] = deque()
-        self._under_way: Gathered | None = None
+        self._waiting: deque[PendingBatch] = deque()
+        self._under_way: PendingBatch | None = None
         self._send: Callable[[], None] = lambda: None
         self._poll = Poll(self.needed)
         self._reading = Reading(self._roster, replicas.ask, self._answer, self._order)
@@ -123,28 +123,28 @@ class Gateway:
 
     # -- the front door's side: see `Backend` --
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`."""
         if not self._waiting or not self._waiting[-1].has_room(size):
-            self._waiting.append(Gathered(_now_ms(), self.intake.size))
+            self._waiting.append(PendingBatch(_now_ms(), self.intake.size))
         self._waiting[-1].add(commands, size, done)
         self.intake.came(len(commands), size)
         self._wake()
 
-    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, which only read, on all replicas at once."""
         self._reading.add(commands, size, done, _now_ms(), self.intake.size)
         self.intake.came(len(commands), size)
         self._wake()
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Call `done` soon: every read asks the replicas by itself."""
         asyncio.get_running_loop().call_soon(done, ())
 
-    def _tell_reader(self, done: Done, replies: Sequence[Reply] | GivenUp) -> None:
+    def _tell_reader(self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes) -> None:
         """Pass on the outcomes of reads, which may be repeated even if ordered and unknown."""
-        if type(replies) is GivenUp:
-            replies = GivenUp([self._refusal] * len(replies), self._refusal)
+        if type(replies) is FailedOutcomes:
+            replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
         done(replies)
 
     def facts(self) -> Mapping[str, str | int]:
@@ -207,14 +207,14 @@ class Gateway:
         self.intake.waiting -= len(self._reading.waiting.commands)
         self._reading.begin(len(self._replicas.connected), self.now_ms())
 
-    def _order(self, gathered: Gathered) -> None:
+    def _order(self, gathered: PendingBatch) -> None:
         """Give reads a place in the order, without which they could not be answered."""
         gathered.tell_by(self._tell_reader)
         self._waiting.append(gathered)
         self.intake.waiting += len(gathered.commands)
         self._wake()
 
-    def _begin(self, gathered: Gathered) -> None:
+    def _begin(self, gathered: PendingBatch) -> None:
         self._under_way = gathered
         self.intake.waiting -= len(gathered.commands)
         self._began_s = time.monotonic()
@@ -341,7 +341,7 @@ class Gateway:
         this by itself.
         """
         if len(self._lapsed) >= self.needed and self._under_way is None and not self._waiting:
-            self._waiting.append(Gathered(_now_ms()))
+            self._waiting.append(PendingBatch(_now_ms()))
             self._wake()
 
     def _settle(self, replies: Sequence[Reply]) -> None:
@@ -353,13 +353,13 @@ class Gateway:
         if not gathered.commands:
             self._remove_lapsed()
 
-    def _answer(self, gathered: Gathered, replies: Sequence[Reply]) -> None:
+    def _answer(self, gathered: PendingBatch, replies: Sequence[Reply]) -> None:
         self.intake.answered(len(gathered.commands), gathered.size)
         self._heard = True
         gathered.answer(replies)
         self._wake()
 
-    def _end(self) -> Gathered:
+    def _end(self) -> PendingBatch:
         assert self._under_way is not None and self._again is not None
         gathered, self._under_way = self._under_way, None
         self._again.cancel()
@@ -402,7 +402,7 @@ class Gateway:
         self.intake.deadline_ms = 0
         self._give_up()
 
-    def _is_late(self, gathered: Gathered) -> bool:
+    def _is_late(self, gathered: PendingBatch) -> bool:
         """Return whether `gathered` has waited too long.
 
         Its time includes that for its own way to the replicas, with everything before it, and for a
@@ -431,7 +431,7 @@ class Gateway:
         self._wake()
 
     def _refuse(
-        self, gathered: Gathered, outcome: NotExecuted | Unknown, behind: NotExecuted
+        self, gathered: PendingBatch, outcome: NotExecuted | Unknown, behind: NotExecuted
     ) -> None:
         self.intake.answered(len(gathered.commands), gathered.size)
         gathered.give_up(outcome, behind)

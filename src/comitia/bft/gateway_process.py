@@ -11,7 +11,7 @@ import structlog
 
 from comitia.bft.gateway import Gateway
 from comitia.bft.messages import Member
-from comitia.frontends.redis.listener import Door
+from comitia.frontends.redis.listener import RedisListener
 from comitia.kernel import Codec, NodeId, replace
 from comitia.node.admin.passwords import Passwords
 from comitia.node.clocks import wall_ms
@@ -27,7 +27,7 @@ from comitia.node.transport.peer_status import Report
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
-from comitia.service.member_process import told_to_stop
+from comitia.service.member_process import stop_signal_event
 from comitia.system.systemd import notify
 
 WHO_S = 5.0
@@ -164,9 +164,9 @@ class Dialled:
 async def run(settings: Settings, redis: Address) -> None:
     """Serve Redis clients at `redis` until a signal says to stop.  Raises PortTaken, KeysError."""
     listen: socket.socket = listening("redis", str(redis))
-    stopped = told_to_stop()
+    stopped = stop_signal_event()
     dialled = Dialled(settings)
-    door = Door(dialled.gateway)
+    door = RedisListener(dialled.gateway)
     if settings.password is not None:
         door.access.set_password(settings.password.encode())
     renewing = []

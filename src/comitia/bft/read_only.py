@@ -17,8 +17,8 @@ from comitia.bft.reply_quorum import Poll
 from comitia.kernel import BYTES_A_MS, NodeId
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
-from comitia.service.batching.pending import Gathered
-from comitia.service.outcome import Done
+from comitia.service.batching.pending import PendingBatch
+from comitia.service.outcome import ReplyCallback
 
 PATIENCE_S = 0.1
 """How long replicas may take to agree."""
@@ -31,15 +31,15 @@ class Reading:
         self,
         roster: Roster,
         ask: Callable[[bytes], None],
-        answer: Callable[[Gathered, Sequence[Reply]], None],
-        order: Callable[[Gathered], None],
+        answer: Callable[[PendingBatch, Sequence[Reply]], None],
+        order: Callable[[PendingBatch], None],
     ) -> None:
         """`ask` all replicas of `roster`; `answer` clients, or `order` their reads."""
         self._roster = roster
         self._ask, self._answer, self._order = ask, answer, order
-        self.waiting: Gathered | None = None
+        self.waiting: PendingBatch | None = None
         """The reads that were not sent yet."""
-        self._asked: Gathered | None = None
+        self._asked: PendingBatch | None = None
         self._replicas = 0
         self._number = 0
         self._poll = Poll(roster.quorum)
@@ -47,11 +47,11 @@ class Reading:
         self.answered = 0
 
     def add(
-        self, commands: Sequence[Command], size: int, done: Done, now_ms: int, before: int
+        self, commands: Sequence[Command], size: int, done: ReplyCallback, now_ms: int, before: int
     ) -> None:
         """Put `commands` into the next question; this many bytes were under way `before` them."""
         if self.waiting is None:
-            self.waiting = Gathered(now_ms, before)
+            self.waiting = PendingBatch(now_ms, before)
         self.waiting.add(commands, size, done)
 
     @property
@@ -103,7 +103,7 @@ class Reading:
     def _give_up(self) -> None:
         self._order(self._end())
 
-    def _end(self) -> Gathered:
+    def _end(self) -> PendingBatch:
         assert self._asked is not None
         gathered, self._asked = self._asked, None
         if self._late is not None:

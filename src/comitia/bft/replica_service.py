@@ -25,13 +25,13 @@ from comitia.bft.replica_set import chosen
 from comitia.frontends.redis.event_dispatch import databases_of
 from comitia.kernel import NodeId, Request, Slot
 from comitia.machines.redis import only_reads
-from comitia.machines.sessions import Sealed, sealed
-from comitia.machines.state_machine import Machine
-from comitia.node.application import Hosting
+from comitia.machines.sessions import RawBatch, decode_raw_batch
+from comitia.machines.state_machine import StateMachine
+from comitia.node.application import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.protocols.pbft.messages import ReadOnly
 from comitia.service.outcome import NotExecuted, Reason
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 
 SHORT = 1 << 10
 """Replies of up to this many bytes are sent by every replica."""
@@ -46,7 +46,7 @@ def may_ask(client: NodeId, operation: bytes) -> bool:
     section 4.6), since the machine's time never goes back: otherwise one client could make all keys
     expire, or no key ever after.
     """
-    batch = sealed(operation)
+    batch = decode_raw_batch(operation)
     latest_ms = time.time_ns() // 1_000_000 + AHEAD_MS
     return batch is not None and batch.origin == client and batch.time_ms <= latest_ms
 
@@ -60,12 +60,13 @@ class Early(NamedTuple):
     vote: bytes
 
 
-class Answering(Service):
-    """A `Service` of one replica, for clients of its own and for those that ask all replicas."""
+class Answering(ReplicatedService):
+    """A `ReplicatedService` of one replica, for clients of its own and for those that ask all
+    replicas."""
 
     def __init__(
         self,
-        machine: Machine,
+        machine: StateMachine,
         reads: Literal["lease", "index", "stale"] = "lease",
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
@@ -94,7 +95,7 @@ class Answering(Service):
         """Return which changes of keys are published automatically."""
         return databases_of(self).events
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         super().attach(host)
         self.write_refused(None)
 
@@ -104,9 +105,9 @@ class Answering(Service):
             assert early.value == value, f"slot {slot} was foreseen to be another batch"
             return
         super().apply(slot, value)
-        self._tell_client(sealed(value))
+        self._tell_client(decode_raw_batch(value))
 
-    def _tell_client(self, batch: Sealed | None) -> None:
+    def _tell_client(self, batch: RawBatch | None) -> None:
         """Send the result to the client that has signed `batch` for itself."""
         if batch is not None and batch.origin < 0 and self.member:
             self._tell(
@@ -126,7 +127,7 @@ class Answering(Service):
 
         Not while clients of this member alone are served: they only get results of decided batches.
         """
-        batch = sealed(value)
+        batch = decode_raw_batch(value)
         watched = self._stale or self.intake.commands or getattr(self.machine, "is_heard", False)
         follows = self.member and slot == self.host.applied + len(self._ahead) + 1
         if batch is not None and batch.origin < 0 and follows and not watched:

@@ -26,8 +26,8 @@ from comitia.embedded.decorators import Command as Mark
 from comitia.embedded.serialization import UNREADABLE
 from comitia.machines.state_machine import Command
 from comitia.node.host import Host
-from comitia.service.backend import nobody
-from comitia.service.replicated import Service
+from comitia.service.backend import ignore_replies
+from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class Moment:
 class Comparing:
     """A member's part in comparisons."""
 
-    def __init__(self, machine: ObjectMachine, service: Service) -> None:
+    def __init__(self, machine: ObjectMachine, service: ReplicatedService) -> None:
         self._machine, self._service = machine, service
         self._due_s = time.monotonic() + EVERY_S
         self._last: Moment | None = None
@@ -124,7 +124,7 @@ class Comparing:
             self._due_s += SHARE * (time.monotonic() - now_s)
         if (now_s > self._due_s and (guard.used or host.applied > self._applied)) or guard.found:
             guard.found, self._due_s = False, now_s + EVERY_S
-            self._service.write([[COMPARE]], 1, nobody)
+            self._service.write([[COMPARE]], 1, ignore_replies)
         elif moment and moment.digest and not self._over and now_s > self._ask_s:
             self._ask_s = now_s + SETTLE_S
             self._tries -= 1
@@ -176,7 +176,7 @@ class Comparing:
         parts = [data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES)]
         for index, part in enumerate(parts):
             words = [OBJECT, b"%d" % moment.number, b"%d" % index, b"%d" % len(parts), part]
-            self._service.write([words], len(part) + 100, nobody)
+            self._service.write([words], len(part) + 100, ignore_replies)
 
 
 def take_part(machine: ObjectMachine, command: Command, again: Callable[..., None]) -> None:

@@ -1,4 +1,4 @@
-"""A Python object as a machine: see `comitia.machines.state_machine.Machine`.
+"""A Python object as a machine: see `comitia.machines.state_machine.StateMachine`.
 
 A command is the name of a method behind a dot, its arguments, and the time until which it may be
 executed, so that an abandoned call ends for good.  Its reply is `=` and the method's result, or `!`
@@ -40,7 +40,7 @@ from comitia.embedded.mutation_check import Guard
 from comitia.embedded.serialization import UNREADABLE, Field, Large, Look, Unkept, Values
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
-from comitia.machines.locks import Coordination
+from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command as Words
 from comitia.machines.state_machine import OnReplies
@@ -76,7 +76,7 @@ class _Head(Record):
     time_ms: int
     number: int
     beside: int
-    """This many chunks of `Coordination` follow, and then those of the object."""
+    """This many chunks of `LockMachine` follow, and then those of the object."""
 
 
 _encode_head = msgspec.msgpack.Encoder().encode
@@ -99,7 +99,7 @@ class ObjectMachine:
         self._signs: dict[bytes, bytes] = {}  # the latest comparison
         self.longest = (0.0, "")
         """The longest time that a method took, in seconds, and its name; reset when read."""
-        self.coordination = Coordination()
+        self.coordination = LockMachine()
         """Locks and related tools, beside the object."""
         self.copies = False
         """Whether this process may be copied, to save an object that takes long."""
@@ -393,7 +393,7 @@ class ObjectMachine:
         return self.coordination.renewed()
 
     def renews(self, command: Sequence[bytes]) -> bool:
-        """Return whether `command` only keeps a session alive: see `Renewing`."""
+        """Return whether `command` only keeps a session alive: see `RenewalClassifier`."""
         return tuple(command[:2]) == (b"DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Words | None:

@@ -45,10 +45,10 @@ from comitia.node.listen_addresses import listening
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
-from comitia.service.lease_expiry import Leases
-from comitia.service.lease_recovery import Recall
+from comitia.service.lease_expiry import LeaseExpiry
+from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.member import host_of
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ WORD_S = 3.0
 log = Journal("comitia.embedded")
 
 
-class ObjectService(Service):
+class ObjectService(ReplicatedService):
     """Replicates an object."""
 
     def __init__(self, machine: ObjectMachine) -> None:
@@ -126,8 +126,8 @@ class Member:
         machine.alone = not config.members
         machine.guard = Guard(machine)
         self._service = ObjectService(machine)
-        self._leases = Leases(self._service, machine)
-        self._recall = Recall(self._service, self._leases.present)
+        self._leases = LeaseExpiry(self._service, machine)
+        self._recall = LeaseRecovery(self._service, self._leases.present)
         self._config, self._operated = config, operated
         self._asked: deque[Ask] = deque()  # queries
         self._wanted: deque[Ask] = deque()  # commands
@@ -442,7 +442,7 @@ class Member:
         self._wanted.append(ask)
         self._take()
 
-    def _done(self, ask: Ask, replies: Sequence[Reply] | outcome.GivenUp) -> None:
+    def _done(self, ask: Ask, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
         if ask.way == "command":
             self._gathering.answered(len(self._wanted))
         self._tell(ask, told(replies))
@@ -514,7 +514,7 @@ def _serve_operators(host: Host, listen: socket.socket) -> HttpServer:
     return HttpServer(Api(host, {}), listen, tls)
 
 
-def told(replies: Sequence[Reply] | outcome.GivenUp) -> Reply | Exception:
+def told(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:
     """Return the meaning of a service's answer for the caller of one command."""
     reply = replies[0]
     if isinstance(reply, outcome.NotExecuted):

@@ -17,8 +17,8 @@ import time
 from collections.abc import Callable
 
 from comitia.kernel import Propose
-from comitia.machines.sessions import Batch, Sessions
-from comitia.service.proposals import STUCK_S, Outbox
+from comitia.machines.sessions import Batch, SessionTable
+from comitia.service.proposals import STUCK_S, ProposalQueue
 
 SHARE = 4
 """Callers that got an answer have this part of a round to call again."""
@@ -79,10 +79,10 @@ class Gathering:
         self._take()
 
 
-class Rounds(Outbox):
-    """Proposes the batches of all members together; see `Outbox`."""
+class Rounds(ProposalQueue):
+    """Proposes the batches of all members together; see `ProposalQueue`."""
 
-    def __init__(self, sessions: Sessions, way_s: Callable[[], float]) -> None:
+    def __init__(self, sessions: SessionTable, way_s: Callable[[], float]) -> None:
         """`way_s` returns how long a message takes to another member and back."""
         super().__init__(sessions)
         self._way_s = way_s

@@ -24,7 +24,7 @@ from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.serialization import Field, Look
 from comitia.node.host import Host
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 
 AGAIN_S = 0.1
 """The pause before the others are asked again, if too few have answered."""
@@ -41,7 +41,7 @@ class Agreement:
     def __init__(
         self,
         machine: ObjectMachine,
-        service: Service,
+        service: ReplicatedService,
         back: Callable[[Ask], None],
         refuse: Callable[[Ask, Exception], None],
     ) -> None:

@@ -17,7 +17,14 @@ from typing import TypeVar
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import Command, Leasing, Machine, Millis, OnReplies, Resuming
+from comitia.machines.state_machine import (
+    Command,
+    LeaseOwner,
+    Millis,
+    OnReplies,
+    Restorable,
+    StateMachine,
+)
 
 MARK = b"\xc1"
 """Begins the chunk that names the next machine in a snapshot; MessagePack never uses it."""
@@ -29,11 +36,13 @@ M = TypeVar("M")
 _name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 
-class Together:
+class Multiplexer:
     """The `first` machine, and others by name; see `comitia.machines.state_machine` for each
     call."""
 
-    def __init__(self, first: Machine, others: Mapping[bytes, Callable[[], Machine]]) -> None:
+    def __init__(
+        self, first: StateMachine, others: Mapping[bytes, Callable[[], StateMachine]]
+    ) -> None:
         """The names must not contain a zero byte."""
         assert not any(b"\0" in name or not name for name in others), others
         self.first, self._make = first, dict(others)
@@ -44,7 +53,7 @@ class Together:
         self._leasing = [
             (name, machine)
             for name, machine in ((b"", first), *self.others.items())
-            if isinstance(machine, Leasing)
+            if isinstance(machine, LeaseOwner)
         ]
 
     @property
@@ -63,7 +72,7 @@ class Together:
         time_ms: Millis = getattr(self.first, "time_ms", 0)
         return time_ms
 
-    def _each(self) -> list[tuple[bytes, Machine]]:
+    def _each(self) -> list[tuple[bytes, StateMachine]]:
         """Return the machines that were used, always in the same order."""
         return [(name, self.others[name]) for name in sorted(self.used)] if self.used else []
 
@@ -140,7 +149,7 @@ class Together:
         for machine in (self.first, *self.others.values()):
             machine.forget(origin)
 
-    # -- see `Leasing`: the name of a lease begins with that of its machine --
+    # -- see `LeaseOwner`: the name of a lease begins with that of its machine --
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
         """Return each lease that began or was renewed since the last call."""
@@ -154,12 +163,12 @@ class Together:
         """Return the command that ends a lease which was not renewed again."""
         of, _, lease = name.partition(b"\0")
         machine = self.others[of] if of else self.first
-        assert isinstance(machine, Leasing)
+        assert isinstance(machine, LeaseOwner)
         command = machine.expire(lease, renewal)
         return [of, *command] if of and command else command
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only keeps a lease alive: see `Renewing`."""
+        """Return whether `command` only keeps a lease alive: see `RenewalClassifier`."""
         machine = self.first
         if command[0] in self._names:
             machine, command = self.others[command[0]], command[1:]
@@ -170,9 +179,9 @@ class Together:
     # -- the whole --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Resuming`."""
+        """Go on from a backup: see `Restorable`."""
         for machine in (self.first, *(machine for _, machine in self._each())):
-            if isinstance(machine, Resuming):
+            if isinstance(machine, Restorable):
                 machine.resume()
 
     def digest(self) -> bytes:
@@ -194,7 +203,7 @@ class Together:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the states; raises DecodeError if the chunks hold none, or lack a machine."""
-        parts = _Parts(chunks)
+        parts = _SnapshotSections(chunks)
         self.first.restore(parts.next())  # each reads its chunks to the end
         found = set()
         while parts.name:
@@ -213,7 +222,7 @@ def _escaped(chunk: bytes) -> bytes:
     return _ESCAPED + chunk[1:] if chunk.startswith(MARK) else chunk
 
 
-class _Parts:
+class _SnapshotSections:
     """The chunks of a snapshot, machine by machine."""
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
@@ -234,11 +243,11 @@ class _Parts:
                 return
 
 
-def part_of(machine: Machine, kind: type[M]) -> M | None:
+def find_machine(machine: StateMachine, kind: type[M]) -> M | None:
     """Return the machine of this `kind`: `machine` itself, or one inside it."""
     if isinstance(machine, kind):
         return machine
-    if isinstance(machine, Together):
+    if isinstance(machine, Multiplexer):
         for each in (machine.first, *machine.others.values()):
             if isinstance(each, kind):
                 return each

@@ -22,7 +22,7 @@ NEEDS: Final = 3
 _MALFORMED: Final = Failure("ERR the machine knows no such command")
 
 
-class Inherited:
+class QuotaBaseline:
     """See `comitia.machines.state_machine` for each call."""
 
     knows = level = 0  # the first machine of the log keeps the level

@@ -42,7 +42,7 @@ class NullArray:
     __slots__ = ()
 
 
-class Shaped:
+class TypedReply:
     """Several replies whose type some versions of a protocol show and others do not."""
 
     __slots__ = ("items",)
@@ -59,49 +59,49 @@ class Shaped:
         return f"{type(self).__name__}({self.items!r})"
 
 
-class Members(Shaped):
+class SetReply(TypedReply):
     """The members of a set, each once."""
 
     __slots__ = ()
 
 
-class Pairs(Shaped):
+class PairsReply(TypedReply):
     """Pairs in order, such as members with their scores: an array of twice as many in RESP2."""
 
     __slots__ = ()
 
 
-class ByKey(Shaped):
+class KeyedReply(TypedReply):
     """Pairs of a key and its reply: an array of pairs in RESP2, a map in RESP3."""
 
     __slots__ = ()
 
 
-class Push(Shaped):
+class Push(TypedReply):
     """A message that the client did not request, such as one from a channel."""
 
     __slots__ = ()
 
 
-class Several(Shaped):
+class MultiReply(TypedReply):
     """The replies to a command that has several: SUBSCRIBE returns one for each channel."""
 
     __slots__ = ()
 
 
-class Verbatim(Shaped):
+class Verbatim(TypedReply):
     """Text for people: three letters that name its format, such as txt, and the text."""
 
     __slots__ = ()
 
 
-class BigNumber(Shaped):
+class BigNumber(TypedReply):
     """The digits of a whole number of any size."""
 
     __slots__ = ()
 
 
-class Decimal(Shaped):
+class Decimal(TypedReply):
     """A number that is shown to people exactly as these bytes write it."""
 
     __slots__ = ()
@@ -118,7 +118,7 @@ Reply: TypeAlias = Union[  # noqa: UP007
     bytes,
     Failure,
     NullArray,
-    Shaped,
+    TypedReply,
     Sequence["Reply"],
     dict[bytes, "Reply"],
     None,
@@ -126,14 +126,14 @@ Reply: TypeAlias = Union[  # noqa: UP007
 
 _FAILURE, _NULL_ARRAY = 1, 2  # codes of MessagePack extensions
 _SHAPES = {
-    3: Members,
-    4: Pairs,
+    3: SetReply,
+    4: PairsReply,
     5: Push,
     6: Verbatim,
     7: BigNumber,
     8: Decimal,
-    9: ByKey,
-    10: Several,
+    9: KeyedReply,
+    10: MultiReply,
 }
 _CODES = {shape: code for code, shape in _SHAPES.items()}
 
@@ -142,7 +142,7 @@ def least_size(reply: Reply) -> int:
     """Return a number of bytes that the encoded `reply` exceeds, without encoding it."""
     if isinstance(reply, bytes):
         return len(reply)
-    if isinstance(reply, Shaped):
+    if isinstance(reply, TypedReply):
         return least_size(reply.items)
     if isinstance(reply, list | tuple):
         return sum(map(least_size, reply))
@@ -154,12 +154,12 @@ def _extension(reply: Any) -> Ext:
         return Ext(_FAILURE, reply.text.encode("utf-8", "surrogateescape"))
     if isinstance(reply, NullArray):
         return Ext(_NULL_ARRAY, b"")
-    if isinstance(reply, Shaped):
+    if isinstance(reply, TypedReply):
         return Ext(_CODES[type(reply)], pack_replies(reply.items))
     raise TypeError(f"{type(reply).__name__} is no reply")
 
 
-def _from_extension(code: int, data: memoryview) -> Failure | NullArray | Shaped:
+def _from_extension(code: int, data: memoryview) -> Failure | NullArray | TypedReply:
     if code == _FAILURE:
         return Failure(str(data, "utf-8", "surrogateescape"))
     if code == _NULL_ARRAY:

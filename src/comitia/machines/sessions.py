@@ -24,8 +24,8 @@ import msgspec
 
 from comitia.extension import USED, Packed, native
 from comitia.kernel import DecodeError, Record, replace
-from comitia.machines.reply import Failure, Reply, Shaped, pack_replies, unpack_replies
-from comitia.machines.state_machine import Machine, OnReplies
+from comitia.machines.reply import Failure, Reply, TypedReply, pack_replies, unpack_replies
+from comitia.machines.state_machine import OnReplies, StateMachine
 
 _Command = Annotated[Sequence[bytes], msgspec.Meta(min_length=1)]
 
@@ -42,7 +42,7 @@ class Batch(Record):
     finished: int
     """The member waits for no batch below this number: it has the replies or gave up."""
     time_ms: int
-    """Cluster time when the leader took the batch: see `stamped`."""
+    """Cluster time when the leader took the batch: see `with_timestamp`."""
     commands: Sequence[_Command]
 
 
@@ -57,7 +57,7 @@ _encode = msgspec.msgpack.Encoder(enc_hook=_as_it_is).encode
 _decode = msgspec.msgpack.Decoder(Batch).decode
 
 
-def encode_batch(batch: Batch | Sealed) -> bytes:
+def encode_batch(batch: Batch | RawBatch) -> bytes:
     """Return `batch` as a value of the log: a copy, because msgspec reserves up to half more."""
     return bytes(memoryview(_encode(batch)))
 
@@ -72,7 +72,7 @@ def decode_batch(value: bytes) -> Batch | None:
         return None
 
 
-class Sealed(Record):
+class RawBatch(Record):
     """A `Batch` whose commands are not decoded."""
 
     origin: int
@@ -83,20 +83,20 @@ class Sealed(Record):
     commands: msgspec.Raw
 
 
-_decode_sealed = msgspec.msgpack.Decoder(Sealed).decode
+_decode_sealed = msgspec.msgpack.Decoder(RawBatch).decode
 
 
-def stamped(value: bytes, time_ms: int) -> bytes:
+def with_timestamp(value: bytes, time_ms: int) -> bytes:
     """Return the batch in `value` with the time `time_ms`; a value without a batch stays unchanged.
 
     The leader stamps the batches that other members send, so that only one clock at a time decides
     which data have expired.
     """
-    batch = sealed(value)
+    batch = decode_raw_batch(value)
     return value if batch is None else encode_batch(replace(batch, time_ms=time_ms))
 
 
-def sealed(value: bytes) -> Sealed | None:
+def decode_raw_batch(value: bytes) -> RawBatch | None:
     """Return the batch in `value` without decoding its commands, or None if it holds none."""
     try:
         return _decode_sealed(value)
@@ -116,7 +116,7 @@ class StateMissing(Exception):
     """
 
 
-class Fate(Enum):
+class BatchStatus(Enum):
     """The treatment of a batch."""
 
     NEXT = "the next one of its member: to be executed now"
@@ -128,7 +128,7 @@ class Fate(Enum):
     MALFORMED = "these bytes are no batch: ignored"
 
 
-class Session:
+class MemberSession:
     """A member's batches that were executed so far."""
 
     __slots__ = ("first", "incarnation", "replies")
@@ -169,7 +169,7 @@ def _weight(reply: Reply) -> int:
         return len(reply)
     if isinstance(reply, dict):
         return sum(map(_weight, reply.values()))
-    if isinstance(reply, Shaped):
+    if isinstance(reply, TypedReply):
         reply = reply.items
     return 8 + sum(map(_weight, reply)) if isinstance(reply, Sequence) else 8
 
@@ -180,12 +180,12 @@ class _Head(msgspec.Struct, array_like=True):
     sessions: list[tuple[int, int, int, msgspec.Raw]]
 
 
-class Sessions:
+class SessionTable:
     """A machine that receives batches, some of them twice, late, or never."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
-        self._sessions: dict[int, Session] = {}
+        self._sessions: dict[int, MemberSession] = {}
         self._proposed: tuple[bytes, Batch | None] = (b"", None)  # the newest value and its batch
 
     def encode(self, batch: Batch) -> bytes:
@@ -199,16 +199,16 @@ class Sessions:
         self._proposed = (value, batch)
         return value
 
-    def apply(self, value: bytes) -> tuple[Batch | None, Fate, Sequence[Reply]]:
+    def apply(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
         """Execute the batch in `value` if it is the next; replies are empty unless
         it was executed.
         """
         batch, fate, replies = self.judge(value)
-        if batch is not None and fate is Fate.NEXT:
-            return batch, Fate.EXECUTED, self.execute(batch)
+        if batch is not None and fate is BatchStatus.NEXT:
+            return batch, BatchStatus.EXECUTED, self.execute(batch)
         return batch, fate, replies
 
-    def judge(self, value: bytes) -> tuple[Batch | None, Fate, Sequence[Reply]]:
+    def judge(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
         """Return the batch in `value` and its fate, and replies if it was executed before.
 
         If the fate is `NEXT`, execute the batch before you judge another one.
@@ -222,23 +222,23 @@ class Sessions:
                     "the cluster was restored from a backup, and this member was not sent the "
                     "state that its log begins with: remove it and add a new one"
                 )
-            return None, Fate.MALFORMED, ()
+            return None, BatchStatus.MALFORMED, ()
         session = self._sessions.get(batch.origin)
         if session is None or batch.incarnation > session.incarnation:
             if session is not None:
                 self.machine.forget(batch.origin)
-            session = self._sessions[batch.origin] = Session(batch.incarnation)
+            session = self._sessions[batch.origin] = MemberSession(batch.incarnation)
         elif batch.incarnation < session.incarnation:
-            return batch, Fate.OUTDATED, ()
+            return batch, BatchStatus.OUTDATED, ()
         session.finish(batch.finished)
         place = batch.sequence - session.first
         if place < 0:
-            return batch, Fate.FINISHED, ()
+            return batch, BatchStatus.FINISHED, ()
         if place < len(session.replies):
-            return batch, Fate.REPEATED, session.replies[place]
+            return batch, BatchStatus.REPEATED, session.replies[place]
         if place > len(session.replies):
-            return batch, Fate.EARLY, ()
-        return batch, Fate.NEXT, ()
+            return batch, BatchStatus.EARLY, ()
+        return batch, BatchStatus.NEXT, ()
 
     def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
         """Execute a batch that is the next one; `told` receives the replies as soon as
@@ -291,7 +291,7 @@ class Sessions:
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
             sessions = {
-                origin: Session(incarnation, first, unpack_replies(replies))
+                origin: MemberSession(incarnation, first, unpack_replies(replies))
                 for origin, incarnation, first, replies in head.sessions
             }
         except (msgspec.MsgspecError, ValueError) as error:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterable
 from typing import Any, TypeAlias, TypeVar
 
 T = TypeVar("T")
-Sliced: TypeAlias = Generator[None, None, T]
+SlicedWork: TypeAlias = Generator[None, None, T]
 """Yields whenever it may be interrupted, and returns its result."""
 
 RUNS = 1 << 14, 1 << 17
@@ -29,7 +29,7 @@ def sorted_in_runs(
     return found
 
 
-def finish(steps: Sliced[T]) -> T:
+def run_to_completion(steps: SlicedWork[T]) -> T:
     """Return the result of `steps`, without an interruption."""
     try:
         while True:

@@ -24,7 +24,7 @@ Millis = int
 """Milliseconds since 1970, by cluster time: see `comitia.kernel.cluster_time`."""
 
 
-class Machine(Protocol):
+class StateMachine(Protocol):
     """The interface that sessions, services and tests rely on, whatever the machine stores."""
 
     @property
@@ -81,7 +81,7 @@ class Machine(Protocol):
 
 
 @runtime_checkable
-class Changing(Protocol):
+class ChangeSource(Protocol):
     """The further methods of a machine that reports its changes: see
     `comitia.service.change_stream`."""
 
@@ -94,7 +94,7 @@ class Changing(Protocol):
 
 
 @runtime_checkable
-class Sized(Protocol):
+class MemoryReporter(Protocol):
     """The further property of a machine whose data have a quota: see `comitia.service.quota`."""
 
     @property
@@ -106,7 +106,7 @@ class Sized(Protocol):
 
 
 @runtime_checkable
-class Resuming(Protocol):
+class Restorable(Protocol):
     """The further method of a machine whose clients remember numbers that it gave them."""
 
     def resume(self) -> None:
@@ -119,7 +119,7 @@ class Resuming(Protocol):
 
 
 @runtime_checkable
-class Leasing(Protocol):
+class LeaseOwner(Protocol):
     """The further methods of a machine that keeps leases: entries that end unless
     they are renewed.
     """
@@ -135,8 +135,8 @@ class Leasing(Protocol):
 
 
 @runtime_checkable
-class Renewing(Protocol):
-    """The further method of a `Leasing` machine whose renewals go ahead of other commands."""
+class RenewalClassifier(Protocol):
+    """The further method of a `LeaseOwner` machine whose renewals go ahead of other commands."""
 
     def renews(self, command: Command) -> bool:
         """Return whether `command` only keeps a session or lease alive.

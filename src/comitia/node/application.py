@@ -52,7 +52,7 @@ class Application:
     def requests(self) -> Iterable[Request]:
         """Return the requests for the node in this turn, and forget them.
 
-        `Hosting.wake` ensures that there is a turn.
+        `HostAPI.wake` ensures that there is a turn.
         """
         return ()
 
@@ -78,7 +78,7 @@ class Application:
         """`request` had no effect and never will."""
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """The application on member `src` has sent `payload` with `Hosting.send_application`."""
+        """The application on member `src` has sent `payload` with `HostAPI.send_application`."""
 
     def after_turn(self) -> None:
         """All values decided so far were applied and answered: write replies, once per client."""
@@ -110,7 +110,7 @@ class Application:
         return False
 
 
-class Hosting(Protocol):
+class HostAPI(Protocol):
     """The host's methods for its service."""
 
     @property

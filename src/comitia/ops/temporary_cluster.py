@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from comitia import protocols
-from comitia.frontends.registry import smallest
+from comitia.frontends.registry import min_cluster_size
 from comitia.kernel import Protocol
 from comitia.node.config import Config, ConfigError, pairs
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
@@ -21,7 +21,7 @@ def protocol_options(protocol: Protocol, given: str) -> str:
     chosen = pairs(given)
     if protocol.lies is not None:
         chosen.setdefault("members_ask", "false")
-    members = tuple(range(1, smallest(protocol) + 1))
+    members = tuple(range(1, min_cluster_size(protocol) + 1))
     try:
         protocol.make(1, members, **options(Config(options={**chosen}), protocol))
     except (TypeError, ValueError) as error:
@@ -38,7 +38,7 @@ def temporary_cluster(
     Where members may lie, the cluster has a gateway, which serves the clients.  Raises ConfigError.
     """
     protocol = protocols.load(name)
-    ports = Ports.free(max(nodes, smallest(protocol)) + 1)
+    ports = Ports.free(max(nodes, min_cluster_size(protocol)) + 1)
     _, spare = ports.popitem()
     chosen = protocol_options(protocol, settings.get("options", ""))
     cluster = LocalCluster(data, ports, {"protocol": name, **settings, "options": chosen})

@@ -12,15 +12,15 @@ from typing import Protocol
 
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.node.application import Application, Hosting
+from comitia.node.application import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import Intake
-from comitia.service.command_stats import Measures
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
+from comitia.service.command_stats import CommandStats
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 
 
-def nobody(replies: Sequence[Reply] | GivenUp) -> None:
-    """A `Done` for commands whose replies no client awaits."""
+def ignore_replies(replies: Sequence[Reply] | FailedOutcomes) -> None:
+    """A `ReplyCallback` for commands whose replies no client awaits."""
 
 
 NO_MEMBER = NotExecuted(
@@ -29,7 +29,7 @@ NO_MEMBER = NotExecuted(
 )
 
 
-def belongs(host: Hosting) -> bool:
+def is_member(host: HostAPI) -> bool:
     """Return whether this node is a member of its cluster, as far as it knows."""
     view = host.view
     return host.node.id in (*view.voters, *view.learners)
@@ -38,13 +38,13 @@ def belongs(host: Hosting) -> bool:
 class Backend(Protocol):
     """Executes commands; the commands of one call take effect together, in order."""
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, which arrived as roughly `size` bytes."""
 
-    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, all of which only read."""
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Call `done`, without replies, once reads show all that was decided before this call."""
 
     @property
@@ -66,7 +66,7 @@ class Backend(Protocol):
         """Return how much this member stores, as far as it knows, by database."""
 
 
-class Served(Application):
+class BaseService(Application):
     """The common part of services: an `Application` for the host, a `Backend` for front doors."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
@@ -75,14 +75,14 @@ class Served(Application):
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
         self.settings = Config()
         """The node's settings: the defaults, until a member sets its own before it starts."""
-        self.measures = Measures()
+        self.measures = CommandStats()
         """Counts the clients' commands, and their durations."""
         self.no_writes: NotExecuted | None = None
         """The error for clients that write while the disk accepts no more data."""
         self.idle: Callable[[], None] = lambda: None
         """Called after each turn, even without any commands: frees a little memory."""
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         """Set the host, before any client is served; until then values are only applied."""
         self.host = host
 
@@ -93,7 +93,7 @@ class Served(Application):
     def usable(self) -> int:
         return self.level
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Call `done` soon: without a log, every read asks a quorum by itself."""
         asyncio.get_running_loop().call_soon(done, ())
 

@@ -10,28 +10,28 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from comitia.machines.state_machine import Changing
+from comitia.machines.state_machine import ChangeSource
 
-Reader = Callable[[Sequence[Any] | None], None]
+ChangeCallback = Callable[[Sequence[Any] | None], None]
 """Receives changes in order, or None if some are missing because the state came as a snapshot.  It
 must neither raise nor change the machine.
 """
 
 
-class Changes:
+class ChangeStream:
     """The changes of one machine at this member, for any number of readers."""
 
-    def __init__(self, machine: Changing) -> None:
+    def __init__(self, machine: ChangeSource) -> None:
         self._machine = machine
-        self._readers: dict[Reader, None] = {}
+        self._readers: dict[ChangeCallback, None] = {}
 
-    def read(self, reader: Reader) -> None:
+    def read(self, reader: ChangeCallback) -> None:
         """Send `reader` all changes from now on."""
         if not self._readers:
             self._machine.follow(self._tell)
         self._readers[reader] = None
 
-    def leave(self, reader: Reader) -> None:
+    def leave(self, reader: ChangeCallback) -> None:
         """Send `reader` no further changes."""
         if self._readers.pop(reader, self) is None and not self._readers:
             self._machine.follow(None)

@@ -19,17 +19,17 @@ from operator import attrgetter
 from time import monotonic
 from typing import Protocol
 
-from comitia.service.file_descriptors import Files
-from comitia.service.input_scheduler import Scheduler
-from comitia.service.sliced_reads import Slices
+from comitia.service.file_descriptors import DescriptorBudget
+from comitia.service.input_scheduler import InputScheduler
+from comitia.service.sliced_reads import SlicedReads
 from comitia.system.logging import Journal
 from comitia.system.memory import memory_limit
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
 """Each pool gets this fraction of the process's memory, within these bounds in bytes."""
-STRANGERS = 16 << 20
+UNAUTHENTICATED_BYTES = 16 << 20
 """The bytes of a pool that clients may hold together before they have authenticated."""
-LOOK_S = 0.25
+CHECK_S = 0.25
 """How often a pool measures the connections that hold anything."""
 STALLED_S = 2.0
 """A client that has made no progress for this long has stopped."""
@@ -37,8 +37,8 @@ STALLED_S = 2.0
 log = Journal("comitia")
 
 
-class Holder(Protocol):
-    """A connection: see `comitia.service.connection.Connection`."""
+class BufferHolder(Protocol):
+    """A connection: see `comitia.service.connection.ClientConnection`."""
 
     address: str
 
@@ -51,20 +51,20 @@ class Holder(Protocol):
 
 
 @dataclass(slots=True)
-class _Held:
+class _BufferUsage:
     size: int
     progress_s: float
     stranger: bool
 
 
-class Pool:
+class BufferPool:
     """The bytes of one kind that connections hold."""
 
     def __init__(
         self,
         what: str,
         limit: int,
-        measure: Callable[[Holder], int],
+        measure: Callable[[BufferHolder], int],
         progress: Callable[[int, int], bool],
     ) -> None:
         """`progress` tells from an earlier size and the present one whether a client is active."""
@@ -75,7 +75,7 @@ class Pool:
         self.disconnected = 0
         """The number of clients that were disconnected to keep the limit."""
         self._strange = 0  # the part of `size` that strangers hold
-        self._held: dict[Holder, _Held] = {}
+        self._held: dict[BufferHolder, _BufferUsage] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -83,37 +83,37 @@ class Pool:
         """Return whether connections may hold more than they must: at most half of the limit."""
         return self.size < self.limit // 2
 
-    def note(self, holder: Holder) -> None:
+    def note(self, holder: BufferHolder) -> None:
         """`holder` holds more than before; this call may abort it, or other connections."""
         self._update(holder, monotonic())
-        if self.size > 2 * self.limit or self._strange > 2 * STRANGERS:
+        if self.size > 2 * self.limit or self._strange > 2 * UNAUTHENTICATED_BYTES:
             self._enforce()
         self._look_later()
 
-    def progressed(self, holder: Holder) -> None:
+    def progressed(self, holder: BufferHolder) -> None:
         """The client of `holder` is active, although the size may not show it."""
         if (held := self._held.get(holder)) is not None:
             held.progress_s = monotonic()
 
-    def forget(self, holder: Holder) -> None:
+    def forget(self, holder: BufferHolder) -> None:
         """`holder` holds nothing any more."""
         if (held := self._held.pop(holder, None)) is not None:
             self.size -= held.size
             self._strange -= held.size * held.stranger
 
-    def _update(self, holder: Holder, now_s: float) -> None:
+    def _update(self, holder: BufferHolder, now_s: float) -> None:
         before, size = self._held.get(holder), self._measure(holder)
         self.forget(holder)
         if size:
             if before is not None and not self._progress(before.size, size):
                 now_s = before.progress_s
-            held = self._held[holder] = _Held(size, now_s, holder.stranger)
+            held = self._held[holder] = _BufferUsage(size, now_s, holder.stranger)
             self.size += size
             self._strange += size * held.stranger
 
     def _look_later(self) -> None:
         if self._timer is None and self._held:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._look)
 
     def _look(self) -> None:
         self._timer = None
@@ -125,7 +125,7 @@ class Pool:
         now_s = monotonic()
         for holder in [*self._held]:
             self._update(holder, now_s)
-        if self.size <= self.limit and self._strange <= STRANGERS:
+        if self.size <= self.limit and self._strange <= UNAUTHENTICATED_BYTES:
             return
         # Well below twice the limit afterwards, so that the next request does not measure again.
         tolerated = self.limit * 3 // 2 if self.size > 2 * self.limit else 2 * self.limit
@@ -137,7 +137,7 @@ class Pool:
             if held is largest:
                 continue
             if held.stranger:
-                goes = self.size > self.limit or self._strange > STRANGERS
+                goes = self.size > self.limit or self._strange > UNAUTHENTICATED_BYTES
             else:
                 stalled = now_s - held.progress_s > STALLED_S
                 goes = self.size > (self.limit if stalled else tolerated)
@@ -149,15 +149,17 @@ class Pool:
                 holder.abort()
 
 
-class Budget:
+class ClientBudget:
     """The resources that all ports of a member share."""
 
     def __init__(self) -> None:
         limit = min(max(memory_limit() // SHARE, LEAST), MOST)
-        self.files = Files()
-        self.scheduler = Scheduler()
-        self.slices = Slices()
-        self.unfinished = Pool("unfinished requests", limit, attrgetter("unfinished"), int.__ne__)
+        self.files = DescriptorBudget()
+        self.scheduler = InputScheduler()
+        self.slices = SlicedReads()
+        self.unfinished = BufferPool(
+            "unfinished requests", limit, attrgetter("unfinished"), int.__ne__
+        )
         """Input that clients have sent and the member has not handed in yet."""
-        self.unread = Pool("unread replies", limit, attrgetter("unread"), int.__gt__)
+        self.unread = BufferPool("unread replies", limit, attrgetter("unread"), int.__gt__)
         """Replies and events that wait until their clients read."""

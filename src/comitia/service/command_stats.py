@@ -19,10 +19,10 @@ from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command, OnReplies
 
 if TYPE_CHECKING:
-    from comitia.service.batching.pending import Gathered
+    from comitia.service.batching.pending import PendingBatch
 
 SLOW_US: Final = 10_000
-SLOWEST: Final = 128
+SLOW_LOG_LENGTH: Final = 128
 """The number of slow commands that are kept, as in redis-server."""
 SPIKES: Final = 160
 NEVER: Final = 1 << 62
@@ -34,13 +34,13 @@ ARGUMENTS, BYTES = 32, 128
 _name, _word = itemgetter(0), itemgetter(1)
 
 
-class Vocabulary:
+class CommandNaming:
     """Tells measures how to read commands; a front door may have its own."""
 
     prefixes: frozenset[bytes] = frozenset()
     """First words that are not names of commands."""
     machines: frozenset[bytes] = frozenset()
-    """Those of them that name a further machine: see `Several`."""
+    """Those of them that name a further machine: see `MultiplexedNaming`."""
     bundle = b""
     """The name of a command that carries others."""
     unsaid: frozenset[str] = frozenset()
@@ -61,10 +61,10 @@ class Vocabulary:
         return self.bare(command)[0].decode("latin-1").upper()
 
 
-class Several(Vocabulary):
+class MultiplexedNaming(CommandNaming):
     """With several machines, a command of a further one is counted as MACHINE.COMMAND."""
 
-    def __init__(self, first: Vocabulary, further: Collection[bytes]) -> None:
+    def __init__(self, first: CommandNaming, further: Collection[bytes]) -> None:
         """`first` reads the commands that begin with none of the `further` machines' names."""
         self._first, self.machines = first, frozenset(further)
         self.prefixes = first.prefixes | self.machines
@@ -79,7 +79,7 @@ class Several(Vocabulary):
         return self._first.carried(command)
 
 
-class Figures:
+class CommandCounters:
     """The figures of one command."""
 
     __slots__ = ("buckets", "calls", "failed", "seconds")
@@ -106,7 +106,7 @@ class Figures:
         return 0
 
 
-class Slow(NamedTuple):
+class SlowLogEntry(NamedTuple):
     """A command that took long."""
 
     id: int
@@ -117,12 +117,12 @@ class Slow(NamedTuple):
     """The client that sent it."""
 
 
-class Timed:
+class TimedBatch:
     """A batch being executed: `tell` passes on the replies, and the time around that is noted."""
 
     __slots__ = ("gathered", "sizes", "tell", "times")
 
-    def __init__(self, gathered: Gathered, tell: OnReplies) -> None:
+    def __init__(self, gathered: PendingBatch, tell: OnReplies) -> None:
         self.gathered = gathered
         self.times = [perf_counter()]
         """The times when each piece began and when it was executed, in turn."""
@@ -146,14 +146,14 @@ class Timed:
             first += size
 
 
-class Measures:
+class CommandStats:
     """The figures of one member, since its start or the last reset."""
 
-    def __init__(self, vocabulary: Vocabulary | None = None) -> None:
-        self.vocabulary = vocabulary or Vocabulary()
+    def __init__(self, vocabulary: CommandNaming | None = None) -> None:
+        self.vocabulary = vocabulary or CommandNaming()
         self.slow_us = SLOW_US
         """A command is slow from this many microseconds on; if negative, none is."""
-        self.slowest: deque[Slow] = deque(maxlen=SLOWEST)
+        self.slowest: deque[SlowLogEntry] = deque(maxlen=SLOW_LOG_LENGTH)
         self.spike_ms = 0
         """A command counts for LATENCY from this many milliseconds on; if 0, none does."""
         self.spikes: dict[str, deque[tuple[int, int]]] = {}
@@ -166,16 +166,16 @@ class Measures:
 
     def reset(self) -> None:
         """Reset all figures."""
-        self.commands: dict[bytes, Figures] = {}
+        self.commands: dict[bytes, CommandCounters] = {}
         self.errors: Counter[str] = Counter()
         self.total = self.reads = self.misses = 0
         self._samples: deque[tuple[float, int]] = deque([(monotonic(), 0)], maxlen=16)
 
-    def timed(self, gathered: Gathered, tell: OnReplies) -> Timed:
+    def timed(self, gathered: PendingBatch, tell: OnReplies) -> TimedBatch:
         """`gathered` is about to be executed: return what passes its replies to `tell`."""
-        return Timed(gathered, tell)
+        return TimedBatch(gathered, tell)
 
-    def executed(self, batch: Timed, replies: Sequence[Reply], reads: bool) -> None:
+    def executed(self, batch: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
         """`batch` was executed."""
         if not batch.gathered.commands:
             return
@@ -245,7 +245,7 @@ class Measures:
         """Count `calls` of a command."""
         figures = self.commands.get(name)
         if figures is None:
-            figures = self.commands[name] = Figures()
+            figures = self.commands[name] = CommandCounters()
         figures.add(calls, each_s)
         self.total += calls
         now_s = monotonic()
@@ -266,13 +266,13 @@ class Measures:
         )
         return (self.total - before) / max(now_s - since_s, EVERY_S)
 
-    def by_name(self) -> Iterator[tuple[str, Figures]]:
+    def by_name(self) -> Iterator[tuple[str, CommandCounters]]:
         """Yield the figures of each command by name, in whatever case clients wrote it."""
-        found: dict[str, Figures] = {}
+        found: dict[str, CommandCounters] = {}
         for name, figures in self.commands.items():
             lower = name.decode("latin-1").lower()
             if (before := found.get(lower)) is None:
-                before = found[lower] = Figures()
+                before = found[lower] = CommandCounters()
             before.calls += figures.calls
             before.failed += figures.failed
             before.seconds += figures.seconds
@@ -292,7 +292,9 @@ class Measures:
             for command, asker in suspects:
                 self._last_id += 1
                 kept = self._trimmed(vocabulary.bare(command))
-                self.slowest.appendleft(Slow(self._last_id - 1, time(), took_us, kept, asker))
+                self.slowest.appendleft(
+                    SlowLogEntry(self._last_id - 1, time(), took_us, kept, asker)
+                )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
             quick = vocabulary.name(suspects[0][0]) in short
             self.spiked("fast-command" if quick else "command", took_us // 1000)

@@ -17,22 +17,22 @@ from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
 from comitia.node.flow_control import Intake
-from comitia.service.client_budget import Budget
+from comitia.service.client_budget import ClientBudget
 from comitia.service.input_scheduler import BULK
 
 BACKLOG = 256 << 10
 """The bytes that a client may send ahead of its replies before the port stops reading; but see
-`Connection.pipelines`.
+`ClientConnection.pipelines`.
 """
 UNREAD = 32 << 20
 """The bytes of unrequested messages that may wait for a client to read them."""
-NOTED = 16 << 10
+BUDGETED_BYTES = 16 << 10
 """A connection that holds more bytes than this counts for the member's budget."""
 LINGER_S = 1.0
 """How long a client may take, at the end, to read its last replies and disconnect."""
 
 
-class Port(Protocol):
+class ListenerAPI(Protocol):
     """The interface of a port for its connections: see `comitia.service.listener`."""
 
     @property
@@ -40,7 +40,7 @@ class Port(Protocol):
         """Return the commands that clients have under way."""
 
     @property
-    def budget(self) -> Budget:
+    def budget(self) -> ClientBudget:
         """Return the files and memory that all clients of the member share."""
 
     @property
@@ -57,7 +57,7 @@ class Port(Protocol):
         """`connection` has input, and waits for its turn."""
 
 
-class Connection(asyncio.Protocol):
+class ClientConnection(asyncio.Protocol):
     """The state of a client in the event loop."""
 
     # Between two requests of a client, the kernel and other clients displace its state from the
@@ -68,7 +68,7 @@ class Connection(asyncio.Protocol):
         "local_address", "port", "since_s",
     )  # fmt: skip
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: ListenerAPI) -> None:
         self.port = port
         self.id = 0
         self.intake: Intake = port.intake
@@ -171,7 +171,7 @@ class Connection(asyncio.Protocol):
 
     def _hold(self, most: int) -> None:
         """Input has to wait; if it exceeds `most` bytes, the port stops reading from the client."""
-        if self._kept > NOTED:
+        if self._kept > BUDGETED_BYTES:
             self.port.budget.unfinished.note(self)
         if self._kept > most and not self._reads_ahead:
             self._pause(True)

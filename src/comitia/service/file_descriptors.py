@@ -15,8 +15,8 @@ GUARANTEED = 4
 """One file in this many is divided among the ports: a flood at one cannot close the others."""
 
 
-class Listener(Protocol):
-    """A port for clients: see `comitia.service.listener.Port`."""
+class DescriptorUser(Protocol):
+    """A port for clients: see `comitia.service.listener.Listener`."""
 
     @property
     def max_clients(self) -> int:
@@ -31,11 +31,11 @@ class Listener(Protocol):
         """Return the connections that have yet to authenticate, the oldest first."""
 
 
-class Files:
+class DescriptorBudget:
     """Divides the process's file descriptors among the ports that listen."""
 
     def __init__(self) -> None:
-        self.ports: list[Listener] = []
+        self.ports: list[DescriptorUser] = []
         self.limit = sys.maxsize
         """The number of connections that all ports may have together."""
 
@@ -44,7 +44,7 @@ class Files:
         """Return the number of connections at all ports."""
         return sum(port.open_files for port in self.ports)
 
-    def request(self, port: Listener, clients: int) -> int:
+    def request(self, port: DescriptorUser, clients: int) -> int:
         """Raise the process's limit for `clients` at `port`; return how many the system allows."""
         if port not in self.ports:
             self.ports.append(port)
@@ -53,7 +53,7 @@ class Files:
         self.limit = max(files - min(RESERVED, files // 2), 1)
         return min(clients, self.limit)
 
-    def room(self, port: Listener) -> int:
+    def room(self, port: DescriptorUser) -> int:
         """Return how many more connections `port` may open; negative if it has too many."""
         share = self.limit // (GUARANTEED * max(len(self.ports), 1))
         others = sum(max(each.open_files, share) for each in self.ports if each is not port)

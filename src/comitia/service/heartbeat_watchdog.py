@@ -29,7 +29,7 @@ HUNG_S = 60.0
 _APPLICATION = ("comitia.machines.", "comitia.frontends.", "comitia.wire.")
 
 
-class Watchdog:
+class HeartbeatWatchdog:
     """Calls `at_work` again and again during each long turn of the running loop."""
 
     def __init__(self, at_work: Callable[[], None]) -> None:

@@ -30,8 +30,8 @@ SLICE_S = 0.01
 """How long connections may take input before the loop does its other work."""
 
 
-class Waiting(Protocol):
-    """A connection with input: see `comitia.service.connection.Connection`."""
+class QueuedConnection(Protocol):
+    """A connection with input: see `comitia.service.connection.ClientConnection`."""
 
     @property
     def port(self) -> object:
@@ -45,19 +45,19 @@ class Waiting(Protocol):
         """Take the input, as far as the scheduler allows."""
 
 
-class Scheduler:
+class InputScheduler:
     """The connections of all ports that wait for their turn."""
 
     def __init__(self) -> None:
-        self._ports: dict[object, deque[Waiting]] = {}  # the next one first
-        self._queued: set[Waiting] = set()
-        self._turn: Waiting | None = None  # the connection whose turn it is
+        self._ports: dict[object, deque[QueuedConnection]] = {}  # the next one first
+        self._queued: set[QueuedConnection] = set()
+        self._turn: QueuedConnection | None = None  # the connection whose turn it is
         self._slice = self._in_flight = 0  # its share, and the bytes in flight before its turn
         self._writers: deque[Callable[[], None]] = deque()
         self._spent_s = self._written_s = 0.0
         self._scheduled = False
 
-    def allowance(self, connection: Waiting, size: int) -> int:
+    def allowance(self, connection: QueuedConnection, size: int) -> int:
         """Return how many of its `size` bytes a connection may take now, which may be 0."""
         intake = connection.intake
         if size <= SHORT and intake.size < 2 * MAX_UNDER_WAY:
@@ -71,7 +71,7 @@ class Scheduler:
                 return self._slice // 2
         return 0
 
-    def enqueue(self, connection: Waiting) -> None:
+    def enqueue(self, connection: QueuedConnection) -> None:
         """Let `connection` proceed when it is its turn."""
         if connection not in self._queued:
             self._queued.add(connection)

@@ -10,18 +10,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from comitia.machines.state_machine import Machine, Millis
+from comitia.machines.state_machine import Millis, StateMachine
 
-LOOK_S = 1.0
+CHECK_S = 1.0
 """How often the machine is asked whether any key has expired."""
 EVER_MS = 1 << 62
 """Later than any deadline."""
 
 
-class Expiry:
+class KeyExpiry:
     """Checks `machine` regularly while any of its keys has a deadline."""
 
-    def __init__(self, machine: Machine, move_time: Callable[[], None]) -> None:
+    def __init__(self, machine: StateMachine, move_time: Callable[[], None]) -> None:
         """`move_time` orders a batch that removes expired keys, if that is this member's task."""
         self._machine, self._move_time = machine, move_time
         self._watching = False
@@ -43,7 +43,7 @@ class Expiry:
             self._look_later()
 
     def _look_later(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(LOOK_S, self.look)
+        self._timer = asyncio.get_running_loop().call_later(CHECK_S, self.look)
 
     def stop(self) -> None:
         """Stop checking."""

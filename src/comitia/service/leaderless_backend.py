@@ -17,13 +17,20 @@ from typing import Any, Final, Protocol, cast
 from comitia.kernel import Node, Request
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.config import TIMEOUT_MS
-from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Outcome, Reason, Unknown
+from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
+from comitia.service.outcome import (
+    FailedOutcomes,
+    NotExecuted,
+    Outcome,
+    Reason,
+    ReplyCallback,
+    Unknown,
+)
 from comitia.system.periodic import Regularly
 
-MAX_ASKED = 200
+MAX_REQUESTS = 200
 """The most requests under way at a time: few enough for a slow machine to answer in time, and fewer
 than protocols accept for one key, since commands behind a refused one must not be executed.
 """
@@ -31,7 +38,7 @@ SHARE = 10
 """The commands requested for one client before it is another's turn."""
 LATE_MS = 60_000
 """A request that was given up counts as under way for this long, if it is never answered."""
-LOOK_S = 0.25
+CHECK_S = 0.25
 """How often the member searches for expired keys."""
 
 UNKNOWN = Unknown(
@@ -41,7 +48,7 @@ UNKNOWN = Unknown(
 NO_QUORUM = NotExecuted(Reason.NO_QUORUM, "no quorum answers; try again")
 
 
-class Registers(Protocol):
+class RegisterAdapter(Protocol):
     """Turns commands into requests; see `comitia.frontends.redis.leaderless_commands`."""
 
     @property
@@ -65,49 +72,51 @@ class Registers(Protocol):
         """Return at most this many commands that remove expired keys."""
 
 
-class NotYet:
+class PendingReply:
     """Stands for a reply that is still to come."""
 
 
-NOT_YET: Final = NotYet()
+PENDING: Final = PendingReply()
 
 
-class Together:
+class PendingCall:
     """The commands of one call: `begun` were requested, and `told` have sent their replies."""
 
     __slots__ = ("begun", "behind", "commands", "done", "replies", "since_ms", "size", "told")
 
-    def __init__(self, commands: Sequence[Command], size: int, done: Done, since_ms: int) -> None:
+    def __init__(
+        self, commands: Sequence[Command], size: int, done: ReplyCallback, since_ms: int
+    ) -> None:
         self.commands, self.size, self.done, self.since_ms = commands, size, done, since_ms
-        self.replies: list[Outcome | NotYet] = [NOT_YET] * len(commands)
+        self.replies: list[Outcome | PendingReply] = [PENDING] * len(commands)
         self.begun = self.told = 0
         self.behind: NotExecuted | None = None
         """After a command was given up: the reason why the others will not be requested."""
 
-    def next_told(self) -> list[Reply] | GivenUp:
+    def next_told(self) -> list[Reply] | FailedOutcomes:
         """Return the replies to send at this point: those before the first missing one."""
         first, count = self.told, len(self.replies)
-        while self.told < count and self.replies[self.told] is not NOT_YET:
+        while self.told < count and self.replies[self.told] is not PENDING:
             self.told += 1
         outcomes = cast(list[Reply], self.replies[first : self.told])
-        return outcomes if self.behind is None else GivenUp(outcomes, self.behind)
+        return outcomes if self.behind is None else FailedOutcomes(outcomes, self.behind)
 
 
-class Leaderless(Served):
+class LeaderlessBackend(BaseService):
     """One member's part."""
 
-    def __init__(self, registers: Registers, deadline_ms: int = TIMEOUT_MS) -> None:
+    def __init__(self, registers: RegisterAdapter, deadline_ms: int = TIMEOUT_MS) -> None:
         super().__init__(deadline_ms)
         self.registers = registers
-        self._waiting: deque[Together] = deque()  # those with commands not requested yet
-        self._asked: dict[int, tuple[Together, int, int]] = {}  # by token: (call, place, since)
+        self._waiting: deque[PendingCall] = deque()  # those with commands not requested yet
+        self._asked: dict[int, tuple[PendingCall, int, int]] = {}  # by token: (call, place, since)
         self._late: dict[int, int] = {}  # given up, by token, with the time
-        self._answered: list[Together] = []  # calls whose next reply has arrived
+        self._answered: list[PendingCall] = []  # calls whose next reply has arrived
         self._token = 0
         self._answer_ms = 0  # the time of the protocol's last answer
-        self._looking = Regularly(lambda: LOOK_S, self.look)
+        self._looking = Regularly(lambda: CHECK_S, self.look)
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         super().attach(host)
         self._looking.start()
 
@@ -116,9 +125,9 @@ class Leaderless(Served):
 
     # -- the front door's side: see `Backend` --
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Make requests for `commands`."""
-        self._waiting.append(Together(commands, size, done, self.host.now_ms()))
+        self._waiting.append(PendingCall(commands, size, done, self.host.now_ms()))
         self.intake.came(len(commands), size)
         self.host.wake()
 
@@ -144,12 +153,12 @@ class Leaderless(Served):
             "requests_in_flight": len(self._asked),
         }
 
-    def _settle(self, together: Together, place: int, reply: Outcome) -> None:
+    def _settle(self, together: PendingCall, place: int, reply: Outcome) -> None:
         together.replies[place] = reply
         if place == together.told:
             self._answered.append(together)
 
-    def _cut(self, together: Together, behind: NotExecuted) -> None:
+    def _cut(self, together: PendingCall, behind: NotExecuted) -> None:
         """One of its commands was given up: refuse those that were not requested yet."""
         if together.behind is None:
             together.behind = behind
@@ -167,7 +176,7 @@ class Leaderless(Served):
                 self._count(together)
             together.done(replies)
 
-    def _count(self, together: Together) -> None:
+    def _count(self, together: PendingCall) -> None:
         """Count the answered commands of `together`, whose time cannot be divided among members."""
         replies = cast(list[Reply], together.replies)
         self.measures.answered(together.commands, replies, 0, reads=False)
@@ -196,9 +205,9 @@ class Leaderless(Served):
         return requests
 
     def _has_room(self) -> bool:
-        return self.host.timed and len(self._asked) + len(self._late) < MAX_ASKED
+        return self.host.timed and len(self._asked) + len(self._late) < MAX_REQUESTS
 
-    def _next(self, together: Together, now_ms: int) -> Request | None:
+    def _next(self, together: PendingCall, now_ms: int) -> Request | None:
         """Return the request for the next command of `together`, if it needs one."""
         place = together.begun
         together.begun += 1
@@ -222,12 +231,12 @@ class Leaderless(Served):
         if (waiting := self._take(request)) is not None:
             together, place, _ = waiting
             refusal = NotExecuted(Reason.BUSY, reason)
-            if not belongs(self.host):
+            if not is_member(self.host):
                 refusal = NO_MEMBER
             self._settle(together, place, refusal)
             self._cut(together, refusal)
 
-    def _take(self, request: Request) -> tuple[Together, int, int] | None:
+    def _take(self, request: Request) -> tuple[PendingCall, int, int] | None:
         """Return the call that waits for `request`; None if it was given up."""
         token = getattr(request, "token", 0)
         self._answer_ms = self.host.now_ms()
@@ -265,6 +274,6 @@ class Leaderless(Served):
     def look(self) -> None:
         """Remove expired keys even if no client asks for them."""
         if self.no_writes is None and not self._waiting:
-            commands = self.registers.expired(self.host.node, self.host.now_ms(), MAX_ASKED)
+            commands = self.registers.expired(self.host.node, self.host.now_ms(), MAX_REQUESTS)
             if commands:
-                self.write(commands, 0, nobody)
+                self.write(commands, 0, ignore_replies)

@@ -21,7 +21,7 @@ from math import inf
 
 SPARE, MOST_SPARE_MS = 8, 3000
 """See `spare_ms`."""
-AGAIN_MS = 1000
+RETRY_MS = 1000
 """An expired lease whose end was not decided is ended again within this time."""
 PAUSE_MS = 1000
 """A member that made no check for this long was paused itself: renewals may be on their way."""
@@ -30,10 +30,10 @@ GRACE_MS, GRACE_PER_GAP = 3000, 2
 GRACE = b"\0"
 """No lease has this name: under it, a member tells others how long its grace period lasts."""
 
-Left = tuple[bytes, int, int]
+RemainingTime = tuple[bytes, int, int]
 """The name and renewal of a lease, and the milliseconds until it expires without any grace."""
-Known = dict[bytes, tuple[int, int, int]]
-"""The leases of one moment: see `Deadlines.known`."""
+KnownLeases = dict[bytes, tuple[int, int, int]]
+"""The leases of one moment: see `LeaseDeadlines.known`."""
 
 
 def spare_ms(ttl_ms: int) -> int:
@@ -45,7 +45,7 @@ def spare_ms(ttl_ms: int) -> int:
     return min(ttl_ms // SPARE, MOST_SPARE_MS)
 
 
-class Deadlines:
+class LeaseDeadlines:
     """The ends of the leases, as one member times them."""
 
     def __init__(self, now_ms: int) -> None:
@@ -117,7 +117,7 @@ class Deadlines:
             renewal, ttl_ms, _ = self._leases[name]
             if (end_ms := self._due(name)) < self._running_ms:
                 found.append((name, renewal))
-                end_ms = self._running_ms + min(ttl_ms, AGAIN_MS)
+                end_ms = self._running_ms + min(ttl_ms, RETRY_MS)
             heappush(self._order, (end_ms, name))
         return found
 
@@ -155,11 +155,11 @@ class Deadlines:
             self._leases[name] = self._leases.pop(name)
         return [(name, renewal) for name, (renewal, _, _) in found]
 
-    def known(self) -> Known:
+    def known(self) -> KnownLeases:
         """Return the present leases; a renewal replaces a lease's entry by another object."""
         return dict(self._leases)
 
-    def left(self, most: int) -> list[Left]:
+    def left(self, most: int) -> list[RemainingTime]:
         """Return the time that leases have left, for another member."""
         names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
         found = ((name, self._leases[name]) for name in names)
@@ -167,7 +167,7 @@ class Deadlines:
         grace_ms = self._grace_ms - self._running_ms
         return [*left, (GRACE, 0, grace_ms)] if grace_ms > 0 else left
 
-    def shorten(self, told: Iterable[Left], known: Known) -> None:
+    def shorten(self, told: Iterable[RemainingTime], known: KnownLeases) -> None:
         """Adopt the earlier ends that others have `told`, for leases that are still as `known`."""
         for name, renewal, left_ms in told:
             lease, end_ms = self._leases.get(name), self._running_ms + left_ms

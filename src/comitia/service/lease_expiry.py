@@ -17,26 +17,26 @@ from __future__ import annotations
 import asyncio
 import math
 
-from comitia.machines.state_machine import Leasing
+from comitia.machines.state_machine import LeaseOwner
 from comitia.node.clocks import elapsed_ms
-from comitia.service.lease_deadlines import Deadlines
-from comitia.service.replicated import Service
+from comitia.service.lease_deadlines import LeaseDeadlines
+from comitia.service.replicated import ReplicatedService
 from comitia.system.periodic import pause
 
-LOOK_S = 0.25
+CHECK_S = 0.25
 """How often a member with leases notes whether it runs, and whether its clients are served."""
 GAP_MS = 25
 """The least time between two checks; a lease may begin and end this much late."""
-MOST_ENDING = 500
+MAX_EXPIRING = 500
 """The most ends in flight: when many leases expire together, clients' writes pass between them."""
 
 
-class Leases:
+class LeaseExpiry:
     """Ends the leases of the machine that `service` replicates."""
 
-    def __init__(self, service: Service, machine: Leasing) -> None:
+    def __init__(self, service: ReplicatedService, machine: LeaseOwner) -> None:
         self._service, self._machine = service, machine
-        self._deadlines = Deadlines(elapsed_ms())
+        self._deadlines = LeaseDeadlines(elapsed_ms())
         self._timer: asyncio.TimerHandle | None = None
         self._looked_ms = 0
         self._heeds = False  # whether a change is a reason for a check: none is planned soon
@@ -63,7 +63,7 @@ class Leases:
         """Return how long a lease lives unless it is renewed; None if there is none."""
         return self._deadlines.left_ms(name)
 
-    def present(self) -> Deadlines:
+    def present(self) -> LeaseDeadlines:
         """Return the deadlines after a check, so that they have the time and all renewals."""
         self._look()
         return self._deadlines
@@ -88,7 +88,7 @@ class Leases:
         for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
             if self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
-        for name, renewal in deadlines.over(MOST_ENDING - self._ending):
+        for name, renewal in deadlines.over(MAX_EXPIRING - self._ending):
             command = self._machine.expire(name, renewal)
             if command is None:
                 deadlines.forget(name)
@@ -96,8 +96,8 @@ class Leases:
                 self._ending += 1
                 service.write([command], sum(map(len, command)), self._ended)
         if deadlines:
-            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * pause(LOOK_S))), GAP_MS)
+            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * pause(CHECK_S))), GAP_MS)
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
 
     def _ended(self, outcome: object) -> None:
-        self._ending -= 1  # after a failure, `Deadlines.over` returns the lease again
+        self._ending -= 1  # after a failure, `LeaseDeadlines.over` returns the lease again

@@ -17,21 +17,21 @@ from typing import Final
 
 import msgspec
 
-from comitia.service.lease_deadlines import Deadlines, Known, Left
-from comitia.service.replicated import Service
+from comitia.service.lease_deadlines import KnownLeases, LeaseDeadlines, RemainingTime
+from comitia.service.replicated import ReplicatedService
 
 TRIES, AGAIN_S = 10, 0.5
 """The others may lag behind, have no link to this member yet, or run a version that is silent."""
-MOST: Final = 20_000
+MAX_LEASES: Final = 20_000
 """An answer names at most this many leases, preferring those that end soon."""
 
-_decode: Final = msgspec.msgpack.Decoder(list[Left]).decode
+_decode: Final = msgspec.msgpack.Decoder(list[RemainingTime]).decode
 
 
-class Recall:
+class LeaseRecovery:
     """Both sides of the question."""
 
-    def __init__(self, service: Service, present: Callable[[], Deadlines]) -> None:
+    def __init__(self, service: ReplicatedService, present: Callable[[], LeaseDeadlines]) -> None:
         """`present` returns the deadlines, with the time and all renewals up to its call."""
         self._service, self._present = service, present
         self._running = False
@@ -54,9 +54,9 @@ class Recall:
     def _answer(self, question: bytes) -> bytes:
         if not self._running or self._service.host.applied < int.from_bytes(question):
             return b""
-        return msgspec.msgpack.encode(self._present().left(MOST))
+        return msgspec.msgpack.encode(self._present().left(MAX_LEASES))
 
-    def _told(self, known: Known, tries: int, answers: list[bytes]) -> None:
+    def _told(self, known: KnownLeases, tries: int, answers: list[bytes]) -> None:
         if not any(answers):
             asyncio.get_running_loop().call_later(AGAIN_S, self._ask, tries - 1)
         elif self._running:

@@ -10,30 +10,32 @@ import time
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.flow_control import Intake
 from comitia.node.service_reports import Reporter, Summary
 from comitia.node.tls.listener import Entrance
-from comitia.service.client_budget import Budget
-from comitia.service.connection import LINGER_S, Connection
+from comitia.service.client_budget import ClientBudget
+from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system.logging import Journal
 
-C = TypeVar("C", bound=Connection)
+C = TypeVar("C", bound=ClientConnection)
 
 QUEUED, AT_ONCE = 1024, 16
 """The connections that may wait in the kernel, and those that a port accepts in one pass of the
 loop: they take reserved files until the port has counted them.
 """
-FEW = "this process may open {:,} files, one a client: raise ulimit -n, or LimitNOFILE= of systemd"
+FEW_FILES = (
+    "this process may open {:,} files, one a client: raise ulimit -n, or LimitNOFILE= of systemd"
+)
 KEEP_ALIVE_S = 300
 """A client that is silent for this long is tested by keep-alive, as in redis-server."""
-ANSWER_S = 5.0
+DRAIN_S = 5.0
 """How long a clean stop waits for the answers to commands under way."""
 
 log = Journal("comitia")
 
 
-class Port(Reporter, Generic[C]):
+class Listener(Reporter, Generic[C]):
     """Accepts clients; each front door derives its own, with connections of its kind."""
 
     full = b""
@@ -43,7 +45,7 @@ class Port(Reporter, Generic[C]):
         """Clients are read while `intake` is not full."""
         self.intake = intake
         self.max_clients: int = max_clients
-        self.budget = Budget()
+        self.budget = ClientBudget()
         """The files and memory for clients; a member gives all its ports the same."""
         self.tls: ssl.SSLContext | None = None
         """The TLS settings of connections, if they are encrypted."""
@@ -77,10 +79,10 @@ class Port(Reporter, Generic[C]):
     async def wait(self, listen: socket.socket) -> None:
         """The member does not serve yet: clients on `listen` wait until `open`."""
 
-    def attend(self, host: Hosting) -> None:
+    def attend(self, host: HostAPI) -> None:
         """The member serves, with or without this port: begin the duties that a leader has."""
 
-    async def open(self, host: Hosting, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         """The member serves: so does this port."""
         await self.start(listen)
 
@@ -90,7 +92,7 @@ class Port(Reporter, Generic[C]):
         if (possible := self.possible(self.max_clients)) < self.max_clients:
             self.max_clients = possible
             files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-            log.warning("few clients", most=possible, reason=FEW.format(files))
+            log.warning("few clients", most=possible, reason=FEW_FILES.format(files))
         self.port = listen.getsockname()[1]
         _keep_alive(listen)
         if self.tls is None:
@@ -134,7 +136,7 @@ class Port(Reporter, Generic[C]):
         self._server.close()
         for connection in list(self.connections.values()):
             connection.finish()
-        await self._until(lambda each: not each.busy, ANSWER_S)
+        await self._until(lambda each: not each.busy, DRAIN_S)
         await self._until(lambda each: False, LINGER_S)
         for connection in list(self.connections.values()):
             connection.abort()

@@ -13,9 +13,9 @@ from comitia.machines.state_machine import Command
 from comitia.node import service_reports
 from comitia.node.config import Config
 from comitia.node.flow_control import Intake
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Reason
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 from comitia.service.quota import Quota
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,
@@ -24,7 +24,7 @@ OUTDATED = NotExecuted(
 )
 
 
-class Right(IntEnum):
+class AccessLevel(IntEnum):
     """The rights of a user of the cluster at one service."""
 
     NONE = 0
@@ -35,7 +35,7 @@ class Right(IntEnum):
 
 
 class Guard(Protocol):
-    """Knows the users of a member: see `comitia.service.server.Front`.
+    """Knows the users of a member: see `comitia.service.server.Server`.
 
     A front door asks for the `right` of a name first, and `verifies` a password only if there is
     one: so other names, which may mean something in its own protocol, do not count as guesses.
@@ -45,7 +45,7 @@ class Guard(Protocol):
     def protected(self) -> bool:
         """Return whether clients need a password."""
 
-    def right(self, service: str, user: str) -> Right:
+    def right(self, service: str, user: str) -> AccessLevel:
         """Return what a user may do at the service of this name, once it has logged in."""
 
     def verifies(self, user: str, password: str, source: str = "") -> bool:
@@ -58,11 +58,16 @@ class Guard(Protocol):
         """Call `changed` whenever the users have changed, perhaps while a batch is executed."""
 
 
-class Beside:
+class MachineBackend:
     """A `Backend` for one machine of `comitia.machines.multiplexer`."""
 
     def __init__(
-        self, service: Service, name: bytes, needs: int, guard: Guard, quota: Quota | None = None
+        self,
+        service: ReplicatedService,
+        name: bytes,
+        needs: int,
+        guard: Guard,
+        quota: Quota | None = None,
     ) -> None:
         """The log knows the machine by `name`; only members with the features `needs` have it.
 
@@ -75,24 +80,24 @@ class Beside:
         """Decides which clients the front door lets in."""
         self.quota = quota or Quota(name.decode())
         """The size of the machine's data, and its limit."""
-        self.when_full: Callable[[Sequence[Command], int, Done], None] = self.write_anyway
+        self.when_full: Callable[[Sequence[Command], int, ReplyCallback], None] = self.write_anyway
         """Takes all writes while the quota is full: the front door refuses those that need
         memory, in its own words, and passes the others to `write_anyway`.
         """
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` through the log."""
         if self.quota.full:
             self.when_full(commands, size, done)
         elif self._known or self._admits(commands, done):
             self._service.write(self._named(commands), size, done)
 
-    def write_anyway(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write_anyway(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` through the log, even if the quota is full."""
         if self._known or self._admits(commands, done):
             self._service.write(self._named(commands), size, done)
 
-    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, all of which only read."""
         if self._known or self._admits(commands, done):
             self._service.read(self._named(commands), size, done)
@@ -102,12 +107,14 @@ class Beside:
         packed = USED and native.pack(self._name, commands)
         return packed or [[self._name, *each] for each in commands]
 
-    def _admits(self, commands: Sequence[Command], done: Done) -> bool:
+    def _admits(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
         """Return whether all members have the machine; if not, `commands` are refused."""
         self._known = self._service.level >= self._needs
         if self._service.usable >= self._needs:
             return True
-        asyncio.get_running_loop().call_soon(done, GivenUp([OUTDATED] * len(commands), OUTDATED))
+        asyncio.get_running_loop().call_soon(
+            done, FailedOutcomes([OUTDATED] * len(commands), OUTDATED)
+        )
         return False
 
     @property
@@ -155,7 +162,7 @@ class Beside:
         """Return whether this member leads, and so proposes all commands that are due by time."""
         return self._service.leads
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Call `done`, without replies, once reads show all that was decided before this call."""
         self._service.sync(done)
 

@@ -18,9 +18,9 @@ from comitia.node.admin.http_server import Api, HttpServer
 from comitia.node.admin.passwords import Passwords, marks
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
-from comitia.service.heartbeat_watchdog import Watchdog
+from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import host_of
-from comitia.service.server import Front
+from comitia.service.server import Server
 from comitia.system import gc as collector
 from comitia.system.memory import give_back, share_heap
 from comitia.system.systemd import Telling, notify
@@ -30,11 +30,11 @@ TIME_S = 2.0
 log = structlog.get_logger("comitia")
 
 
-class Member:
+class ServerMember:
     """The parts of a node, from the sockets to the disk."""
 
     def __init__(
-        self, config: Config, protocol: KernelProtocol, front: Callable[[], Front]
+        self, config: Config, protocol: KernelProtocol, front: Callable[[], Server]
     ) -> None:
         """Raises PortTaken, Locked, BookError, KeysError (and CertificateError), ConfigError."""
         self.config, self.protocol = config, protocol
@@ -88,7 +88,7 @@ class Member:
         await self.host.close()
 
 
-def told_to_stop() -> asyncio.Event:
+def stop_signal_event() -> asyncio.Event:
     """Return an event that is set once this process is to stop."""
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -98,15 +98,15 @@ def told_to_stop() -> asyncio.Event:
     return stopped
 
 
-async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Front]) -> None:
+async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Server]) -> None:
     """Serve until a signal says to stop.  Raises the exception that stopped the node otherwise."""
-    stopped = told_to_stop()
+    stopped = stop_signal_event()
     collector.begin()
     share_heap()
     while not stopped.is_set():
-        member = Member(config, protocol, front)
+        member = ServerMember(config, protocol, front)
         member.host.on_settled = collector.put_aside
-        with Watchdog(member.host.at_work).running():
+        with HeartbeatWatchdog(member.host.at_work).running():
             await _run(member, stopped)
         del member
         if not stopped.is_set():
@@ -114,7 +114,7 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Fron
             give_back()
 
 
-async def _run(member: Member, stopped: asyncio.Event) -> None:
+async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
     """Serve until `stopped`, or until the node must start again, perhaps with another number."""
     gate = member.host.links.gate
     assert gate is not None

@@ -57,7 +57,7 @@ Outcome: TypeAlias = Union[Reply, NotExecuted, Unknown]  # noqa: UP007 - as `Rep
 
 
 @final
-class GivenUp(list[Outcome]):
+class FailedOutcomes(list[Outcome]):
     """The outcomes of commands of which some were given up.
 
     The client may repeat everything that it had sent, so none of its later commands may take
@@ -69,7 +69,7 @@ class GivenUp(list[Outcome]):
         self.behind = behind
 
 
-Done = Callable[[Sequence[Reply] | GivenUp], None]
+ReplyCallback = Callable[[Sequence[Reply] | FailedOutcomes], None]
 """Called with the replies, one for each command, in order, in one piece or several; never before
 the call that names it returns.
 """

@@ -6,16 +6,16 @@ import asyncio
 from collections.abc import Callable
 
 from comitia.kernel import NodeId
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 
-PATIENCE_S = 0.5
+TIMEOUT_S = 0.5
 """How long the others may take: a member that hangs is left out."""
 _TOKEN = 8
 
-Answers = Callable[[list[bytes]], None]
+AnswersCallback = Callable[[list[bytes]], None]
 
 
-class Inquiries:
+class PeerQueries:
     """Questions under way, by their tokens."""
 
     def __init__(self, asked: bytes, told: bytes) -> None:
@@ -26,15 +26,15 @@ class Inquiries:
         self._asked, self._told = asked, told
         self.answer: Callable[[bytes], bytes] = lambda question: b""
         """Answers the questions of other members, which may know newer features than this one."""
-        self._host: Hosting | None = None
+        self._host: HostAPI | None = None
         self._token = 0
-        self._open: dict[bytes, tuple[set[NodeId], list[bytes], Answers]] = {}
+        self._open: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         """Set the host."""
         self._host = host
 
-    def ask(self, question: bytes, done: Answers) -> None:
+    def ask(self, question: bytes, done: AnswersCallback) -> None:
         """Ask all other members that are up; pass their answers to `done` once, after this call has
         returned.
         """
@@ -47,7 +47,7 @@ class Inquiries:
             self._host.send_application(member, self._asked + token + question)
         loop = asyncio.get_running_loop()
         if others:
-            loop.call_later(PATIENCE_S, self._close, token)
+            loop.call_later(TIMEOUT_S, self._close, token)
         else:
             loop.call_soon(self._close, token)
 

@@ -20,10 +20,10 @@ import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch, stamped
-from comitia.node.application import Hosting
-from comitia.service.batching.leader import Pacing
-from comitia.service.batching.pending import RESEND_MS, Gathered, Outgoing
+from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch, with_timestamp
+from comitia.node.application import HostAPI
+from comitia.service.batching.leader import LeaderPacing
+from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
 
 SOON_S = 0.002
 """Batches that take no longer go one by one, each with all commands that came meanwhile."""
@@ -38,24 +38,24 @@ STUCK_S = 1.0
 _FORWARD, _REFUSED = b"F", b"R"  # the first byte of messages between services
 
 
-class _Refused(Record):
+class _BatchRefusal(Record):
     """Tells the member that sent a batch: this copy of it was certainly not appended."""
 
     incarnation: int
     sequence: int
 
 
-_decode_refused = msgspec.msgpack.Decoder(_Refused).decode
+_decode_refused = msgspec.msgpack.Decoder(_BatchRefusal).decode
 
 
-class Outbox:
+class ProposalQueue:
     """Batches without a reply; `leader` is the member that receives them, if any."""
 
-    def __init__(self, sessions: Sessions) -> None:
+    def __init__(self, sessions: SessionTable) -> None:
         self.sessions = sessions
         self.member: NodeId = 0
         self.leader: NodeId | None = None
-        self.batches: deque[Outgoing] = deque()
+        self.batches: deque[InFlightBatch] = deque()
         self.again = False
         """Whether all batches must be sent again in the next turn."""
         self._incarnation = 0  # chosen when the first batch is made
@@ -69,10 +69,10 @@ class Outbox:
         self._moved_s = 0.0  # the time of the last proposal or decision
         self.for_others = False
         """Whether other members wait for the decision of batches that were handed in here."""
-        self.pacing = Pacing()
+        self.pacing = LeaderPacing()
         self._timer: asyncio.TimerHandle | None = None  # until the next round begins
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         """Set the host, before anything is sent."""
         self._host, self.member = host, host.node.id
 
@@ -98,18 +98,18 @@ class Outbox:
         """Return whether another batch may be sent."""
         return self._sent < MAX_SENT
 
-    def send(self, gathered: Gathered) -> None:
+    def send(self, gathered: PendingBatch) -> None:
         """Make a batch of `gathered`."""
         self._sent += gathered.size
         if not self._incarnation:
             heard_of = self.sessions.incarnation(self.member)
             self._incarnation = max(self._host.now_ms(), heard_of + 1)
-        outgoing = Outgoing(self._next, gathered)
+        outgoing = InFlightBatch(self._next, gathered)
         self._next += 1
         self.batches.append(outgoing)
         self._send(outgoing)
 
-    def _send(self, outgoing: Outgoing) -> None:
+    def _send(self, outgoing: InFlightBatch) -> None:
         if (leader := self.leader) is None:
             return
         outgoing.sent(now_ms := self._host.now_ms())
@@ -191,7 +191,7 @@ class Outbox:
     def on_message(self, src: NodeId, payload: bytes) -> None:
         """Handle another member's batch to propose, or its message about one of ours."""
         if payload.startswith(_FORWARD):
-            self.held.append(stamped(payload[1:], self._host.now_ms()))
+            self.held.append(with_timestamp(payload[1:], self._host.now_ms()))
             self.pacing.came(src, time.monotonic())
             self.for_others = True
         elif payload.startswith(_REFUSED):
@@ -209,7 +209,7 @@ class Outbox:
         if batch.origin == self.member:
             self._on_refused(batch.incarnation, batch.sequence)
         else:
-            refused = msgspec.msgpack.encode(_Refused(batch.incarnation, batch.sequence))
+            refused = msgspec.msgpack.encode(_BatchRefusal(batch.incarnation, batch.sequence))
             self._host.send_application(batch.origin, _REFUSED + refused)
 
     def _on_refused(self, incarnation: int, sequence: int) -> None:
@@ -219,7 +219,7 @@ class Outbox:
                 self.batches[place].copies -= 1
                 self.batches[place].refused = True
 
-    def take(self, batch: Batch) -> Gathered | None:
+    def take(self, batch: Batch) -> PendingBatch | None:
         """Return and forget the commands of `batch`, if clients wait for its replies."""
         if batch.origin != self.member or batch.incarnation != self._incarnation:
             return None  # from another member, or from an earlier process of this one
@@ -230,21 +230,21 @@ class Outbox:
         self._pace_s += (time.monotonic() - first.sent_s - self._pace_s) / 8
         return first.gathered
 
-    def pop(self) -> Outgoing:
+    def pop(self) -> InFlightBatch:
         """Remove and return the first batch, which is done or given up."""
         first = self.batches.popleft()
         self._sent -= first.gathered.size
         return first
 
-    def settle(self, batch: Batch, fate: Fate) -> None:
+    def settle(self, batch: Batch, fate: BatchStatus) -> None:
         """A batch of this member was not executed at its turn: make sure that it will be."""
         if batch.incarnation != self._incarnation:
             return
-        if fate is Fate.EARLY and self._host.now_ms() >= self._patience_ms:
+        if fate is BatchStatus.EARLY and self._host.now_ms() >= self._patience_ms:
             # An earlier batch is lost: send all again, in order, once for all that arrive early.
             self._patience_ms = self._host.now_ms() + RESEND_MS
             self.again = True
-        elif fate is Fate.OUTDATED:
+        elif fate is BatchStatus.OUTDATED:
             self._renumber()
 
     def _renumber(self) -> None:
@@ -259,7 +259,7 @@ class Outbox:
         self._next = len(self.batches) + 1
         self.again = True
 
-    def restored(self) -> Iterator[tuple[Gathered, Sequence[Reply]]]:
+    def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:
         """Sessions came with a snapshot: yield the batches executed by then, with their replies."""
         if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
             self._renumber()

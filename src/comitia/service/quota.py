@@ -17,22 +17,22 @@ from functools import partial
 from typing import Final
 
 from comitia.machines import quota_baseline
-from comitia.machines.multiplexer import Together, part_of
-from comitia.machines.quota_baseline import Inherited
+from comitia.machines.multiplexer import Multiplexer, find_machine
+from comitia.machines.quota_baseline import QuotaBaseline
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import Sized
+from comitia.machines.state_machine import MemoryReporter
 from comitia.node.transport.peer_status import Memory
-from comitia.service.outcome import GivenUp
-from comitia.service.replicated import Service
+from comitia.service.outcome import FailedOutcomes
+from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
 from comitia.system.memory import capacity, memory_left, memory_limit
 from comitia.system.periodic import Regularly
 
 GROWTH: Final = 2
-LOOK_S: Final = 1.0
+CHECK_S: Final = 1.0
 MARGIN, MARGIN_PART = 96 << 20, 16
 """Data without a quota leave this much memory free, or one in so many bytes if that is more, ..."""
-PROMISED: Final = 256 << 20
+MAX_RESERVED: Final = 256 << 20
 """... and up to this much of the quotas that services with data have not used up."""
 
 log = Journal("comitia")
@@ -41,7 +41,7 @@ log = Journal("comitia")
 class Quota:
     """The quota of one service, as this member sees it."""
 
-    def __init__(self, name: str, machine: Sized | None = None) -> None:
+    def __init__(self, name: str, machine: MemoryReporter | None = None) -> None:
         self.name, self._machine = name, machine
         self.limit = 0
         """The most bytes; 0 while there is no limit."""
@@ -92,25 +92,25 @@ class Quota:
             log.info("within the quota again", **figures)
 
 
-class Quotas:
+class QuotaManager:
     """The quotas of all services that share the log of one member."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: ReplicatedService) -> None:
         self._service, machine = service, service.machine
-        self._together = machine if isinstance(machine, Together) else Together(machine, {})
+        self._together = machine if isinstance(machine, Multiplexer) else Multiplexer(machine, {})
         self._quotas = {
             name: Quota(name.decode(), each)
             for name, each in self._together.others.items()
-            if isinstance(each, Sized)
+            if isinstance(each, MemoryReporter)
         }
         self.by_name = {quota.name: quota for quota in self._quotas.values()}
         """The quota of each service whose machine knows its size."""
         self.memory = 0
         """The least memory of any member."""
-        self._record = part_of(machine, Inherited) or Inherited()
+        self._record = find_machine(machine, QuotaBaseline) or QuotaBaseline()
         self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
         self._recording = False
-        self._looking = Regularly(lambda: LOOK_S, self.look)
+        self._looking = Regularly(lambda: CHECK_S, self.look)
 
     def announce(self) -> Memory:
         """Tell the other members, with each report, about this one's memory and settings."""
@@ -156,7 +156,7 @@ class Quotas:
         used = [quota for name, quota in self._quotas.items() if name in self._together.used]
         promised = sum(max(quota.limit - quota.size, 0) for quota in used)
         margin = max(MARGIN, self.memory // MARGIN_PART)
-        return memory_left(self.memory) - margin - min(promised, PROMISED)
+        return memory_left(self.memory) - margin - min(promised, MAX_RESERVED)
 
     def _changed(self) -> None:
         used, held = self._together.used, self._record.held
@@ -175,12 +175,12 @@ class Quotas:
             self._recording = True
             service.sync(partial(self._record_size, quota))  # a new leader may be behind
 
-    def _record_size(self, quota: Quota, synced: Sequence[Reply] | GivenUp) -> None:
-        if type(synced) is GivenUp:
+    def _record_size(self, quota: Quota, synced: Sequence[Reply] | FailedOutcomes) -> None:
+        if type(synced) is FailedOutcomes:
             self._recorded(synced)
         else:
             command = [quota_baseline.NAME, b"HELD", quota.name.encode(), b"%d" % quota.size]
             self._service.write([command], 64, self._recorded)
 
-    def _recorded(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _recorded(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._recording = False  # after a failure, the next change tries again

@@ -21,20 +21,20 @@ from typing import Literal, Protocol
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import Batch, Fate, Sessions, decode_batch
-from comitia.machines.state_machine import Command, Machine, OnReplies, Renewing
-from comitia.node.application import Hosting
+from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch
+from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
+from comitia.node.application import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import FIRST_UNDER_WAY
-from comitia.service.backend import NO_MEMBER, Served, belongs, nobody
-from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, Gathered
-from comitia.service.command_stats import Timed
-from comitia.service.key_expiry import Expiry
-from comitia.service.outcome import Done, NotExecuted, Reason, Unknown
-from comitia.service.peer_queries import Inquiries
-from comitia.service.proposals import Outbox
+from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
+from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
+from comitia.service.command_stats import TimedBatch
+from comitia.service.key_expiry import KeyExpiry
+from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
+from comitia.service.peer_queries import PeerQueries
+from comitia.service.proposals import ProposalQueue
 
-MAX_MOVES = 8
+MAX_EMPTY_BATCHES = 8
 """The most batches under way that only move the time."""
 
 NO_LEADER = NotExecuted(Reason.NO_LEADER, "this member knows of no leader; try again")
@@ -46,7 +46,7 @@ UNKNOWN = Unknown(
 )
 
 
-class Remaining(Protocol):
+class LeaseTimer(Protocol):
     """Times the leases: see `comitia.service.lease_expiry`."""
 
     def changed(self) -> None:
@@ -56,7 +56,7 @@ class Remaining(Protocol):
         """Return how long a lease lives unless it is renewed; None if there is none."""
 
 
-class Service(Served):
+class ReplicatedService(BaseService):
     """One member's part."""
 
     member = 0
@@ -64,7 +64,7 @@ class Service(Served):
 
     def __init__(
         self,
-        machine: Machine,
+        machine: StateMachine,
         reads: Literal["lease", "index", "stale"] = "lease",
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
@@ -74,35 +74,35 @@ class Service(Served):
         """
         super().__init__(deadline_ms)
         self.intake.limit = FIRST_UNDER_WAY
-        self.sessions = Sessions(machine)
+        self.sessions = SessionTable(machine)
         self.machine, self._stale = machine, reads == "stale"
-        self._writes: deque[Gathered] = deque()  # not yet in a batch
-        self._outbox = Outbox(self.sessions)
-        self._reads = Gathered()
-        self._questions: dict[int, Gathered] = {}  # reads that asked the protocol, by token
+        self._writes: deque[PendingBatch] = deque()  # not yet in a batch
+        self._outbox = ProposalQueue(self.sessions)
+        self._reads = PendingBatch()
+        self._questions: dict[int, PendingBatch] = {}  # reads that asked the protocol, by token
         self._token = 0
         self._asked: list[Request] = []  # for the next turn
-        self._answered: list[tuple[Slot, Gathered]] = []  # wait for the machine to reach a slot
+        self._answered: list[tuple[Slot, PendingBatch]] = []  # wait for the machine to reach a slot
         self._outside = False  # not a member: see `_is_outside`
         self._upgrading = False  # another member may lack features of this one
         self._stopped = False  # for lack of room, some writes are not in batches yet
-        self.inquiries = Inquiries(b"Q", b"A")
+        self.inquiries = PeerQueries(b"Q", b"A")
         """Questions between members about their clients."""
-        self.recalls = Inquiries(b"L", b"T")
+        self.recalls = PeerQueries(b"L", b"T")
         """Questions about the time that leases have left: see `comitia.service.lease_recovery`."""
-        self.leases: Remaining | None = None
+        self.leases: LeaseTimer | None = None
         """Times the leases of the machine, if it keeps any."""
         self.on_change: Callable[[], None] = lambda: None
         """Called after each turn that has changed the machine."""
         self.disturbances = 0
         """Counts the changes of leader and the timeouts: each may have cost a client a renewal."""
         self._leader: NodeId | None = None
-        self._renews = machine.renews if isinstance(machine, Renewing) else None
-        self._expiry = Expiry(machine, self._move_time)
+        self._renews = machine.renews if isinstance(machine, RenewalClassifier) else None
+        self._expiry = KeyExpiry(machine, self._move_time)
         self._changed = True  # changes of the machine since the last look of `_expiry`
-        self._timed: Timed | None = None  # our batch that is being executed
+        self._timed: TimedBatch | None = None  # our batch that is being executed
 
-    def attach(self, host: Hosting) -> None:
+    def attach(self, host: HostAPI) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
         super().attach(host)
         self._node, self.member = host.node, host.node.id
@@ -115,25 +115,25 @@ class Service(Served):
 
     # -- the front door's side: see `Backend` --
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` through the log."""
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
-            writes.append(Gathered(self._begin()))
+            writes.append(PendingBatch(self._begin()))
             self._upgrading = self.machine.level < self.machine.knows
         if self._upgrading:
             self._raise_level(writes[-1])
         writes[-1].add(commands, size, done)
         self.intake.came(len(commands), size)
 
-    def read(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` on this member, once its machine has a recent enough state."""
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add(commands, size, done)
         self.intake.came(len(commands), size)
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Call `done`, without replies, once reads show all that was decided before this call."""
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
@@ -170,11 +170,11 @@ class Service(Served):
             return level
         return max(level, self.host.known)
 
-    def _raise_level(self, gathered: Gathered) -> None:
+    def _raise_level(self, gathered: PendingBatch) -> None:
         """Raise the feature level of the log to the one that all members have reached."""
         if (usable := self.usable) > max(self.machine.level, gathered.level):
             gathered.level = usable
-            gathered.add([self.level_command(usable)], 0, nobody)
+            gathered.add([self.level_command(usable)], 0, ignore_replies)
             self.intake.came(1, 0)
 
     def level_command(self, level: int) -> Command:
@@ -200,7 +200,7 @@ class Service(Served):
 
     def _is_outside(self) -> bool:
         """Return whether this node is not a member, so that no leader will answer it."""
-        return not self.leads and not belongs(self.host)
+        return not self.leads and not is_member(self.host)
 
     @property
     def _taker(self) -> NodeId | None:
@@ -234,12 +234,12 @@ class Service(Served):
         """Return the answer of this member's copy to a read, between two batches, however old."""
         return self.machine.read([command], self.host.now_ms())[0]
 
-    def _answering(self, gathered: Gathered) -> OnReplies:
+    def _answering(self, gathered: PendingBatch) -> OnReplies:
         """Return the callback that gives clients their replies; they no longer count as waiting."""
         self.intake.answered(len(gathered.commands) + gathered.syncs, gathered.size)
         return gathered.answer
 
-    def _fail(self, gathered: Gathered, outcome: NotExecuted | Unknown) -> None:
+    def _fail(self, gathered: PendingBatch, outcome: NotExecuted | Unknown) -> None:
         self._answering(gathered)
         gathered.give_up(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
 
@@ -275,7 +275,7 @@ class Service(Served):
         refusal = self.no_writes
         allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
         if allowed and self._renews is not None:
-            renewals = Gathered(self.host.now_ms())
+            renewals = PendingBatch(self.host.now_ms())
             for gathered in self._writes:
                 gathered.move_to(renewals, self._renews)
             if renewals.awaited:
@@ -297,26 +297,26 @@ class Service(Served):
             self.intake.waiting += len(gathered.commands)
 
     def _ask(self) -> None:
-        reads, self._reads = self._reads, Gathered()
+        reads, self._reads = self._reads, PendingBatch()
         now_ms = self.host.now_ms()
         # Some key has expired, which only the log may decide.
         due = self.no_writes is None and self.machine.due(now_ms)
         if self._stale:
             if due and not self._outbox.batches:
-                self._writes.append(Gathered(now_ms))  # a batch that moves the time
+                self._writes.append(PendingBatch(now_ms))  # a batch that moves the time
             self._execute(reads)
         elif due and reads.commands:  # no batch answers a client that only waits
             self._writes.append(reads)
         else:
             self._question(reads, now_ms)
 
-    def _question(self, reads: Gathered, now_ms: int) -> None:
+    def _question(self, reads: PendingBatch, now_ms: int) -> None:
         self._token += 1
         self._questions[self._token] = reads
         reads.asked_ms = now_ms
         self._asked.append(Read(self._token))
 
-    def _execute(self, reads: Gathered) -> None:
+    def _execute(self, reads: PendingBatch) -> None:
         if not reads.commands:
             self._answering(reads)(())
             return
@@ -325,7 +325,7 @@ class Service(Served):
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
         self._executed(timed, replies, reads=True)
 
-    def _executed(self, timed: Timed, replies: Sequence[Reply], reads: bool) -> None:
+    def _executed(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
         self.measures.executed(timed, replies, reads)
         self.intake.worked(timed.gathered.size, timed.times[-1] - timed.times[0])
 
@@ -363,19 +363,19 @@ class Service(Served):
         self._outbox.decided(len(value), batch)
         if batch is None:
             return
-        if fate is Fate.NEXT:
+        if fate is BatchStatus.NEXT:
             waiting = self._timed = self._take_waiting(batch)
             replies = self.sessions.execute(batch, None if waiting is None else waiting.tell)
             if waiting is not None:
                 self._executed(waiting, replies, reads=False)
         elif batch.origin != self.member:
             return
-        elif fate is Fate.REPEATED and (waiting := self._take_waiting(batch)) is not None:
+        elif fate is BatchStatus.REPEATED and (waiting := self._take_waiting(batch)) is not None:
             waiting.tell(replies)
         else:
             self._outbox.settle(batch, fate)
 
-    def _take_waiting(self, batch: Batch) -> Timed | None:
+    def _take_waiting(self, batch: Batch) -> TimedBatch | None:
         """Remove `batch` from the outbox; return the callback for its clients, if any wait."""
         gathered = self._outbox.take(batch)
         if gathered is None:
@@ -434,9 +434,9 @@ class Service(Served):
             return  # the host runs, but clients are not served yet
         now_ms, waiting = self.host.now_ms(), self._outbox.batches
         leads = self.leads and self.no_writes is None
-        behind = sum(not each.gathered.commands for each in waiting) >= MAX_MOVES
+        behind = sum(not each.gathered.commands for each in waiting) >= MAX_EMPTY_BATCHES
         if leads and not behind and self.machine.due(now_ms):
-            self._writes.append(Gathered(now_ms))
+            self._writes.append(PendingBatch(now_ms))
             self.host.wake()
 
     def digest(self) -> bytes:
@@ -460,7 +460,7 @@ class Service(Served):
             self._fail(self._writes.popleft(), refusal)
         if self._reads.awaited and self._reads.since_ms < too_old:
             # While a disk hangs, there is no turn that would check.
-            reads, self._reads = self._reads, Gathered()
+            reads, self._reads = self._reads, PendingBatch()
             self._fail(reads, refusal)
         self._outbox.send_late(now_ms)
         for token, reads in list(self._questions.items()):

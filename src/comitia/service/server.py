@@ -14,33 +14,33 @@ from collections.abc import Callable, Mapping, Sequence
 from hmac import compare_digest
 from typing import Protocol, TypeAlias, runtime_checkable
 
-from comitia.machines.state_machine import Leasing
-from comitia.node.admin.login_throttle import Guesses
-from comitia.node.application import Hosting
+from comitia.machines.state_machine import LeaseOwner
+from comitia.node.admin.login_throttle import LoginThrottle
+from comitia.node.application import HostAPI
 from comitia.node.service_reports import Reporter, Usage
-from comitia.service.backend import Served
-from comitia.service.client_budget import Budget
-from comitia.service.lease_expiry import Leases
-from comitia.service.lease_recovery import Recall
-from comitia.service.listener import Port
-from comitia.service.machine_backend import Right
-from comitia.service.outcome import GivenUp
-from comitia.service.quota import Quotas
-from comitia.service.replicated import Service
+from comitia.service.backend import BaseService
+from comitia.service.client_budget import ClientBudget
+from comitia.service.lease_expiry import LeaseExpiry
+from comitia.service.lease_recovery import LeaseRecovery
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import AccessLevel
+from comitia.service.outcome import FailedOutcomes
+from comitia.service.quota import QuotaManager
+from comitia.service.replicated import ReplicatedService
 
 CATCH_UP_S = 5.0
 """How long clients wait for a member to catch up, which needs a majority."""
-AGAIN_S = 0.1
+RETRY_S = 0.1
 """The pause before the cluster is asked again."""
 
-Listening: TypeAlias = socket.socket | Mapping[str, socket.socket]
+ListenSockets: TypeAlias = socket.socket | Mapping[str, socket.socket]
 """The bound sockets of the doors, by name; a single door may give the socket alone."""
 
 
-class Door(Protocol):
-    """The entrance for clients: see `comitia.service.listener.Port`."""
+class Frontend(Protocol):
+    """The entrance for clients: see `comitia.service.listener.Listener`."""
 
-    budget: Budget
+    budget: ClientBudget
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Clients speak TLS from the start; if it is `optional`, they may also connect without."""
@@ -48,10 +48,10 @@ class Door(Protocol):
     async def wait(self, listen: socket.socket) -> None:
         """The member does not serve yet: clients on `listen` wait, or are asked to come again."""
 
-    def attend(self, host: Hosting) -> None:
+    def attend(self, host: HostAPI) -> None:
         """The member serves, with or without this door: begin the duties that a leader has."""
 
-    async def open(self, host: Hosting, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         """The member serves: serve clients on this socket, including those that have waited."""
 
     async def close(self) -> None:
@@ -66,23 +66,27 @@ class Maintaining(Protocol):
         """The member serves: do that work until `close`."""
 
 
-class Front:
+class Server:
     """Give `application` to a host; once that runs, `open` the doors to clients."""
 
-    def __init__(self, application: Served, doors: Mapping[str, Door]) -> None:
+    def __init__(self, application: BaseService, doors: Mapping[str, Frontend]) -> None:
         self.application, self.doors = application, dict(doors)
-        self.budget = Budget()
+        self.budget = ClientBudget()
         """The files and memory that the clients of all doors share."""
-        self.leases: Leases | None = None
+        self.leases: LeaseExpiry | None = None
         """Ends the leases that the machine keeps, if it keeps any."""
-        if isinstance(application, Service) and isinstance(application.machine, Leasing):
-            self.leases = Leases(application, application.machine)
-        self.quotas = Quotas(application) if isinstance(application, Service) else None
+        if isinstance(application, ReplicatedService) and isinstance(
+            application.machine, LeaseOwner
+        ):
+            self.leases = LeaseExpiry(application, application.machine)
+        self.quotas = (
+            QuotaManager(application) if isinstance(application, ReplicatedService) else None
+        )
         """Bounds the data of the services that share the log, if there is one."""
         self._passwords: list[bytes] = []
-        self._guesses = Guesses()
+        self._guesses = LoginThrottle()
         self._followers: list[Callable[[], None]] = []
-        self._recall: Recall | None = None
+        self._recall: LeaseRecovery | None = None
         self._waited = False
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
@@ -105,11 +109,13 @@ class Front:
 
         Raises Guessing after too many wrong passwords from there.
         """
-        return self.verifies(user, password, source) and self.right("", user) is Right.OPERATOR
+        return (
+            self.verifies(user, password, source) and self.right("", user) is AccessLevel.OPERATOR
+        )
 
-    def right(self, service: str, user: str) -> Right:
+    def right(self, service: str, user: str) -> AccessLevel:
         """Return what a user may do at a service: here, all who have a password are operators."""
-        return Right.OPERATOR
+        return AccessLevel.OPERATOR
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:
         """Return the keys of the user's passwords for SASL."""
@@ -129,7 +135,7 @@ class Front:
         self._guesses.wrong(source, user.encode(), given)
         return False
 
-    def _each(self, listen: Listening) -> list[tuple[Door, socket.socket]]:
+    def _each(self, listen: ListenSockets) -> list[tuple[Frontend, socket.socket]]:
         """Return the doors that listen, with their sockets; they share the member's budget."""
         for door in self.doors.values():
             door.budget = self.budget
@@ -138,7 +144,7 @@ class Front:
             return [(door, listen)]
         return [(self.doors[name], at) for name, at in listen.items()]
 
-    async def wait(self, listen: Listening) -> None:
+    async def wait(self, listen: ListenSockets) -> None:
         """The host does not run yet: let clients on `listen` wait until `open`."""
         self._waited = True
         if self.quotas is not None:
@@ -146,7 +152,7 @@ class Front:
         for door, at in self._each(listen):
             await door.wait(at)
 
-    async def open(self, host: Hosting, listen: Listening) -> None:
+    async def open(self, host: HostAPI, listen: ListenSockets) -> None:
         """The host runs: serve clients on `listen`, including those that have waited."""
         self.application.attach(host)
         if self.quotas is not None:
@@ -155,8 +161,8 @@ class Front:
             self.leases.start()
         if self._waited:
             await self._catch_up()
-        if self.leases is not None and isinstance(self.application, Service):
-            self._recall = Recall(self.application, self.leases.present)
+        if self.leases is not None and isinstance(self.application, ReplicatedService):
+            self._recall = LeaseRecovery(self.application, self.leases.present)
             self._recall.start()
         for door in self.doors.values():
             door.attend(host)
@@ -174,7 +180,7 @@ class Front:
 
     def _budget_usage(self) -> dict[str, Usage]:
         files = self.budget.files
-        rejected = sum(door.rejected for door in self.doors.values() if isinstance(door, Port))
+        rejected = sum(door.rejected for door in self.doors.values() if isinstance(door, Listener))
         found = {"connections": Usage(used=files.used, limit=files.limit, refused=rejected)}
         for pool in (self.budget.unfinished, self.budget.unread):
             name = f"{pool.what.replace(' ', '_')}_bytes"
@@ -190,9 +196,9 @@ class Front:
         while time.monotonic() < until_s:
             answers: asyncio.Queue[object] = asyncio.Queue()
             self.application.sync(answers.put_nowait)
-            if type(await answers.get()) is not GivenUp:
+            if type(await answers.get()) is not FailedOutcomes:
                 break
-            await asyncio.sleep(AGAIN_S)  # a node that is not yet a member refuses clients at once
+            await asyncio.sleep(RETRY_S)  # a node that is not yet a member refuses clients at once
 
     async def close(self) -> None:
         """Disconnect every client."""

@@ -8,7 +8,7 @@ from collections import deque
 from contextlib import closing
 from typing import Any, TypeVar
 
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 
 TURN_S = 0.003
 """The time that all long reads share in one turn of the event loop."""
@@ -16,13 +16,13 @@ TURN_S = 0.003
 T = TypeVar("T")
 
 
-class Slices:
+class SlicedReads:
     """The long reads in flight at one member."""
 
     def __init__(self) -> None:
-        self._running: deque[tuple[Sliced[Any], asyncio.Future[Any]]] = deque()
+        self._running: deque[tuple[SlicedWork[Any], asyncio.Future[Any]]] = deque()
 
-    async def run(self, steps: Sliced[T]) -> T:
+    async def run(self, steps: SlicedWork[T]) -> T:
         """Return the result of `steps`, which take turns with those of all other long reads."""
         loop = asyncio.get_running_loop()
         if not self._running:

@@ -10,7 +10,7 @@ import pytest
 from etcd_stage import PATIENCE_S, Stage, until
 
 from comitia.node.host import Host
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 from comitia.system.ports import free_ports
 
 NO_SPACE = (8, "etcdserver: mvcc: database space exceeded")
@@ -95,7 +95,7 @@ def test_a_full_disk_is_the_alarm_nospace_for_as_long_as_it_lasts(stage, client,
 
 
 def test_a_service_that_waits_for_an_upgrade_is_alive_and_not_healthy(stage, monkeypatch):
-    monkeypatch.setattr(Beside, "outdated", True)
+    monkeypatch.setattr(MachineBackend, "outdated", True)
     assert unhealthy(stage.port) == "RANGE ERROR:etcdserver: not capable"
     assert page(stage.port, "/readyz/linearizable_read")[0] == 503
     assert page(stage.port, "/livez")[0] == 200

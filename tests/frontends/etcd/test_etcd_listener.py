@@ -21,7 +21,7 @@ from etcd_stage import PATIENCE_S, Failed, Stage, post, until
 
 from comitia.cli.commands.run.tls import command as tls
 from comitia.frontends.etcd import grpc
-from comitia.frontends.registry import served
+from comitia.frontends.registry import servable_protocols
 from comitia.machines.etcd.machine import encode
 from comitia.ops.migrate.etcd import snapshot_files
 from comitia.wire.http2 import connection as http2
@@ -43,7 +43,7 @@ def talk(port, data):
 def test_a_member_imports_the_protocol_only_when_a_client_comes():
     code = (
         "import sys; from comitia.protocols.raft import PROTOCOL;"
-        "from comitia.frontends.registry import front_of; front_of(PROTOCOL)[1]();"
+        "from comitia.frontends.registry import server_factory; server_factory(PROTOCOL)[1]();"
         "ours = ('comitia.frontends.etcd.', 'comitia.wire.h');"
         "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
@@ -386,7 +386,9 @@ def test_etcdctl_with_a_certificate_or_the_password(guarded, certificates):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("protocol", [p for p in served() if p not in ("pbft", "abd", "caspaxos")])
+@pytest.mark.parametrize(
+    "protocol", [p for p in servable_protocols() if p not in ("pbft", "abd", "caspaxos")]
+)
 def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol, monkeypatch):
     with Stage(tmp_path, 3, protocol) as trio:
         clients = [trio.client(id) for id in (1, 2, 3)]

@@ -15,7 +15,7 @@ from comitia.machines.etcd import requests
 from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.key_value import listed
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.sliced_work import finish
+from comitia.machines.sliced_work import run_to_completion
 from comitia.wire.etcd.messages import MESSAGES
 
 ALL = {"key": b"\0", "range_end": b"\0"}
@@ -74,7 +74,7 @@ def test_a_read_in_slices_shows_its_first_moment_whatever_is_written_and_compact
         expected = do(machine, word, **request)
         small_pages(monkeypatch, 2)
         steps = sliced(machine, word, request)
-        assert finish(interrupted(steps, disturb)) == expected, request
+        assert run_to_completion(interrupted(steps, disturb)) == expected, request
     assert not machine.store._copies
 
 
@@ -97,7 +97,7 @@ def test_the_last_key_is_found_without_the_others(monkeypatch):
     small_pages(monkeypatch, 10)
     filled(machine := Etcd(), 200)
     steps = sliced(machine, b"RANGE", ALL | {"sort_order": 2, "limit": 1})
-    _, body = finish(interrupted(steps, lambda: pytest.fail("it needs a second slice")))
+    _, body = run_to_completion(interrupted(steps, lambda: pytest.fail("it needs a second slice")))
     assert MESSAGES["RangeResponse"].decode(body)["kvs"][0]["key"] == b"k/199"
 
 

@@ -10,7 +10,7 @@ from comitia.machines.etcd import auto_compaction
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.requests import Policy
 from comitia.node.config import ConfigError, load
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 
 QUICK = {"election_timeout_ms": 50}
 MINUTE = 60_000
@@ -84,7 +84,7 @@ def test_the_default_leaves_room_in_the_quota_once_all_members_know_policies(tmp
     with Stage(tmp_path, options=QUICK, etcd_quota_bytes=1 << 20) as stage:
         door, client = stage.door(), stage.client()
         with monkeypatch.context() as upgrading:
-            upgrading.setattr(Beside, "usable", 2)
+            upgrading.setattr(MachineBackend, "usable", 2)
             client.put(b"a")
             stage.inside(door._compactor._look)
             client.put(b"a")

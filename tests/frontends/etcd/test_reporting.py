@@ -17,7 +17,7 @@ from comitia.explorer.cluster_contents import excerpts
 from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
 from comitia.node.service_reports import MOST, Reporter, Summary
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 from comitia.system.ports import free_ports
 
 
@@ -164,7 +164,7 @@ def test_a_service_that_waits_for_an_upgrade_has_an_alarm_if_its_port_is_open(
     tmp_path, monkeypatch
 ):
     with Stage(tmp_path, options={"election_timeout_ms": 50}) as stage:
-        monkeypatch.setattr(Beside, "outdated", True)
+        monkeypatch.setattr(MachineBackend, "outdated", True)
         result = status(stage)
     assert "etcd has the alarm OUTDATED" in result.output and "zookeeper" not in result.output
     assert "DEGRADED" in result.output and result.exit_code == 0  # the upgrade must go on

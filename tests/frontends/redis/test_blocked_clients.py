@@ -16,7 +16,7 @@ from served_member import Stage
 from comitia.frontends.redis import blocked_clients
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.sessions import Batch, Sessions, encode_batch, sealed
+from comitia.machines.sessions import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.wire.redis.encoder import bulk_command
 
 SCENES = {
@@ -189,7 +189,7 @@ def foreign(stage: Stage, *lines: str) -> None:
     """Clients of member 2 had these executed, as one batch."""
 
     def decide(cluster: Cluster) -> None:
-        sequence = 1 + sum(sealed(value).origin == 2 for value in cluster.log)
+        sequence = 1 + sum(decode_raw_batch(value).origin == 2 for value in cluster.log)
         commands = [line.encode().split() for line in lines]
         cluster.log.append(encode_batch(Batch(2, 1, sequence, sequence, 0, commands)))
 
@@ -310,7 +310,7 @@ def test_an_installed_snapshot_wakes_who_waits(stage: Stage, connect: Callable[[
     one, other = connect(), connect()
     one.socket.sendall(b"BLPOP k 0\r\n")
     waits(other)
-    later = Sessions(Redis(LEVEL))
+    later = SessionTable(Redis(LEVEL))
     later.apply(encode_batch(Batch(2, 1, 1, 1, 0, [[b"RPUSH", b"k", b"v"]])))
     stage.set(lambda cluster: stage.host.service.restore([*later.snapshot()]))
     assert one.reply() == b"*2\r\n$1\r\nk\r\n$1\r\nv\r\n"

@@ -17,10 +17,10 @@ from scenes import Scene
 from served_member import Stage
 
 from comitia.frontends.redis import client_cache
-from comitia.machines.locks import Coordination
-from comitia.machines.multiplexer import Together
+from comitia.machines.locks import LockMachine
+from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, encode_batch, sealed
+from comitia.machines.sessions import Batch, decode_raw_batch, encode_batch
 
 SCENES = {
     "what was read": """
@@ -129,7 +129,7 @@ def test_other_members_changes_are_told(stage: Stage) -> None:
     reader.call(b"GET k\r\n")
 
     def decide(cluster: Cluster) -> None:
-        sequence = 1 + sum(sealed(value).origin == 2 for value in cluster.log)
+        sequence = 1 + sum(decode_raw_batch(value).origin == 2 for value in cluster.log)
         batch = Batch(2, 1, sequence, 1, cluster.hosts[1].now_ms(), [[b"SET", b"k", b"v"]])
         cluster.log.append(encode_batch(batch))
 
@@ -153,7 +153,7 @@ def test_a_change_behind_another_machines_command_is_not_taken_for_ones_own() ->
         ):
             cluster.hosts[1].service.write([command.split()], 1, Writer(id).answered)
 
-    with closing(Stage(machine=lambda: Together(Redis(), {b"LOCKS": Coordination}))) as stage:
+    with closing(Stage(machine=lambda: Multiplexer(Redis(), {b"LOCKS": LockMachine}))) as stage:
         stage.open()
         reader = Peer(stage.port)
         reader.call(b"HELLO 3\r\n")

@@ -10,7 +10,7 @@ import redis
 from redis_peer import Peer
 from test_redis_listener import calls_of
 
-from comitia.service.command_stats import Measures
+from comitia.service.command_stats import CommandStats
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPTS = {
@@ -229,7 +229,7 @@ def test_memory_is_told_with_the_keys_it_is_for(client: redis.Redis) -> None:
 
 
 def test_the_rate_is_that_of_the_last_moment() -> None:
-    measures = Measures()
+    measures = CommandStats()
     until_s = time.monotonic() + 0.3
     while time.monotonic() < until_s:
         measures.count(b"GET", 1, 0.0)

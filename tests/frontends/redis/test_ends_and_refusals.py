@@ -25,7 +25,7 @@ from comitia.service import connection as service_connection
 from comitia.service import server
 from comitia.service.backend import NO_MEMBER
 from comitia.service.listener import address_of
-from comitia.service.outcome import Done, GivenUp
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
 from comitia.wire.redis.encoder import bulk_command
 
 INCR = bulk_command([b"INCR", b"n"])
@@ -132,9 +132,9 @@ def test_a_node_that_is_no_member_yet_does_not_ask_without_a_pause(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = []
-    refused = GivenUp([NO_MEMBER], NO_MEMBER)
+    refused = FailedOutcomes([NO_MEMBER], NO_MEMBER)
 
-    def sync(done: Done) -> None:
+    def sync(done: ReplyCallback) -> None:
         asked.append(done)
         done(refused)
 

@@ -13,7 +13,7 @@ from served_member import Stage
 from comitia.frontends.redis import subscriptions
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.sessions import Batch, Sessions, encode_batch, sealed
+from comitia.machines.sessions import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.service import connection
 from comitia.wire.redis.encoder import bulk_command
 
@@ -117,7 +117,7 @@ def foreign(stage: Stage, *lines: str) -> None:
     """Clients of member 2 had these executed, as one batch."""
 
     def decide(cluster: Cluster) -> None:
-        sequence = 1 + sum(sealed(value).origin == 2 for value in cluster.log)
+        sequence = 1 + sum(decode_raw_batch(value).origin == 2 for value in cluster.log)
         commands = [line.encode().split() for line in lines]
         cluster.log.append(encode_batch(Batch(2, 1, sequence, sequence, 0, commands)))
 
@@ -152,7 +152,7 @@ def test_behind_a_snapshot_nobody_stays_who_may_have_missed_something(
 ) -> None:
     client, other = connect(), connect()
     client.call(b"SUBSCRIBE x\r\n")
-    later = Sessions(Redis(LEVEL))
+    later = SessionTable(Redis(LEVEL))
     later.apply(encode_batch(Batch(3, 1, 1, 1, 0, [[b"PUBLISH", b"x", b"missed"]])))
     stage.set(lambda cluster: stage.host.service.restore([*later.snapshot()]))
     assert closed(client)

@@ -17,7 +17,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.acl import User, categories_of, hashed, ruled
 from comitia.machines.redis.command_spec import Command
 from comitia.node.admin import login_throttle
-from comitia.node.admin.login_throttle import DIFFERENT, WITHIN_S, Guessing
+from comitia.node.admin.login_throttle import DIFFERENT, WITHIN_S, TooManyAttempts
 from comitia.wire.redis.encoder import bulk_command
 
 Connect = Callable[..., redis.Redis]
@@ -66,7 +66,7 @@ def test_who_guesses_passwords_waits_and_who_repeats_an_old_one_hinders_nobody(
     for password in ("guess", "secret"):
         with pytest.raises(redis.AuthenticationError, match=r"not looked at: .*try again in"):
             client(password=password).ping()
-    with pytest.raises(Guessing):
+    with pytest.raises(TooManyAttempts):
         stage.front.admits("default", "secret", "127.0.0.1")
     assert stage.front.admits("default", "secret", "127.0.0.2")
     now_s = time.monotonic()

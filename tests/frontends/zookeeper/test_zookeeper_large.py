@@ -32,7 +32,7 @@ from zookeeper_raw import (
     until,
 )
 
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper import machine, reads
 from comitia.machines.zookeeper.machine import ZooKeeper
 
@@ -56,10 +56,10 @@ class Brake:
 
     def __init__(self, alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
         self.reached = self.released = False
-        run: Callable[[Sliced[Any]], Any] = alone.door.budget.slices.run
+        run: Callable[[SlicedWork[Any]], Any] = alone.door.budget.slices.run
         monkeypatch.setattr(alone.door.budget.slices, "run", lambda steps: run(self._slow(steps)))
 
-    def _slow(self, steps: Sliced[Any]) -> Sliced[Any]:
+    def _slow(self, steps: SlicedWork[Any]) -> SlicedWork[Any]:
         if steps.__name__ == "forget":  # the watches of an earlier test's client
             return (yield from steps)
         next(steps)

@@ -44,8 +44,8 @@ import comitia
 from comitia.frontends.zookeeper.connection import PIECE, Client
 from comitia.node.config import ConfigError, load
 from comitia.node.tls.certificate_authority import Authority
-from comitia.service.backend import nobody
-from comitia.service.outcome import GivenUp
+from comitia.service.backend import ignore_replies
+from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import BEHIND, NO_LEADER, UNKNOWN
 
 
@@ -261,7 +261,7 @@ def test_a_write_of_unknown_outcome_ends_the_connection_and_those_behind_it_are_
             lost.append(done)
             return
         write(commands, size, done)
-        lost[0](GivenUp([UNKNOWN], BEHIND))
+        lost[0](FailedOutcomes([UNKNOWN], BEHIND))
 
     with monkeypatch.context() as patch:
         patch.setattr(alone.door.backend, "write", losing)
@@ -279,7 +279,7 @@ def test_reads_and_renewals_wait_for_an_election(
         def refuse(*args: Any) -> None:
             monkeypatch.setattr(backend, name, getattr(type(backend), name).__get__(backend))
             refused.append(name)
-            asyncio.get_running_loop().call_soon(args[-1], GivenUp([], NO_LEADER))
+            asyncio.get_running_loop().call_soon(args[-1], FailedOutcomes([], NO_LEADER))
 
         monkeypatch.setattr(backend, name, refuse)
 
@@ -299,7 +299,7 @@ def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:
                 client.all(get("/none"), last)
                 client.drop()
             until(lambda: not alone.door.connections)
-            alone.inside(lambda: alone.door.backend.write([[b"ALIVE", b""]], 1, nobody))
+            alone.inside(lambda: alone.door.backend.write([[b"ALIVE", b""]], 1, ignore_replies))
             until(lambda: not alone.door.intake.commands)  # the service keeps its last batch
             left = [x for x in gc.get_objects() if type(x) is Client and x.door is alone.door]
         finally:

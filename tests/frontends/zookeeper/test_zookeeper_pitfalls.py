@@ -43,7 +43,7 @@ from zookeeper_raw import (
 )
 
 from comitia.machines.zookeeper.records import STAT
-from comitia.service.backend import nobody
+from comitia.service.backend import ignore_replies
 
 
 def test_a_client_whose_session_has_ended_gets_no_new_one_silently(client: Raw) -> None:
@@ -266,7 +266,7 @@ def test_a_client_with_a_chroot_can_tell_its_own_config_from_that_of_the_cluster
         try:
             rooted.get(theirs, watch=heard.put)
             members = [b"CONFIG", fields(-1), b"server.9=elsewhere:1:0:participant\n"]
-            alone.inside(lambda: alone.door.backend.write([members], 64, nobody))
+            alone.inside(lambda: alone.door.backend.write([members], 64, ignore_replies))
             assert client.hear().event == (DATA, theirs)
             client.do(delete(mine))
             assert client.told() == [(DELETED, mine)]

@@ -47,7 +47,7 @@ from comitia.machines.zookeeper.bulk_import import LIMIT, LOAD, VERIFY, Znode
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.node.admin.login_throttle import DIFFERENT
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 
 NO_AUTH, AUTH_FAILED, AUTH_REQUIRED = -102, -115, -124
 CREATOR = [(ALL, "auth", "")]
@@ -209,7 +209,7 @@ def test_no_import_reaches_the_log_of_older_members(
     guarded: Guarded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client, (limit, _, load) = guarded.client("super:sesame"), importing("")
-    monkeypatch.setattr(Beside, "usable", 2)
+    monkeypatch.setattr(MachineBackend, "usable", 2)
     assert client(limit).error == -6
     client.send(load)
     assert client.is_closed() and guarded.client("super:sesame")(exists("/n")).error
@@ -296,7 +296,7 @@ def test_acls_that_store_the_clusters_password_follow_the_new_rules_after_the_up
 ) -> None:
     with Guarded(tmp_path) as guarded:
         with monkeypatch.context() as patch:
-            patch.setattr(Beside, "usable", 2)
+            patch.setattr(MachineBackend, "usable", 2)
             plain = guarded.client("default:sesame")
             billing = guarded.client("default:sesame", "billing:one")
             plain.do(create("/tables", acl=CREATOR))

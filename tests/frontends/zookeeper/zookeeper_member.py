@@ -9,10 +9,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from comitia.frontends.registry import front_of
+from comitia.frontends.registry import server_factory
 from comitia.node.config import Config
 from comitia.protocols.raft import PROTOCOL
-from comitia.service.member_process import Member
+from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_ports
 
 
@@ -50,8 +50,8 @@ class Alone:
             del self._loop.time
 
     def start(self) -> None:
-        fronts = front_of(PROTOCOL, timeout_ms=self.config.timeout_ms)
-        self.member = self.inside(lambda: Member(self.config, *fronts))
+        fronts = server_factory(PROTOCOL, timeout_ms=self.config.timeout_ms)
+        self.member = self.inside(lambda: ServerMember(self.config, *fronts))
         self._wait(self.member.open())
         self.door: Any = self.member.front.doors["zookeeper"]
 

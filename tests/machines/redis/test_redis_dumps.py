@@ -14,7 +14,7 @@ from redis_peer import Peer
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.rdb.encoding import opened, sealed
-from comitia.machines.reply import Failure, Shaped
+from comitia.machines.reply import Failure, TypedReply
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 LOOKS = {
@@ -180,7 +180,7 @@ def test_a_payload_is_judged_by_its_type_and_not_by_its_version(name: str) -> No
     machine = Redis(LEVEL)
     assert machine.apply([[b"RESTORE", b"k", b"0", bytes.fromhex(payload)]]) == ["OK"]
     (reply,) = machine.apply([words(line)])
-    assert (reply.items if isinstance(reply, Shaped) else reply) == seen
+    assert (reply.items if isinstance(reply, TypedReply) else reply) == seen
     later = sealed(b"\x00\x01v", 99)
     assert machine.apply([[b"RESTORE", b"v", b"0", later], [b"GET", b"v"]]) == ["OK", b"v"]
 

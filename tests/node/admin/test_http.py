@@ -15,7 +15,7 @@ from net_cluster import Cluster, bound, eventually
 
 from comitia.clients.admin import call
 from comitia.node.admin.http_server import Api, HttpServer
-from comitia.node.admin.login_throttle import Guessing
+from comitia.node.admin.login_throttle import TooManyAttempts
 
 
 def ask(port: int, request: str) -> int:
@@ -98,7 +98,7 @@ def test_loopback_has_a_name_in_each_version_of_ip(
 
 def test_who_guesses_the_password_of_operators_is_told_to_wait(tmp_path: Path) -> None:
     def admits(user: str, password: str, source: str) -> bool:
-        raise Guessing(f"{user} from {source} waits")
+        raise TooManyAttempts(f"{user} from {source} waits")
 
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from comitia.node.admin import login_throttle
-from comitia.node.admin.login_throttle import DIFFERENT, Guesses, Guessing
+from comitia.node.admin.login_throttle import DIFFERENT, LoginThrottle, TooManyAttempts
 
 
-def counted(sources: list[str]) -> Guesses:
-    found = Guesses()
+def counted(sources: list[str]) -> LoginThrottle:
+    found = LoginThrottle()
     for number in range(DIFFERENT):
         found.wrong(sources[number % len(sources)], b"bob", b"%d" % number)
     return found
@@ -17,12 +17,12 @@ def counted(sources: list[str]) -> Guesses:
 
 def test_a_network_of_ipv6_is_one_source_and_each_number_of_ipv4_is() -> None:
     one_network = counted(["2001:db8::1", "2001:db8::2"])
-    with pytest.raises(Guessing, match="from 2001:db8::3 within 60 s"):
+    with pytest.raises(TooManyAttempts, match="from 2001:db8::3 within 60 s"):
         one_network.check("2001:db8::3", b"bob", b"x")
     one_network.check("2001:db8:0:1::3", b"bob", b"x")
     apart = counted(["10.0.0.1", "10.0.0.2"])
     apart.check("10.0.0.1", b"bob", b"x")
-    with pytest.raises(Guessing):
+    with pytest.raises(TooManyAttempts):
         counted(["10.0.0.1", "::ffff:10.0.0.1"]).check("10.0.0.1", b"bob", b"x")
 
 

@@ -14,11 +14,11 @@ import pytest
 import yaml
 from net_cluster import Cluster
 
-from comitia.frontends.registry import front_of
+from comitia.frontends.registry import server_factory
 from comitia.node.admin.metrics import Metrics
 from comitia.node.config import Config
 from comitia.protocols.raft import PROTOCOL
-from comitia.service.member_process import Member
+from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_ports
 
 FOLDER = Path(__file__).parents[3] / "docs" / "monitoring"
@@ -49,7 +49,9 @@ def test_every_metric_that_is_named_exists(tmp_path: Path) -> None:
         await cluster.stop_all()
         ports = zip(("redis", "zookeeper", "etcd", "peer", "http"), free_ports(5), strict=True)
         addresses: dict[str, Any] = {name: f"127.0.0.1:{port}" for name, port in ports}
-        member = Member(Config(data=str(tmp_path / "served"), **addresses), *front_of(PROTOCOL))
+        member = ServerMember(
+            Config(data=str(tmp_path / "served"), **addresses), *server_factory(PROTOCOL)
+        )
         await member.open()
         text += Metrics(member.host).text().decode()
         await member.close()

@@ -25,7 +25,7 @@ from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Busy, Compaction
 from comitia.node.storage.wal_segment import Identity
 from comitia.protocols.raft import PROTOCOL
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 
 
 class Copied:
@@ -33,7 +33,7 @@ class Copied:
 
     def __init__(self, directory: Path, keys: int = 3) -> None:
         commands = [[b"SET", b"k%d" % number, b"v%d" % number] for number in range(keys)]
-        self.application = Service(Redis())
+        self.application = ReplicatedService(Redis())
         self.application.apply(5, encode_batch(Batch(1, 1, 1, 1, 1000, commands)))
         self.applied, self.snapshot_slot, self.id, self.protocol = 5, 0, 1, PROTOCOL
         self.links = SimpleNamespace(identity=Identity("old", 1, "raft", 1), gate=None)

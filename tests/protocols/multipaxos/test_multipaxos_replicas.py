@@ -6,7 +6,7 @@ from multipaxos_world import PaxosWorld, pvalue
 
 from comitia.kernel import Ballot, Out, Propose
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, Sessions, encode_batch
+from comitia.machines.sessions import Batch, SessionTable, encode_batch
 from comitia.protocols.multipaxos.messages import (
     CatchUp,
     Command,
@@ -31,7 +31,7 @@ def test_a_command_decided_in_two_slots_is_executed_once() -> None:
         world.ask(1, Propose(batch))
     decided = [value for _, value in world.applied[2] if value]
     assert len(decided) == 2
-    sessions = Sessions(Redis())
+    sessions = SessionTable(Redis())
     replies = [sessions.apply(value)[2] for value in decided]
     assert replies == [[1], [1]]
 

@@ -12,7 +12,7 @@ import msgspec
 from comitia.node.storage.backup_file import Backup
 
 if TYPE_CHECKING:
-    from comitia.service.replicated import Service
+    from comitia.service.replicated import ReplicatedService
 
 _KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
@@ -50,22 +50,22 @@ class BackupSummary(msgspec.Struct, kw_only=True):
         ]
 
 
-def load_backup(backup: Backup) -> Service:
+def load_backup(backup: Backup) -> ReplicatedService:
     """Return a service with all of `backup` in its machine.
 
     Raises ClickException if it is damaged, or of a version unknown to this one.
     """
     from comitia import protocols
-    from comitia.frontends.registry import front_of
+    from comitia.frontends.registry import server_factory
     from comitia.kernel import DecodeError
     from comitia.node.storage.backup_file import BackupError
-    from comitia.service.replicated import Service
+    from comitia.service.replicated import ReplicatedService
 
     header = backup.header
     try:
-        _, front = front_of(protocols.load(header.protocol))
+        _, front = server_factory(protocols.load(header.protocol))
         service = front().application
-        assert isinstance(service, Service), "a backup is of a log"
+        assert isinstance(service, ReplicatedService), "a backup is of a log"
         service.restore(backup.chunks())
     except BackupError as error:
         raise click.ClickException(f"{error}; take another, or use an older one") from error

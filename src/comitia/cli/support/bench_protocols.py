@@ -106,9 +106,9 @@ def compare_all(wanted: str, settings: Settings, plot: Path | None, output: str)
 
 def chosen(wanted: str, options: str = "") -> tuple[str, ...]:
     """Return the `wanted` protocols that accept these `options`.  Raises UsageError."""
-    from comitia.frontends.registry import served
+    from comitia.frontends.registry import servable_protocols
 
-    names = served()
+    names = servable_protocols()
     listed = names if wanted == "all" else tuple(dict.fromkeys(wanted.split(",")))
     for name in listed:
         if name not in names:

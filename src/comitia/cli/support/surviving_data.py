@@ -18,7 +18,7 @@ from comitia import __version__
 from comitia.cli.support.backup import verify_backup
 from comitia.cli.support.membership import node_names
 from comitia.cli.support.object_names import protocol_named
-from comitia.frontends.registry import front_of, keeps_log
+from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Ballot, Node, NodeId, Replica, Slot, Table
 from comitia.kernel.admission import Admission, Origin, Papers
 from comitia.kernel.stable_state import StableCodec
@@ -94,10 +94,10 @@ class SurvivingData:
             raise ValueError(f"no node has left data in {', '.join(map(str, empty))}: leave it out")
         _check_one_cluster(identities)
         _, self.identity = next(iter(identities.values()))
-        # Not as `front_of` makes it for servers: members that may lie refuse commands without a
-        # client's signature.
+        # Not as `server_factory` makes it for servers: members that may lie refuse commands without
+        # a client's signature.
         self.protocol = protocol_named(self.identity.protocol)
-        _, self._front = front_of(self.protocol)
+        _, self._front = server_factory(self.protocol)
         self._founders = _initial_members([folder for folder, _ in identities.values()])
         self._admissions = {
             id: Admission(id, identity.cluster, _read_identity(folder) or Papers(b""))

@@ -23,8 +23,8 @@ from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
-from comitia.node.admin.login_throttle import Guesses, Guessing
-from comitia.service.machine_backend import Right
+from comitia.node.admin.login_throttle import LoginThrottle, TooManyAttempts
+from comitia.service.machine_backend import AccessLevel
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
@@ -57,9 +57,9 @@ class Access:
 
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._guesses = Guesses()
+        self._guesses = LoginThrottle()
         self._logins: WeakKeyDictionary[Client, dict[bytes, str]] = WeakKeyDictionary()
-        self._rights: dict[str, Right] = {}  # of the users in `_logins`
+        self._rights: dict[str, AccessLevel] = {}  # of the users in `_logins`
         services.backend.guard.follow_users(self._review)
         self._hashing = asyncio.Semaphore()  # one hash at a time leaves the member its processor
         self.work: dict[str, Work] = {
@@ -76,9 +76,9 @@ class Access:
             return CERTIFIED + client.certified
         token, guard = token.removeprefix(b"Bearer "), self._services.backend.guard
         if token.startswith(KNOWS):
-            with contextlib.suppress(ValueError, Guessing):
+            with contextlib.suppress(ValueError, TooManyAttempts):
                 if (user := self._user(client, token)) is not None:
-                    operates = self._rights[user] is Right.OPERATOR
+                    operates = self._rights[user] is AccessLevel.OPERATOR
                     return OPERATOR if operates else GUEST + user.encode()
             token = KNOWS  # invalid; no password may reach the log
         if client.certified and not (token and self._services.machine.users.secret):
@@ -102,8 +102,8 @@ class Access:
         parts = token[len(KNOWS) :].decode().partition(".")[::2]
         password, user = (bytes.fromhex(each).decode() for each in parts)
         user, backend = user or "default", self._services.backend
-        right = backend.guard.right(SERVICE, user) if backend.guard.protected else Right.NONE
-        least = Right.SERVICE if backend.usable >= 3 else Right.OPERATOR
+        right = backend.guard.right(SERVICE, user) if backend.guard.protected else AccessLevel.NONE
+        least = AccessLevel.SERVICE if backend.usable >= 3 else AccessLevel.OPERATOR
         if right < least or not backend.guard.verifies(user, password, _source(client)):
             return None
         self._rights[user] = right
@@ -161,7 +161,7 @@ class Access:
             shown = password.hex() if name == ROOT else f"{password.hex()}.{name.encode().hex()}"
             if name and self._user(call.client, KNOWS + shown.encode(), anew=True) is not None:
                 token = KNOWS + shown.encode()
-        except Guessing as error:
+        except TooManyAttempts as error:
             raise Refused(Status(Code.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
         token = token or await self._token(name, password)
         if token is None:

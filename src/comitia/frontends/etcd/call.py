@@ -16,7 +16,7 @@ from comitia.machines.etcd.errors import Code, Status
 from comitia.machines.etcd.key_value import Record, listed
 from comitia.machines.reply import Failure
 from comitia.machines.varints import varint
-from comitia.service.outcome import GivenUp, NotExecuted, Reason, Unknown
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 from comitia.wire.etcd.messages import Method
 from comitia.wire.etcd.protobuf import Values
 
@@ -158,7 +158,7 @@ class Call:
         return not self._checking
 
     def _judge(self, synced: object) -> None:
-        if type(synced) is GivenUp:
+        if type(synced) is FailedOutcomes:
             self.end(NOT_SENT)
         elif (refusal := self.client.services.access.refusal(self)) is not None:
             self.end(refusal)

@@ -7,7 +7,7 @@ import asyncio
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.requests import Policy
 from comitia.machines.etcd.users import OPERATOR
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 from comitia.system.periodic import Regularly
 
 LOOK_S = 1.0
@@ -18,7 +18,7 @@ HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
 class Compactor:
     """Puts the leader's retention into the log, and frees compacted records."""
 
-    def __init__(self, backend: Beside, machine: Etcd) -> None:
+    def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._freeing: asyncio.Handle | None = None

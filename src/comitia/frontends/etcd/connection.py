@@ -23,7 +23,7 @@ from comitia.frontends.etcd.request_limits import expected
 from comitia.machines.etcd import errors
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
-from comitia.service.connection import Connection
+from comitia.service.connection import ClientConnection
 from comitia.system.logging import Journal
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE
@@ -77,7 +77,7 @@ class Speech(Protocol):
         """The connection has ended, and with it all calls."""
 
 
-class Client(Connection):
+class Client(ClientConnection):
     """A connection with its calls."""
 
     __slots__ = (

@@ -24,7 +24,7 @@ from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.varints import number, varint
 from comitia.node.admin.fault_tolerance import outside
-from comitia.service.outcome import GivenUp
+from comitia.service.outcome import FailedOutcomes
 from comitia.system.periodic import Regularly
 from comitia.wire.etcd.protobuf import Values
 
@@ -121,7 +121,7 @@ class Services:
 
     def _reconsider(self, call: Call, request: Values, size: int, synced: object) -> None:
         call.due -= 1
-        if type(synced) is GivenUp:
+        if type(synced) is FailedOutcomes:
             call.end(NOT_SENT)
         elif (refusal := self.access.refusal(call)) is not None:
             call.end(refusal)
@@ -198,7 +198,7 @@ class Services:
         """Wait until this member has all that was decided before.  Raises Refused."""
         answers: asyncio.Queue[object] = asyncio.Queue()
         self.backend.sync(answers.put_nowait)
-        if type(await answers.get()) is GivenUp:
+        if type(await answers.get()) is FailedOutcomes:
             raise Refused(errors.NO_LEADER)
 
     # -- responses --

@@ -12,7 +12,7 @@ import h11
 from comitia.frontends.etcd.call import CONGESTED
 from comitia.frontends.etcd.json_gateway import Exchange
 from comitia.machines.etcd.errors import Code, Status
-from comitia.service.connection import NOTED
+from comitia.service.connection import BUDGETED_BYTES
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.connection import Client
@@ -46,7 +46,7 @@ class Http1(Exchange):
         self.http.receive_data(data)
         self._proceed()
         self._unnoted += len(data)
-        if self._unnoted > NOTED:
+        if self._unnoted > BUDGETED_BYTES:
             self._unnoted = 0
             client.port.budget.unfinished.note(client)
         return bool(self._out)

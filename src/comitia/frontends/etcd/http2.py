@@ -16,7 +16,7 @@ from comitia.frontends.etcd import call_stats, grpc
 from comitia.frontends.etcd.call import NOT_SENT, Call, timeout_s
 from comitia.frontends.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
 from comitia.frontends.etcd.json_gateway import Exchange
-from comitia.service.connection import NOTED
+from comitia.service.connection import BUDGETED_BYTES
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import Session, Stream, Violation
@@ -100,7 +100,7 @@ class Http2:
             self.session.close()
             client.finish()
             return True
-        if client.buffered + self.session.unfinished > NOTED:
+        if client.buffered + self.session.unfinished > BUDGETED_BYTES:
             client.port.budget.unfinished.note(client)
         return unwritten
 
@@ -175,7 +175,7 @@ class Http2:
         if session.queued < queued:
             pool.progressed(client)
             client.to_read -= queued - session.queued
-        if session.queued > NOTED:
+        if session.queued > BUDGETED_BYTES:
             pool.note(client)
 
     def check(self, now_s: float) -> float:

@@ -10,11 +10,11 @@ from comitia.frontends.etcd import status_report
 from comitia.frontends.etcd.compactor import Compactor
 from comitia.frontends.etcd.quota import Space
 from comitia.machines.etcd.machine import Etcd
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.host import Host
 from comitia.node.service_reports import Excerpt, Summary
-from comitia.service.listener import Port
-from comitia.service.machine_backend import Beside
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import MachineBackend
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -26,10 +26,10 @@ PROTOCOLS = ["h2", "http/1.1"]
 """For TLS, by preference: a proxy offers both, and only HTTP/2 carries every kind of request."""
 
 
-class EtcdDoor(Port["Client"]):
+class EtcdDoor(Listener["Client"]):
     """Accepts the clients of one member."""
 
-    def __init__(self, backend: Beside, machine: Etcd) -> None:
+    def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         self._services: Services | None = None
@@ -42,7 +42,7 @@ class EtcdDoor(Port["Client"]):
         """See `comitia.service.server.Maintaining`."""
         self._compactor.start()
 
-    async def open(self, host: Hosting, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         assert isinstance(host, Host), (
             "the door tells clients about members, metrics and the leader"
         )

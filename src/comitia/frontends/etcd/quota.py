@@ -18,8 +18,8 @@ from comitia.machines.etcd.machine import ACTIVATE, NOSPACE, Etcd, encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.service.machine_backend import Beside
-from comitia.service.outcome import Done, GivenUp
+from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
 PINNED_S, LOOK_S = 5.0, 0.05
 """How long a member waits for compacted records that a snapshot or a list still reads."""
@@ -46,12 +46,12 @@ def needs_space(command: Command) -> bool:
 class Space:
     """Takes the writes of one member's clients while the quota is full, and makes room."""
 
-    def __init__(self, backend: Beside, machine: Etcd) -> None:
+    def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
         self._tasks: set[asyncio.Task[None]] = set()
         self._raising = asyncio.Lock()
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Refuse the commands that need space, and execute the others."""
         needy = [needs_space(command) for command in commands]
         if not any(needy):
@@ -68,7 +68,7 @@ class Space:
             task.cancel()
 
     async def _serve(
-        self, commands: Sequence[Command], needy: list[bool], size: int, done: Done
+        self, commands: Sequence[Command], needy: list[bool], size: int, done: ReplyCallback
     ) -> None:
         """Calls are independent of each other, so a renewal does not wait for a put before it."""
         parts = await asyncio.gather(
@@ -77,17 +77,19 @@ class Space:
         )
         others, judged = map(iter, parts)
         outcomes: list[Any] = [next(judged if needs else others) for needs in needy]
-        given_up = [part for part in parts if isinstance(part, GivenUp)]
-        done(GivenUp(outcomes, given_up[0].behind) if given_up else outcomes)
+        given_up = [part for part in parts if isinstance(part, FailedOutcomes)]
+        done(FailedOutcomes(outcomes, given_up[0].behind) if given_up else outcomes)
 
-    async def _judge(self, commands: Sequence[Command], size: int) -> Sequence[Reply] | GivenUp:
+    async def _judge(
+        self, commands: Sequence[Command], size: int
+    ) -> Sequence[Reply] | FailedOutcomes:
         """Refuse commands that need space, unless there is some again."""
         try:
             # The operator may just have made room, through a member that is ahead of this one.
-            synced: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+            synced: asyncio.Queue[Sequence[Reply] | FailedOutcomes] = asyncio.Queue()
             self._backend.sync(synced.put_nowait)
-            if isinstance(outcome := await synced.get(), GivenUp):
-                return GivenUp([outcome.behind] * len(commands), outcome.behind)
+            if isinstance(outcome := await synced.get(), FailedOutcomes):
+                return FailedOutcomes([outcome.behind] * len(commands), outcome.behind)
             async with self._raising:
                 if await self._is_full():
                     return [_NO_SPACE] * len(commands)
@@ -120,10 +122,10 @@ class Space:
             await asyncio.sleep(pause_s)
         self._backend.quota.check()
 
-    async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | GivenUp:
+    async def _execute(self, commands: Sequence[Command]) -> Sequence[Reply] | FailedOutcomes:
         if not commands:
             return ()
-        answers: asyncio.Queue[Sequence[Reply] | GivenUp] = asyncio.Queue()
+        answers: asyncio.Queue[Sequence[Reply] | FailedOutcomes] = asyncio.Queue()
         size = sum(len(command[2]) for command in commands)
         self._backend.write_anyway(commands, size, answers.put_nowait)
         return await answers.get()

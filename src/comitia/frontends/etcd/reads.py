@@ -17,7 +17,7 @@ from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import PAGE
 from comitia.machines.etcd.record_pages import gathered, light_pages_of
 from comitia.machines.reply import Failure
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class Reads:
     def __init__(self, services: Services) -> None:
         self._services, self._machine = services, services.machine
 
-    async def run(self, steps: Sliced[T]) -> T:
+    async def run(self, steps: SlicedWork[T]) -> T:
         """Return the result of `steps`, which take turns with those of all other long reads."""
         return await self._services.door.budget.slices.run(steps)
 

@@ -8,7 +8,7 @@ from comitia.machines.etcd.machine import LONG
 from comitia.machines.etcd.mvcc_store import Store
 from comitia.machines.etcd.transactions import MOST_OPERATIONS
 from comitia.node.config import Config
-from comitia.service.machine_backend import Beside
+from comitia.service.machine_backend import MachineBackend
 from comitia.wire.etcd.messages import METHODS, Method
 from comitia.wire.etcd.protobuf import ANY, TooMany, Values
 
@@ -20,7 +20,7 @@ _TXN, _LOAD = METHODS["Txn"], METHODS["Load"]
 class Limits:
     """Decodes requests within the settings of this member."""
 
-    def __init__(self, backend: Beside) -> None:
+    def __init__(self, backend: MachineBackend) -> None:
         self._backend = backend
         self.request_bytes = backend.settings.etcd_max_request_bytes
         self.txn_ops = backend.settings.etcd_max_txn_ops

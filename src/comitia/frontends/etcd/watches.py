@@ -28,7 +28,7 @@ from comitia.machines.etcd.machine import Change
 from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
-from comitia.service.change_stream import Changes
+from comitia.service.change_stream import ChangeStream
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
@@ -255,7 +255,7 @@ class Watches:
         self._slice_s = SLICE_S  # of the next step of the pass
         self._working = False
         self._noticed_s = 0.0
-        self._changes = Changes(services.machine)
+        self._changes = ChangeStream(services.machine)
         self._changes.read(self._changed)
 
     def handle(self, call: Call, request: Values, size: int) -> None:

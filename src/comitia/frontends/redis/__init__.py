@@ -6,7 +6,7 @@ Data commands go to the backend; `commands/client.py`, `commands/server.py` and
 redis-server 7.0.
 """
 
-from comitia.frontends.redis.frontend import RedisFront
-from comitia.frontends.redis.listener import Door
+from comitia.frontends.redis.frontend import RedisFrontend
+from comitia.frontends.redis.listener import RedisListener
 
-__all__ = ["Door", "RedisFront"]
+__all__ = ["RedisFrontend", "RedisListener"]

@@ -7,9 +7,9 @@ from typing import Final
 
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.reply import Reply
-from comitia.service.outcome import GivenUp
+from comitia.service.outcome import FailedOutcomes
 
-Tell = Callable[[Reply | GivenUp], None]
+Tell = Callable[[Reply | FailedOutcomes], None]
 """Called with the reply to one command, or with the fact that it was given up."""
 
 

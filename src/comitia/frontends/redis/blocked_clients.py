@@ -27,8 +27,8 @@ from comitia.machines.redis.key_listeners import News, Place
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.machines.state_machine import Command as Args
 from comitia.service.backend import Backend
-from comitia.service.command_stats import Measures
-from comitia.service.outcome import GivenUp, NotExecuted, Reason
+from comitia.service.command_stats import CommandStats
+from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
 
 AGAIN_S = 0.1
 """The pause before the cluster is asked again: it had no leader, or served another client."""
@@ -39,7 +39,7 @@ CUT_OFF_S = 10.0
 POLL_S = 0.25
 """How often all commands are tried, if the backend does not report which keys were filled."""
 
-Replies = Sequence[Reply] | GivenUp
+Replies = Sequence[Reply] | FailedOutcomes
 Answered = Callable[[Replies | None], None]
 """Called with the reply; None if there is none, because the client was to leave."""
 
@@ -60,7 +60,7 @@ class Behind(Protocol):
         """The feature level that the backend has been seen to execute."""
 
     @property
-    def measures(self) -> Measures:
+    def measures(self) -> CommandStats:
         """Return the figures about clients' commands."""
 
 
@@ -272,7 +272,7 @@ class Room:
         reply = replies[0]
         if waiter.ended:
             return
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             if replies.behind.reason is not Reason.NOT_A_MEMBER:
                 self._ask_later(waiter, replies)
                 return

@@ -29,7 +29,7 @@ from comitia.machines.redis.key_listeners import Changes
 from comitia.machines.redis.transactions import limited, unpacked
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
-from comitia.service.outcome import GivenUp, Reason
+from comitia.service.outcome import FailedOutcomes, Reason
 from comitia.wire.redis.encoder import ENCODERS
 
 INVALIDATE = b"__redis__:invalidate"
@@ -312,8 +312,8 @@ class Tracking:
         else:
             self._door.backend.read([QUESTION], 0, partial(self._checked, now_s))
 
-    def _checked(self, asked_s: float, replies: Sequence[Reply] | GivenUp) -> None:
-        if type(replies) is not GivenUp:
+    def _checked(self, asked_s: float, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        if type(replies) is not FailedOutcomes:
             self._sure_s = asked_s
         elif replies.behind.reason is Reason.NOT_A_MEMBER:
             self.close()

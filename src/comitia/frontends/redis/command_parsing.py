@@ -8,12 +8,12 @@ from comitia.machines.redis import DATA
 from comitia.machines.redis.databases import bare
 from comitia.machines.redis.transactions import limited, unpacked
 from comitia.machines.state_machine import Command
-from comitia.service.command_stats import Vocabulary
+from comitia.service.command_stats import CommandNaming
 
 _DATABASES = frozenset(b"%d" % number for number in range(1, 16))
 
 
-class RedisVocabulary(Vocabulary):
+class RedisVocabulary(CommandNaming):
     """A command may begin with the number of its database, and with the permissions of a script."""
 
     prefixes = _DATABASES | {b"AS", b"TIGHT"}

@@ -39,7 +39,7 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.transport.address_book import Address
 from comitia.service import connection
 from comitia.service.backend import Backend
-from comitia.service.outcome import GivenUp, NotExecuted
+from comitia.service.outcome import FailedOutcomes, NotExecuted
 from comitia.wire.redis.encoder import ENCODERS, Encoded, join
 from comitia.wire.redis.parser import MOVING, Requests
 
@@ -59,7 +59,7 @@ WRITE = 1 << 20
 _name, _SIZED = itemgetter(0), (bytes, list)
 
 
-class Connection(connection.Connection):
+class Connection(connection.ClientConnection):
     """A client's state and its place in the event loop."""
 
     __slots__ = (
@@ -185,7 +185,7 @@ class Connection(connection.Connection):
             self.proceed()
             if self.user is None and self._begun > STRANGE:
                 self.abort()  # an unauthenticated client may not fill the memory
-            elif self.unfinished > connection.NOTED:
+            elif self.unfinished > connection.BUDGETED_BYTES:
                 door.budget.unfinished.note(self)
 
     def _is_ordinary(self) -> bool:
@@ -227,12 +227,12 @@ class Connection(connection.Connection):
         (backend.write if writes else backend.read)(commands, size, self._replied)
         return True
 
-    def _replied(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _replied(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._due -= len(replies)
         self.busy = self._due > 0
         if self._transport is None:
             return
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             self._refuse(told(replies), replies.behind)
         elif self._choked or len(replies) > PIECE:
             self._write(replies)
@@ -301,7 +301,9 @@ class Connection(connection.Connection):
             self.waiter = room.enter(first.command, first.args, self.database, ms, self._waited)
             return
         if isinstance(first, Later):
-            first.begin(lambda reply: self._stepped(reply if type(reply) is GivenUp else [reply]))
+            first.begin(
+                lambda reply: self._stepped(reply if type(reply) is FailedOutcomes else [reply])
+            )
             return
         writes = any(each.writes for each in submitted)
         size = sum(each.size or sum(map(len, each.args)) for each in submitted)
@@ -309,9 +311,9 @@ class Connection(connection.Connection):
         act = backend.write if writes else backend.read
         act([each.args for each in submitted], size, self._stepped)
 
-    def _stepped(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _stepped(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         behind: NotExecuted | None = None
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             behind, replies = replies.behind, told(replies)
         heard = self._portion.replies(replies)
         self.busy = not self._portion.answered
@@ -323,7 +325,7 @@ class Connection(connection.Connection):
             self.door.tracking.answered(self)
         self.proceed()
 
-    def _waited(self, replies: Sequence[Reply] | GivenUp | None) -> None:
+    def _waited(self, replies: Sequence[Reply] | FailedOutcomes | None) -> None:
         self.waiter = None
         if replies is None:
             self.busy, self.closing = False, True

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from comitia.machines.multiplexer import part_of
+from comitia.machines.multiplexer import find_machine
 from comitia.machines.redis import Redis
 from comitia.machines.redis.key_listeners import Changes, News, Published
 from comitia.machines.redis.scripts.call_stats import Calls
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
-from comitia.service.peer_queries import Inquiries
-from comitia.service.replicated import Service
+from comitia.service.peer_queries import PeerQueries
+from comitia.service.replicated import ReplicatedService
 
 
 class Telling:
     """Passes on the events of the databases of `service` after each batch; None ends that."""
 
-    def __init__(self, service: Service, databases: Redis) -> None:
+    def __init__(self, service: ReplicatedService, databases: Redis) -> None:
         self._service, self._databases = service, databases
 
     def listen(self, hear: Callable[[News], None] | None) -> None:
@@ -56,7 +56,7 @@ class Telling:
         return self._service.askers
 
     @property
-    def inquiries(self) -> Inquiries:
+    def inquiries(self) -> PeerQueries:
         """Questions between members about their clients."""
         return self._service.inquiries
 
@@ -70,11 +70,13 @@ class Telling:
 
 def telling(backend: Backend) -> Telling | None:
     """Return the events of `backend` besides replies; None if it has no copy of the databases."""
-    return Telling(backend, databases_of(backend)) if isinstance(backend, Service) else None
+    return (
+        Telling(backend, databases_of(backend)) if isinstance(backend, ReplicatedService) else None
+    )
 
 
-def databases_of(service: Service) -> Redis:
+def databases_of(service: ReplicatedService) -> Redis:
     """Return the databases that `service` replicates, alone or beside other machines."""
-    found = part_of(service.machine, Redis)
+    found = find_machine(service.machine, Redis)
     assert found is not None, service.machine
     return found

@@ -14,7 +14,7 @@ from comitia.machines.redis.transactions import REMOVED, packed
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
-from comitia.service.outcome import Done, GivenUp
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
 TOGETHER: Final = 8
 """The number of parts under way at a time."""
@@ -56,14 +56,14 @@ class Parts:
             else:
                 self._send(self._check[0], self._checked)
 
-    def _send(self, command: Command, done: Done) -> None:
+    def _send(self, command: Command, done: ReplyCallback) -> None:
         self._backend.write([command], sum(map(len, command)), done)
 
-    def _sent(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _sent(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._waiting -= 1
         if self._over:
             return
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             self._over = True
             self._tell(replies)
         elif (failure := failure_in(replies[0])) is not None:
@@ -72,17 +72,17 @@ class Parts:
         else:
             self._go_on()
 
-    def _checked(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _checked(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         assert self._check is not None
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             self._tell(replies)
         elif replies[0] == self._check[1]:
             self._send(self._last, self._ended)
         else:
             self._tell(REMOVED)
 
-    def _ended(self, replies: Sequence[Reply] | GivenUp) -> None:
-        self._tell(replies if type(replies) is GivenUp else replies[0])
+    def _ended(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        self._tell(replies if type(replies) is FailedOutcomes else replies[0])
 
 
 def failure_in(reply: Reply) -> Failure | None:

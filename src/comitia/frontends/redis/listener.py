@@ -11,7 +11,7 @@ from comitia.frontends.redis.shared_state import Doorway
 from comitia.machines.state_machine import Command
 
 
-class Door(Doorway):
+class RedisListener(Doorway):
     """Accepts Redis clients and passes their commands to its backend."""
 
     table = TABLE

@@ -19,10 +19,10 @@ from comitia.frontends.redis.event_dispatch import databases_of
 from comitia.machines.redis.eviction import GROUPS
 from comitia.machines.redis.keyspace import SHARDS
 from comitia.machines.reply import Reply
-from comitia.service.backend import nobody
-from comitia.service.outcome import GivenUp
-from comitia.service.quota import Quotas
-from comitia.service.replicated import Service
+from comitia.service.backend import ignore_replies
+from comitia.service.outcome import FailedOutcomes
+from comitia.service.quota import QuotaManager
+from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
 from comitia.system.memory import capacity
 from comitia.system.periodic import Regularly
@@ -47,7 +47,7 @@ class Bounds:
     """The limits of one member."""
 
     def __init__(
-        self, service: Service, refuse_more: Callable[[bool], None], quotas: Quotas
+        self, service: ReplicatedService, refuse_more: Callable[[bool], None], quotas: QuotaManager
     ) -> None:
         """`refuse_more` is told whether to refuse commands that need memory."""
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
@@ -104,7 +104,7 @@ class Bounds:
         self.short, before = False, self.stored
         count = self._weigh_some(busy_s)
         if 2 * self.stored > most and (read := self._databases.untold()):
-            self._service.write(read, sum(sum(map(len, each)) for each in read), nobody)
+            self._service.write(read, sum(sum(map(len, each)) for each in read), ignore_replies)
         over = self.stored - most
         removes = policy != "noeviction" and over > 0 and self._remove(over * count // self.stored)
         late = 0 < before < self.stored and self.stored > 1.25 * most + SLACK
@@ -154,6 +154,6 @@ class Bounds:
             self._service.write(commands, size, self._removed)
         return bool(commands)
 
-    def _removed(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _removed(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         self._removing = False
         self.evicted += sum(reply for reply in replies if isinstance(reply, int))

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from hashlib import sha1
 
 from comitia.kernel import NodeId, Replica
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.transport.address_book import Address
 
 ALIAS = "mymaster"
@@ -21,7 +21,7 @@ ALIAS = "mymaster"
 class Nodes:
     """The members as one of them knows them, for a client that reached it by address `here`."""
 
-    def __init__(self, host: Hosting | None, here: Address) -> None:
+    def __init__(self, host: HostAPI | None, here: Address) -> None:
         """Without a `host`, as at a gateway, only the member that was asked is known."""
         self.cluster = ALIAS if host is None else host.cluster_name
         self.id: NodeId = 1 if host is None else host.node.id

@@ -33,7 +33,7 @@ from comitia.machines.redis.acl import (
 )
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.reply import Failure
-from comitia.node.admin.login_throttle import Guesses
+from comitia.node.admin.login_throttle import LoginThrottle
 from comitia.wire.zookeeper.sasl import keys_of
 
 REFUSALS = 128
@@ -118,7 +118,7 @@ class Access:
         """The latest refusals, the newest first."""
         self.protected = False
         """Whether a client that gives no password may do less than everything."""
-        self._guesses = Guesses()
+        self._guesses = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:
         """The user default needs one of these passwords, until ACL changes it."""

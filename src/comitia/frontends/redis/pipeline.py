@@ -13,7 +13,7 @@ from comitia.frontends.redis.commands.restore import LARGE, restored
 from comitia.machines.redis.arguments import Refusal
 from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command
 from comitia.machines.redis.databases import addressing
-from comitia.machines.reply import Failure, Reply, Several
+from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.wire.redis.parser import MAX_BULK, TooLong
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ class Portion:
                 if finish is not None:
                     reply = finish(reply)
             self._slots.popleft()
-            if answered or type(reply) is Several:
+            if answered or type(reply) is MultiReply:
                 heard.append(reply)
         return heard
 

@@ -23,7 +23,14 @@ from collections.abc import Mapping, Sequence
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.node.flow_control import Intake
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Outcome, Reason, Unknown
+from comitia.service.outcome import (
+    FailedOutcomes,
+    NotExecuted,
+    Outcome,
+    Reason,
+    ReplyCallback,
+    Unknown,
+)
 from comitia.wire.redis import outcomes
 
 SILENCE_S = 0.25
@@ -96,14 +103,14 @@ class Refusing:
     def __init__(self, outcome: NotExecuted) -> None:
         self.outcome = outcome
 
-    def write(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Refuse `commands`."""
-        replies = GivenUp([self.outcome] * len(commands), self.outcome)
+        replies = FailedOutcomes([self.outcome] * len(commands), self.outcome)
         asyncio.get_running_loop().call_soon(done, replies)
 
     read = write
 
-    def sync(self, done: Done) -> None:
+    def sync(self, done: ReplyCallback) -> None:
         """Refuse this, too."""
         self.write((), 0, done)
 

@@ -21,18 +21,18 @@ from comitia.frontends.redis.pipeline_abort import NOT_LOADED, Refusing
 from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.databases import COUNT
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.service_reports import Summary
-from comitia.service.backend import Backend, Served
-from comitia.service.command_stats import Measures
-from comitia.service.listener import Port
-from comitia.service.replicated import Service
+from comitia.service.backend import Backend, BaseService
+from comitia.service.command_stats import CommandStats
+from comitia.service.listener import Listener
+from comitia.service.replicated import ReplicatedService
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
 
 
-class Doorway(Port["Connection"]):
+class Doorway(Listener["Connection"]):
     """Accepts Redis clients and passes their commands to `backend`."""
 
     table: CommandTable
@@ -45,9 +45,9 @@ class Doorway(Port["Connection"]):
         """Clients may choose among this many `databases`."""
         super().__init__(backend.intake, max_clients)
         self.backend, self.databases = backend, databases
-        self.packs = extension.USED and type(backend) is Service
+        self.packs = extension.USED and type(backend) is ReplicatedService
         """Whether the backend takes packed commands: see `comitia.extension`."""
-        self.host: Hosting | None = None
+        self.host: HostAPI | None = None
         """The host of the member behind this door; a gateway has none."""
         self.loading = False
         """Whether the backend is still being restored."""
@@ -68,7 +68,9 @@ class Doorway(Port["Connection"]):
         """The clients that keep copies."""
         self.pause = Pause()
         """The pause of clients, if somebody ordered one."""
-        self.measures: Measures = backend.measures if isinstance(backend, Served) else Measures()
+        self.measures: CommandStats = (
+            backend.measures if isinstance(backend, BaseService) else CommandStats()
+        )
         """Counts the clients' commands, and their durations."""
         self.measures.vocabulary = RedisVocabulary()
         self.monitors: dict[int, Connection] = {}
@@ -83,7 +85,7 @@ class Doorway(Port["Connection"]):
         self.load(True)
         await self.start(listen)
 
-    async def open(self, host: Hosting, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         """The member serves: serve clients, including those that have waited."""
         self.host = host
         if self.bounds is not None:

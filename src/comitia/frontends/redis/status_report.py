@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from comitia.machines.redis import Redis
 from comitia.node.service_reports import Reporter, Summary
-from comitia.service.command_stats import Measures
+from comitia.service.command_stats import CommandStats
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.shared_state import Doorway
@@ -37,7 +37,7 @@ def complete(summary: Summary, door: Doorway) -> Summary:
 class Locks(Reporter):
     """The service behind `comitia.connect`; elections, semaphores and barriers count as locks."""
 
-    def __init__(self, databases: Redis, measures: Measures) -> None:
+    def __init__(self, databases: Redis, measures: CommandStats) -> None:
         self._databases, self._measures = databases, measures
 
     def summary(self) -> Summary:
@@ -46,7 +46,7 @@ class Locks(Reporter):
         return Summary(port="redis", stored=stored, totals=_requests(self._measures, of_locks=True))
 
 
-def _requests(measures: Measures, of_locks: bool) -> dict[str, int]:
+def _requests(measures: CommandStats, of_locks: bool) -> dict[str, int]:
     counted = []
     for name, figures in measures.commands.items():
         group = name.partition(b".")[0]

@@ -22,10 +22,10 @@ from comitia.frontends.redis.member_addresses import Nodes
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.key_listeners import Published
 from comitia.machines.reply import Push, Reply
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.transport.address_book import Address
 from comitia.service.backend import Backend
-from comitia.service.outcome import GivenUp, Reason
+from comitia.service.outcome import FailedOutcomes, Reason
 from comitia.wire.redis.encoder import ENCODERS
 
 TOGETHER = 200
@@ -80,7 +80,7 @@ class Behind(Protocol):
         """Return the source of messages, if there is one."""
 
     @property
-    def host(self) -> Hosting | None:
+    def host(self) -> HostAPI | None:
         """Return the host of this member, if there is one."""
 
 
@@ -225,8 +225,8 @@ class Subscriptions:
         self._timers[0] = asyncio.get_running_loop().call_later(CHECK_S, self._check)
         self._backend.read([QUESTION], 0, self._checked)
 
-    def _checked(self, replies: Sequence[Reply] | GivenUp) -> None:
-        if type(replies) is not GivenUp:
+    def _checked(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        if type(replies) is not FailedOutcomes:
             self._failed = 0
             return
         self._failed += 1

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
 from comitia.machines.zookeeper.records import AUTH_FAILED, Refused
-from comitia.node.admin.login_throttle import Guesses, Guessing
-from comitia.service.machine_backend import Right
+from comitia.node.admin.login_throttle import LoginThrottle, TooManyAttempts
+from comitia.service.machine_backend import AccessLevel
 from comitia.wire.zookeeper.sasl import Exchange
 
 if TYPE_CHECKING:
@@ -37,18 +37,18 @@ class Logins:
         self._exchanges: dict[Client, Exchange] = {}
         self._old: dict[Client, list[Identity]] = {}  # in place of logins, until the upgrade
         # Every wrong response differs, even for one old password: it must hinder only its user.
-        self._guesses: defaultdict[bytes, Guesses] = defaultdict(Guesses)
+        self._guesses: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
         self._guard.follow_users(self._review)
 
-    def _right(self, user: bytes) -> Right:
+    def _right(self, user: bytes) -> AccessLevel:
         if user == DEFAULT and not self._guard.protected:
-            return Right.NONE  # it takes any password, and so proves nothing
+            return AccessLevel.NONE  # it takes any password, and so proves nothing
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
     def is_operator(self, client: Client) -> bool:
         """Return whether `client` may operate the cluster: without a password, everybody may."""
         users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
-        return not self._guard.protected or Right.OPERATOR in map(self._right, users)
+        return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
     def prove(self, client: Client, *identities: Identity) -> None:
         """`client` has these identities from now on."""
@@ -82,8 +82,8 @@ class Logins:
         right, digest = self._right(user), acl.digest_of(secret)
         words = user.decode("utf-8", "replace"), password.decode("utf-8", "replace")
         try:
-            logs_in = right > Right.NONE and self._guard.verifies(*words, _source(client))
-        except Guessing as guessing:  # the client tries again, as after any lost connection
+            logs_in = right > AccessLevel.NONE and self._guard.verifies(*words, _source(client))
+        except TooManyAttempts as guessing:  # the client tries again, as after any lost connection
             self._door.complain(str(guessing))
             client.close()
             return
@@ -92,7 +92,7 @@ class Logins:
             return
         if not self._door.machine.tree.upgraded:
             self._old[client] = [*dict.fromkeys((*self._old.get(client, ()), digest))]
-        supreme = name == b"super" and right is Right.OPERATOR
+        supreme = name == b"super" and right is AccessLevel.OPERATOR
         self._admit(client, (LOGIN, user), *[SUPER] * supreme)
 
     def sasl(self, client: Client, token: bytes) -> bytes:
@@ -105,13 +105,13 @@ class Logins:
             return exchange.challenge
         user = exchange.read(token)
         name = user.decode("utf-8", "replace")
-        if self._right(user) is Right.NONE:
+        if self._right(user) is AccessLevel.NONE:
             raise self._refusal(client, f"{name!r} is no user with the rule +@{SERVICE}")
         if not (keys := self._guard.sasl_keys(name)):
             raise self._refusal(client, f"set the password of {name!r} again, by ACL SETUSER")
         try:
             self._guesses[user].check(_source(client), user, token)
-        except Guessing as guessing:
+        except TooManyAttempts as guessing:
             raise self._refusal(client, str(guessing)) from None
         if (confirmation := exchange.confirmation(keys)) is None:
             self._guesses[user].wrong(_source(client), user, token)
@@ -127,6 +127,6 @@ class Logins:
         """Disconnect the clients whose users have lost their rights."""
         for client in [*self._door.connections.values()]:
             users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
-            demoted = SUPER in client.identities and self._right(DEFAULT) < Right.OPERATOR
-            if demoted or Right.NONE in map(self._right, users):
+            demoted = SUPER in client.identities and self._right(DEFAULT) < AccessLevel.OPERATOR
+            if demoted or AccessLevel.NONE in map(self._right, users):
                 client.close()

@@ -29,7 +29,7 @@ from comitia.frontends.zookeeper import four_letter_words, import_requests, watc
 from comitia.frontends.zookeeper.local_requests import LOCAL, unknown
 from comitia.frontends.zookeeper.session_renewal import PATIENCE, renew_after_s, speak_for_s
 from comitia.machines.reply import Reply
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.state_machine import Command
 from comitia.machines.zookeeper import acl, records
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER
@@ -50,9 +50,9 @@ from comitia.machines.zookeeper.records import (
     read_string,
 )
 from comitia.machines.zookeeper.writes import WORDS
-from comitia.service.backend import nobody
-from comitia.service.connection import NOTED, UNREAD, Connection
-from comitia.service.outcome import GivenUp
+from comitia.service.backend import ignore_replies
+from comitia.service.connection import BUDGETED_BYTES, UNREAD, ClientConnection
+from comitia.service.outcome import FailedOutcomes
 from comitia.system.logging import Journal
 from comitia.wire.zookeeper import jute
 from comitia.wire.zookeeper.jute import BEFORE_RESULT, REPLY
@@ -89,7 +89,7 @@ _LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 log = Journal("comitia")
 
 
-class Client(Connection):
+class Client(ClientConnection):
     """A connection to a ZooKeeper client."""
 
     # With all these in its dictionary, each object would need a table of their names.
@@ -146,10 +146,10 @@ class Client(Connection):
             self._task = None
         if not self.admitted and self.session == LONG.pack(self._attachment):
             # Clients without the password must leave no new sessions behind.
-            self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, nobody)
+            self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, ignore_replies)
         elif listens and self.door.machine.tree.upgraded:  # see `missed`
             left = [b"LEFT", self._next_sender(False), LONG.pack(self.door.machine.tree.zxid)]
-            self.door.backend.write([left], 64, nobody)
+            self.door.backend.write([left], 64, ignore_replies)
         self._requests.clear()
         self._out.clear()
 
@@ -194,7 +194,7 @@ class Client(Connection):
         self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
 
     def _attached(
-        self, connect: jute.Connect, asked_s: float, replies: Sequence[Reply] | GivenUp
+        self, connect: jute.Connect, asked_s: float, replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
         if not self._answered(replies):
             return
@@ -219,7 +219,7 @@ class Client(Connection):
         self.write(data)
         self.finish()
 
-    async def _long_word(self, steps: Sliced[bytes]) -> None:
+    async def _long_word(self, steps: SlicedWork[bytes]) -> None:
         async with self.door.long_replies:
             text = await self.door.budget.slices.run(steps)
         if len(text) > PIECE and self._timer is not None:  # it may take as long as it reads
@@ -277,7 +277,7 @@ class Client(Connection):
         if self.last_s > self._renew_s and self.admitted:
             self.door.renewals.want(self, urgent=False)
         requests = self._frames.cut(data)
-        if len(data) > NOTED or not requests:
+        if len(data) > BUDGETED_BYTES or not requests:
             self.door.budget.unfinished.note(self)
         alone = len(requests) == 1 and not self._requests
         if alone and requests[0][1] == PING:
@@ -346,19 +346,19 @@ class Client(Connection):
         elif not self.busy and (requests or self.closing):
             asyncio.get_running_loop().call_soon(self.proceed)  # other clients have their turn
 
-    def _answered(self, replies: Sequence[Reply] | GivenUp) -> bool:
+    def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
         """The backend has answered a call: return whether the connection goes on.
 
         ZooKeeper has one way to say that a request was given up: the connection is lost.
         """
         self._awaited -= 1
-        if type(replies) is GivenUp:
+        if type(replies) is FailedOutcomes:
             self.door.refused(replies.behind)
             self.close()
         return self._transport is not None and not self._transport.is_closing()
 
-    def _synced(self, replies: Sequence[Reply] | GivenUp) -> None:
-        if type(replies) is GivenUp and replies.behind.reason.passes and self._is_patient():
+    def _synced(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        if type(replies) is FailedOutcomes and replies.behind.reason.passes and self._is_patient():
             self.door.backend.sync(self._synced)
         elif self._answered(replies) and (frame := self._answer()):
             self._go_on(frame)
@@ -417,7 +417,7 @@ class Client(Connection):
         size = 64 + len(request) + len(self.credentials)
         self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
-    def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
+    def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         """The machine has executed a write and, if that was prompt, nothing after it."""
         if not self._answered(replies):
             return
@@ -473,7 +473,7 @@ class Client(Connection):
         zxid = 0 if operation in (AUTH, SASL) else tree.zxid
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
-    async def _long_read(self, xid: int, operation: int, steps: Sliced[bytes]) -> None:
+    async def _long_read(self, xid: int, operation: int, steps: SlicedWork[bytes]) -> None:
         door, sets_watches = self.door, operation in (records.SET_WATCHES, records.SET_WATCHES2)
         async with nullcontext() if sets_watches else door.long_replies:
             frame = await door.budget.slices.run(self._framed(xid, steps, sets_watches))
@@ -485,7 +485,7 @@ class Client(Connection):
         self._advance()
         self.proceed()
 
-    def _framed(self, xid: int, steps: Sliced[bytes], events_first: bool) -> Sliced[bytes]:
+    def _framed(self, xid: int, steps: SlicedWork[bytes], events_first: bool) -> SlicedWork[bytes]:
         """Return the reply to a long read, with the zxid of its first step."""
         zxid, self._behind = self.door.machine.tree.zxid, None if events_first else []
         try:
@@ -508,7 +508,7 @@ class Client(Connection):
         door.watches.add(self, _WATCHING[operation], path)
         return body
 
-    def _list_and_watch(self, path: bytes, steps: Sliced[bytes]) -> Sliced[bytes]:
+    def _list_and_watch(self, path: bytes, steps: SlicedWork[bytes]) -> SlicedWork[bytes]:
         self.door.machine.tree.find(path, self.credentials, acl.READ)
         self.door.watches.add(self, watches.CHILDREN, path)
         return (yield from steps)

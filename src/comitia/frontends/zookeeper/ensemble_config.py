@@ -17,10 +17,10 @@ from comitia.machines.reply import Reply
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.records import INT, STAT, VERSION
 from comitia.machines.zookeeper.tree import CONFIG, parts_of
-from comitia.node.application import Hosting
-from comitia.service.backend import nobody
-from comitia.service.machine_backend import Beside
-from comitia.service.outcome import GivenUp
+from comitia.node.application import HostAPI
+from comitia.service.backend import ignore_replies
+from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import FailedOutcomes
 from comitia.system.periodic import Regularly
 
 if TYPE_CHECKING:
@@ -32,12 +32,12 @@ LOOK_S: Final = 1.0
 class Ensemble:
     """Compares the node with the members that this one knows of."""
 
-    def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
+    def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         self._backend, self._machine = backend, machine
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._compared = False
 
-    def start(self, host: Hosting) -> None:
+    def start(self, host: HostAPI) -> None:
         """The member serves."""
         self._host = cast("Host", host)
         self._looking.start()
@@ -59,7 +59,7 @@ class Ensemble:
 
     def _upgrade(self) -> None:
         if not self._machine.tree.upgraded and self._backend.usable >= 3:
-            self._backend.write([[b"UPGRADE"]], 16, nobody)
+            self._backend.write([[b"UPGRADE"]], 16, ignore_replies)
 
     def _compare(self) -> None:
         node = self._machine.tree.get(CONFIG)
@@ -75,8 +75,8 @@ class Ensemble:
         servers = "".join(f"{line}\n" for line in new).encode()
         self._backend.write([[b"CONFIG", version, servers]], len(servers), self._written)
 
-    def _written(self, replies: Sequence[Reply] | GivenUp) -> None:
-        self._compared |= type(replies) is not GivenUp
+    def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+        self._compared |= type(replies) is not FailedOutcomes
 
     def _servers(self, old: list[str]) -> list[str]:
         """Return a line for each member; one that is down keeps its `old` address for clients."""

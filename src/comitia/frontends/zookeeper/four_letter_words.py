@@ -13,7 +13,7 @@ from itertools import islice
 from time import monotonic
 from typing import TYPE_CHECKING, Final, cast
 
-from comitia.machines.sliced_work import Sliced, finish
+from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.zookeeper.reads import PAGE, Answer
 from comitia.node.admin.fault_tolerance import full_disk, trouble
 
@@ -228,10 +228,10 @@ def answer(door: Door, word: bytes) -> Answer | None:
     if word != b"envi" and (door.backend.outdated or not door.backend.facts()["leader"]):
         return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
     steps = _joined(lines(door), "\n" * (word != b"isro"))
-    return steps if word in _LONG else finish(steps)
+    return steps if word in _LONG else run_to_completion(steps)
 
 
-def _joined(lines: Iterable[str | None], end: str) -> Sliced[bytes]:
+def _joined(lines: Iterable[str | None], end: str) -> SlicedWork[bytes]:
     rest, pieces = iter(lines), []
     while page := [*islice(rest, PAGE)]:
         pieces.append("".join([line + end for line in page if line is not None]).encode())

@@ -18,16 +18,16 @@ from comitia.frontends.zookeeper.missed_events import History
 from comitia.frontends.zookeeper.quota import write_when_full
 from comitia.frontends.zookeeper.session_renewal import Renewals
 from comitia.frontends.zookeeper.watches import Watches
-from comitia.machines.sliced_work import finish
+from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.zookeeper.acl import OPEN, READ, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.records import LONG
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
-from comitia.node.application import Hosting
+from comitia.node.application import HostAPI
 from comitia.node.service_reports import Excerpt, Summary
-from comitia.service.listener import Port
-from comitia.service.machine_backend import Beside
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
 from comitia.system.logging import Journal
 from comitia.wire.zookeeper import jute
@@ -45,14 +45,14 @@ LONG_REPLIES: Final = 4
 log = Journal("comitia")
 
 
-class Door(Port["Client"]):
+class Door(Listener["Client"]):
     """All ZooKeeper clients of one member."""
 
-    def __init__(self, backend: Beside, machine: ZooKeeper) -> None:
+    def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         backend.when_full = partial(write_when_full, backend, machine)
-        self.host: Hosting | None = None
+        self.host: HostAPI | None = None
         self.mark = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""
         self.watches: Watches[Client] = Watches()
@@ -78,10 +78,10 @@ class Door(Port["Client"]):
         """Follow the tree while the log is replayed: returning clients may have missed that."""
         self._follow()
 
-    def attend(self, host: Hosting) -> None:
+    def attend(self, host: HostAPI) -> None:
         self.ensemble.start(host)
 
-    async def open(self, host: Hosting, listen: socket.socket) -> None:
+    async def open(self, host: HostAPI, listen: socket.socket) -> None:
         self.host = host
         self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
         self._follow()
@@ -126,7 +126,7 @@ class Door(Port["Client"]):
             next(steps)
             self.start_task(self.budget.slices.run(steps))
         else:
-            finish(steps)
+            run_to_completion(steps)
 
     def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` until it is done, or until the port closes."""

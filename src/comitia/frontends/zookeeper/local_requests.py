@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from comitia.frontends.zookeeper import import_requests
 from comitia.frontends.zookeeper.missed_events import Return
 from comitia.frontends.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper import acl, bulk_import, records
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
 from comitia.machines.zookeeper.records import (
@@ -66,7 +66,7 @@ def _multi_read(client: Client, request: bytes) -> Answer:
     return multi_read(client.door.machine.tree, request, client.credentials)
 
 
-def _ephemerals(client: Client, request: bytes) -> Sliced[bytes]:
+def _ephemerals(client: Client, request: bytes) -> SlicedWork[bytes]:
     prefix = read_string(request, 0)[0].strip()
     paths, found = [*client.door.machine.tree.ephemerals.get(client.session, ())], []
     for at in range(0, len(paths), PAGE):
@@ -107,7 +107,7 @@ def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
             yield index, path
 
 
-def _set_watches(vectors: int, client: Client, request: bytes) -> Sliced[bytes]:
+def _set_watches(vectors: int, client: Client, request: bytes) -> SlicedWork[bytes]:
     """Set a page of watches in each step, as if the client had sent several requests."""
     back, watched = Return(client, *LONG.unpack_from(request)), _watched(vectors, request)
     while page := [*islice(watched, PAGE)]:

@@ -26,14 +26,18 @@ from comitia.machines.zookeeper.records import (
 )
 from comitia.machines.zookeeper.tree import Tree, acl_of, parts_of
 from comitia.machines.zookeeper.writes import SEQUENTIAL, WORDS, WRITES, Fields, failed_multi
-from comitia.service.machine_backend import Beside
-from comitia.service.outcome import Done, GivenUp
+from comitia.service.machine_backend import MachineBackend
+from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
 _OPERATIONS = {word: operation for operation, word in WORDS.items()}
 
 
 def write_when_full(
-    backend: Beside, machine: ZooKeeper, commands: Sequence[Command], size: int, done: Done
+    backend: MachineBackend,
+    machine: ZooKeeper,
+    commands: Sequence[Command],
+    size: int,
+    done: ReplyCallback,
 ) -> None:
     """Execute `commands`, unless they are a client's write that needs more memory."""
     (word, *arguments), *_ = commands  # each write of a client comes alone
@@ -76,7 +80,9 @@ def _grows(tree: Tree, operation: int, fields: Fields) -> bool:
     return node is None or fields[3] in SEQUENTIAL
 
 
-def _refuse(done: Done, error: int, body: bytes, replies: Sequence[Reply] | GivenUp) -> None:
+def _refuse(
+    done: ReplyCallback, error: int, body: bytes, replies: Sequence[Reply] | FailedOutcomes
+) -> None:
     reply: Any = replies[0]
     if isinstance(reply, bytes) and not RESULT.unpack_from(reply)[1]:  # the session is in order
         replies = [RESULT.pack(RESULT.unpack_from(reply)[0], error) + body]

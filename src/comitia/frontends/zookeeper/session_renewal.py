@@ -23,7 +23,7 @@ from typing import Final, Protocol
 from comitia.machines.reply import Reply
 from comitia.service.backend import Backend
 from comitia.service.lease_deadlines import spare_ms
-from comitia.service.outcome import GivenUp
+from comitia.service.outcome import FailedOutcomes
 
 GATHER: Final = 1 / 4
 """A renewal that nothing waits for may wait for others, for this part of the spare time."""
@@ -93,16 +93,16 @@ class Renewals:
         self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
 
     def _done(
-        self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | GivenUp
+        self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
-        if type(replies) is GivenUp and replies.behind.reason.passes and asked:
+        if type(replies) is FailedOutcomes and replies.behind.reason.passes and asked:
             self._send(asked, asked_s)
             return
         connections = [*asked]
         asked.clear()
         self._under_way.difference_update(connections)
         for connection in connections:
-            if type(replies) is GivenUp:
+            if type(replies) is FailedOutcomes:
                 connection.close()
             else:
                 connection.renewed(asked_s)

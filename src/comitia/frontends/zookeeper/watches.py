@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final, Generic, TypeVar
 
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DELETED, parent_of
 
@@ -80,7 +80,7 @@ class Watches(Generic[W]):
             if not held:
                 del self.held[watcher]
 
-    def forget(self, watcher: W) -> Sliced[None]:
+    def forget(self, watcher: W) -> SlicedWork[None]:
         """Remove all watches of a client that takes no more events."""
         held = self.held.pop(watcher, set())
         while held:

@@ -17,7 +17,7 @@ from comitia.machines.etcd.mvcc_store import Copy, Store
 from comitia.machines.etcd.record_pages import in_order, light_pages_of, pages_of
 from comitia.machines.etcd.requests import Lease, Range, Txn
 from comitia.machines.etcd.users import READ
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.varints import number, varint
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 def select(
     machine: Etcd, credentials: bytes, request: Range
-) -> Sliced[tuple[int, list[Record], bytes]]:
+) -> SlicedWork[tuple[int, list[Record], bytes]]:
     """Return the revision, the records of a range, and the last fields of the response."""
     range_query.validate(request)
     if rights := machine.rights(credentials):
@@ -42,7 +42,7 @@ def select(
     return copy.revision, records, last
 
 
-def transaction(machine: Etcd, credentials: bytes, request: Txn) -> Sliced[tuple[int, bytes]]:
+def transaction(machine: Etcd, credentials: bytes, request: Txn) -> SlicedWork[tuple[int, bytes]]:
     """Execute a transaction that only reads."""
     machine.admit(credentials, request)
     with machine.store.copy() as copy:
@@ -50,7 +50,7 @@ def transaction(machine: Etcd, credentials: bytes, request: Txn) -> Sliced[tuple
     return copy.revision, b"".join(pieces)
 
 
-def _branch(copy: Copy, request: Txn, room: int) -> Sliced[list[bytes]]:
+def _branch(copy: Copy, request: Txn, room: int) -> SlicedWork[list[bytes]]:
     """Return the response to a transaction in pieces, which have at most `room` bytes."""
     holds = True
     for compare in request.compare:
@@ -74,7 +74,7 @@ def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
     return [varint(field << 3 | 2) + varint(sum(map(len, pieces))), *pieces]
 
 
-def _listed(field: int, items: Iterable[bytes], room: int) -> Sliced[list[bytes]]:
+def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[bytes]]:
     """Return a repeated field in pieces.  Raises Refused if it needs more than `room` bytes."""
     pages = []
     for page in light_pages_of(items):
@@ -98,7 +98,7 @@ def _drained(pages: list[T]) -> Iterator[T]:
 
 def time_to_live(
     machine: Etcd, credentials: bytes, request: Lease
-) -> Sliced[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
+) -> SlicedWork[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
     """Return the response without the remaining time, and the name and time of the lease."""
     rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
     revision, response = machine.store.revision, number(2, request.ID)
@@ -114,7 +114,7 @@ def time_to_live(
     return revision, b"".join([response, number(4, lease.ttl_s), *pieces]), name, lease.ttl_s
 
 
-def leases(machine: Etcd, credentials: bytes) -> Sliced[tuple[int, bytes]]:
+def leases(machine: Etcd, credentials: bytes) -> SlicedWork[tuple[int, bytes]]:
     """List all leases."""
     machine.rights(credentials)
     revision = machine.store.revision
@@ -123,7 +123,7 @@ def leases(machine: Etcd, credentials: bytes) -> Sliced[tuple[int, bytes]]:
     return revision, b"".join(pieces)
 
 
-def checksum(machine: Etcd, revision: int) -> Sliced[tuple[int, int, int]]:
+def checksum(machine: Etcd, revision: int) -> SlicedWork[tuple[int, int, int]]:
     """Return the newest revision, the compacted one, and the CRC of the keys at `revision`."""
     crc = 0
     with machine.store.copy() as copy:
@@ -138,7 +138,7 @@ def checksum(machine: Etcd, revision: int) -> Sliced[tuple[int, int, int]]:
 
 def next_leader(
     machine: Etcd, begin: bytes, end: bytes, revision: int
-) -> Sliced[tuple[int, Record | None]]:
+) -> SlicedWork[tuple[int, Record | None]]:
     """Return the first revision from `revision` on at which a range has a key, and its oldest key
     then; or the newest revision and None.  Revisions that were compacted are skipped.
     """

@@ -27,7 +27,7 @@ from comitia.machines.etcd.leases import Lease, Leases
 from comitia.machines.etcd.mvcc_store import PAGE, Event, Store
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
 from comitia.machines.reply import Reply
-from comitia.machines.sliced_work import finish, sorted_in_runs
+from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.machines.varints import number, varint
@@ -188,7 +188,9 @@ class Etcd:
             store.check(request.revision)
         elif len(found := store.live.get(key, b"")) < LONG:
             return found and b"\x12%b%b\x20\x01" % (varint(len(found)), found)  # kvs and count
-        records, missing, last = finish(range_query.select(store, request, store.revision, PAGE))
+        records, missing, last = run_to_completion(
+            range_query.select(store, request, store.revision, PAGE)
+        )
         if missing or sum(map(len, records)) > LONG:
             return last, records, missing
         return listed(2, records) + last
@@ -295,17 +297,17 @@ class Etcd:
         return self._revoke(credentials, request) if unrenewed else b""
 
     def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
-        return finish(long_reads.time_to_live(self, credentials, request))[1:]
+        return run_to_completion(long_reads.time_to_live(self, credentials, request))[1:]
 
     def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
-        return finish(long_reads.leases(self, credentials))[1]
+        return run_to_completion(long_reads.leases(self, credentials))[1]
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
         """Return each lease that began or was renewed since the last call."""
         return self.leases.renewed()
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only keeps a lease alive: see `Renewing`."""
+        """Return whether `command` only keeps a lease alive: see `RenewalClassifier`."""
         return command[0] == b"KEEPALIVE"
 
     def expire(self, name: bytes, renewal: int) -> Command | None:

@@ -19,7 +19,7 @@ from comitia.machines.etcd.key_value import (
 from comitia.machines.etcd.mvcc_store import Store
 from comitia.machines.etcd.record_pages import gathered, in_order, pages_of
 from comitia.machines.etcd.requests import Range
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.varints import number
 
 ASCEND, DESCEND = 1, 2
@@ -44,7 +44,7 @@ def validate(request: Range) -> None:
 
 def select(
     store: Store, request: Range, newest: int, page: int = _NEVER
-) -> Sliced[tuple[list[Record], int, bytes]]:
+) -> SlicedWork[tuple[list[Record], int, bytes]]:
     """Return the records, the number that are still missing, and the last fields of the response.
 
     A request without a revision reads `newest`.  Records are only missing beyond `page`, and are

@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from comitia.machines.etcd.mvcc_store import PAGE
-from comitia.machines.sliced_work import Sliced
+from comitia.machines.sliced_work import SlicedWork
 
 T = TypeVar("T")
 
@@ -29,7 +29,7 @@ def light_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
         yield from (page[at : at + step] for at in range(0, len(page), step))
 
 
-def gathered(pages: Iterable[list[T]], limit: int | None = None) -> Sliced[list[T]]:
+def gathered(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[list[T]]:
     """Return the first `limit` items of `pages`."""
     found: list[T] = []
     for page in pages:
@@ -46,7 +46,7 @@ def in_order(
     key: Callable[[T], Any] | None = None,
     reverse: bool = False,
     limit: int | None = None,
-) -> Sliced[list[T]]:
+) -> SlicedWork[list[T]]:
     """Return the first `limit` items of `pages` as `sorted` would: equal ones keep their order."""
     runs: list[list[Any]] = []
     for page in pages:

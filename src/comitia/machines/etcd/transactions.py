@@ -11,7 +11,7 @@ from comitia.machines.etcd.errors import Refused
 from comitia.machines.etcd.key_value import Record, lease_of, listed, mod_of, numbers_of, value_of
 from comitia.machines.etcd.mvcc_store import Store, within
 from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
-from comitia.machines.sliced_work import Sliced, finish
+from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128
@@ -140,7 +140,7 @@ def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
     held = True
     for compare in request.compare:
         if compare.range_end:
-            held = held and finish(holds(store, compare, store.revision))
+            held = held and run_to_completion(holds(store, compare, store.revision))
         else:
             held = held and _compares(compare, store.live.get(compare.key))
     taken: list[Step | Plan] = []
@@ -153,7 +153,7 @@ def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
     return held, taken
 
 
-def holds(store: Store, compare: Compare, revision: int) -> Sliced[bool]:
+def holds(store: Store, compare: Compare, revision: int) -> SlicedWork[bool]:
     """Return whether a comparison holds for all keys of its range at `revision`."""
     empty = True
     for page in store.pages(compare.key, compare.range_end, revision):
@@ -228,7 +228,7 @@ def execute(store: Store, made: Plan) -> bytes:
         if isinstance(step, Put):
             field, body = 2, put(store, step)
         elif isinstance(step, Range):
-            records, _, last = finish(range_query.select(store, step, store.shown))
+            records, _, last = run_to_completion(range_query.select(store, step, store.shown))
             field, body = 1, listed(2, records) + last
         elif isinstance(step, Delete):
             field, body = 3, delete(store, step)

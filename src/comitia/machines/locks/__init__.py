@@ -18,6 +18,6 @@ effect if a later renewal is in the log.
 `state.py` holds the rules, and `machine.py` offers them as a machine with commands.
 """
 
-from comitia.machines.locks.machine import Coordination
+from comitia.machines.locks.machine import LockMachine
 
-__all__ = ["Coordination"]
+__all__ = ["LockMachine"]

@@ -1,4 +1,4 @@
-"""The rules as a `Machine`: commands in, replies out, snapshots.
+"""The rules as a `StateMachine`: commands in, replies out, snapshots.
 
 A command is a word and its arguments, numbers as decimal digits:
 
@@ -32,7 +32,14 @@ from hashlib import blake2b
 import msgspec
 
 from comitia.kernel import DecodeError
-from comitia.machines.locks.state import Claim, Kind, Place, Refused, Session, State
+from comitia.machines.locks.state import (
+    ClaimKind,
+    LockClaim,
+    LockCommandError,
+    LockResource,
+    LockSession,
+    LockTable,
+)
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, OnReplies
@@ -42,7 +49,7 @@ RESTORED = "comitia coordination 2"
 """The format of a state that comes from a backup: older versions must not run it."""
 LARGEST = 1 << 53
 NOT_TIMED = Failure("ERR this cluster keeps no sessions, since nobody may end one")
-PIECE = 1000
+CHUNK_ROWS = 1000
 """The number of sessions, places or counters in one chunk of a snapshot."""
 
 
@@ -50,29 +57,29 @@ def _number(data: bytes, least: int = 0) -> int:
     if data.isdigit() and len(data) <= 16 and least <= int(data) < LARGEST:
         return int(data)
     shown = data[:40].decode("utf-8", "backslashreplace")
-    raise Refused(f"ERR want a whole number from {least} on, got {shown!r}")
+    raise LockCommandError(f"ERR want a whole number from {least} on, got {shown!r}")
 
 
-def _open(state: State, name: bytes, ttl_ms: bytes, title: bytes) -> Reply:
+def _open(state: LockTable, name: bytes, ttl_ms: bytes, title: bytes) -> Reply:
     return state.open(name, _number(ttl_ms, 1), title).renewal
 
 
-def _renew(state: State, name: bytes) -> Reply:
+def _renew(state: LockTable, name: bytes) -> Reply:
     return state.renew(name)
 
 
-def _expire(state: State, name: bytes, renewal: bytes) -> Reply:
+def _expire(state: LockTable, name: bytes, renewal: bytes) -> Reply:
     session = state.sessions.get(name)
     last = session is not None and session.renewal == _number(renewal)
     return int(last and state.close(name))
 
 
-def _close(state: State, name: bytes) -> Reply:
+def _close(state: LockTable, name: bytes) -> Reply:
     return int(state.close(name))
 
 
 def _hold(
-    state: State,
+    state: LockTable,
     name: bytes,
     request: bytes,
     at: bytes,
@@ -81,64 +88,64 @@ def _hold(
     now: bytes = b"",
 ) -> Reply:
     if now.upper() not in (b"", b"NOW"):
-        raise Refused("ERR want NOW or nothing behind the value")
+        raise LockCommandError("ERR want NOW or nothing behind the value")
     claim = state.claim("HOLD", name, _number(request), at, _number(size), value, bool(now))
     return None if claim is None else claim.number
 
 
-def _meet(state: State, name: bytes, request: bytes, at: bytes, size: bytes) -> Reply:
+def _meet(state: LockTable, name: bytes, request: bytes, at: bytes, size: bytes) -> Reply:
     claim = state.claim("MEET", name, _number(request), at, _number(size, 1), b"", False)
     return None if claim is None else claim.number
 
 
-def _watch(state: State, name: bytes, request: bytes, at: bytes) -> Reply:
+def _watch(state: LockTable, name: bytes, request: bytes, at: bytes) -> Reply:
     claim = state.claim("WATCH", name, _number(request), at, 0, b"", False)
     return None if claim is None else claim.number
 
 
-def _drop(state: State, name: bytes, request: bytes) -> Reply:
+def _drop(state: LockTable, name: bytes, request: bytes) -> Reply:
     return int(state.drop(name, _number(request)))
 
 
-def _count(state: State, name: bytes, by: bytes) -> Reply:
+def _count(state: LockTable, name: bytes, by: bytes) -> Reply:
     if state.counted(name) + _number(by) >= LARGEST:
-        raise Refused("ERR the counter has come to its end")
+        raise LockCommandError("ERR the counter has come to its end")
     return state.count(name, int(by))
 
 
-def _sessions(state: State) -> Reply:
+def _sessions(state: LockTable) -> Reply:
     return [[each.name, each.renewal, each.ttl_ms] for each in state.sessions.values()]
 
 
-def _claims(state: State, name: bytes) -> Reply:
+def _claims(state: LockTable, name: bytes) -> Reply:
     claims = state.session(name).claims
     return [[request, claims[request].number] for request in sorted(claims)]
 
 
-def _holders(place: Place | None) -> Reply:
+def _holders(place: LockResource | None) -> Reply:
     held = place.holders if place is not None and place.kind == "HOLD" else {}
     return [[claim.number, claim.value, claim.session.title] for claim in held]
 
 
-def _at(state: State, name: bytes) -> Reply:
+def _at(state: LockTable, name: bytes) -> Reply:
     return _holders(state.places.get(name))
 
 
-def _places(state: State, prefix: bytes = b"") -> Reply:
+def _places(state: LockTable, prefix: bytes = b"") -> Reply:
     named = [state.places[name] for name in sorted(state.places) if name.startswith(prefix)]
     return [[each.name, each.size, len(each.waiters), _holders(each)] for each in named]
 
 
-Rule = tuple[Callable[..., Reply], int, int]
+CommandRule = tuple[Callable[..., Reply], int, int]
 """(function, least number of arguments, greatest number of arguments)."""
 
-READS: dict[bytes, Rule] = {
+READS: dict[bytes, CommandRule] = {
     b"SESSIONS": (_sessions, 0, 0),
     b"CLAIMS": (_claims, 1, 1),
     b"AT": (_at, 1, 1),
     b"PLACES": (_places, 0, 1),
 }
-WRITES: dict[bytes, Rule] = {
+WRITES: dict[bytes, CommandRule] = {
     b"OPEN": (_open, 3, 3),
     b"RENEW": (_renew, 1, 1),
     b"EXPIRE": (_expire, 2, 2),
@@ -170,19 +177,22 @@ class _Rows(msgspec.Struct, array_like=True):
     """Each other chunk: some sessions, places and counters, by name."""
 
     sessions: list[tuple[bytes, int, bytes, int, list[int]]] = []
-    places: list[tuple[bytes, Kind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]] = []
+    places: list[
+        tuple[bytes, ClaimKind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]
+    ] = []
     counters: list[tuple[bytes, int]] = []
 
 
-class Coordination:
-    """Sessions and their claims.  See `comitia.machines.state_machine.Machine` for each call."""
+class LockMachine:
+    """Sessions and their claims.  See `comitia.machines.state_machine.StateMachine` for each
+    call."""
 
     knows = level = 0
     timed = True
     """Does any observer send EXPIRE?  Without one, claims would be held for ever."""
 
     def __init__(self) -> None:
-        self._state = State()
+        self._state = LockTable()
         self._hear: Callable[[Sequence[bytes]], None] | None = None
 
     @property
@@ -227,7 +237,7 @@ class Coordination:
             told(replies)
         return replies
 
-    def _run(self, commands: Sequence[Command], known: Mapping[bytes, Rule]) -> list[Reply]:
+    def _run(self, commands: Sequence[Command], known: Mapping[bytes, CommandRule]) -> list[Reply]:
         replies: list[Reply] = []
         for word, *args in commands:
             rule = known.get(word) or known.get(word.upper())
@@ -240,7 +250,7 @@ class Coordination:
                 continue
             try:
                 replies.append(rule[0](self._state, *args))
-            except Refused as refused:
+            except LockCommandError as refused:
                 replies.append(Failure(str(refused)))
         return replies
 
@@ -253,7 +263,7 @@ class Coordination:
         """Return False: time alone changes nothing, since an observer must send EXPIRE."""
         return False
 
-    # -- see `Leasing` --
+    # -- see `LeaseOwner` --
 
     def renewed(self) -> list[tuple[bytes, int, int]]:
         """Return each session that began or was renewed since the last call."""
@@ -287,7 +297,7 @@ class Coordination:
     # -- the whole --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Resuming`.  An unused machine leaves no trace in a state."""
+        """Go on from a backup: see `Restorable`.  An unused machine leaves no trace in a state."""
         if self.used:
             self._state.resume()
 
@@ -307,15 +317,15 @@ class Coordination:
         chunks = [as_chunk(head if state.floor else (FORMAT, state.time_ms, state.last))]
         for each in rows:
             count = max(len(each.sessions), len(each.places), len(each.counters))
-            for start in range(0, count, PIECE):
-                cut = slice(start, start + PIECE)
+            for start in range(0, count, CHUNK_ROWS):
+                cut = slice(start, start + CHUNK_ROWS)
                 piece = _Rows(each.sessions[cut], each.places[cut], each.counters[cut])
                 chunks.append(as_chunk(piece))
         return iter(chunks)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state; raises DecodeError if `chunks` do not hold one."""
-        state, rest = State(), iter(chunks)
+        state, rest = LockTable(), iter(chunks)
         woken = dict.fromkeys(self._state.sessions)
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
@@ -333,7 +343,7 @@ class Coordination:
             self._hear(list(woken))
 
 
-def _session_rows(state: State) -> list[tuple[bytes, int, bytes, int, list[int]]]:
+def _session_rows(state: LockTable) -> list[tuple[bytes, int, bytes, int, list[int]]]:
     return [
         (name, each.ttl_ms, each.title, each.renewal, list(each.dropped))
         for name, each in state.sessions.items()
@@ -341,9 +351,9 @@ def _session_rows(state: State) -> list[tuple[bytes, int, bytes, int, list[int]]
 
 
 def _place_rows(
-    state: State,
-) -> list[tuple[bytes, Kind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]]:
-    def rows(claims: Iterable[Claim]) -> list[_ClaimRow]:
+    state: LockTable,
+) -> list[tuple[bytes, ClaimKind, int, list[_ClaimRow], list[_ClaimRow], list[_ClaimRow]]]:
+    def rows(claims: Iterable[LockClaim]) -> list[_ClaimRow]:
         return [(each.session.name, each.request, each.number, each.value) for each in claims]
 
     return [
@@ -352,12 +362,12 @@ def _place_rows(
     ]
 
 
-def _restore(state: State, rows: _Rows) -> None:
+def _restore(state: LockTable, rows: _Rows) -> None:
     for name, ttl_ms, title, renewal, dropped in rows.sessions:
-        session = state.sessions[name] = Session(name, ttl_ms, title)
+        session = state.sessions[name] = LockSession(name, ttl_ms, title)
         session.renewal, session.dropped = renewal, dict.fromkeys(dropped)
     for name, kind, size, *groups in rows.places:
-        place = state.places[name] = Place(name)
+        place = state.places[name] = LockResource(name)
         place.kind, place.size = kind, size
         for group, claims in zip(
             (place.holders, place.waiters, place.watchers), groups, strict=True
@@ -365,7 +375,7 @@ def _restore(state: State, rows: _Rows) -> None:
             for owner, request, number, value in claims:
                 session = state.sessions[owner]
                 of = "WATCH" if group is place.watchers else kind
-                claim = session.claims[request] = Claim(of, session, request, place, value)
+                claim = session.claims[request] = LockClaim(of, session, request, place, value)
                 claim.number = number
                 group[claim] = None
     state.counters.update(rows.counters)

@@ -10,20 +10,22 @@ PER_MS = 1000
 LEAP = 10**9
 """After a restore, numbers leap at least this far."""
 
-Kind = Literal["HOLD", "MEET", "WATCH"]
+ClaimKind = Literal["HOLD", "MEET", "WATCH"]
 
 
-class Refused(Exception):
+class LockCommandError(Exception):
     """Nothing was changed; the text says why."""
 
 
-class Claim:
+class LockClaim:
     """A session's claim on a place, held or waiting."""
 
     __slots__ = ("kind", "number", "place", "request", "session", "value")
 
-    def __init__(self, kind: Kind, session: Session, request: int, place: Place, value: bytes):
-        self.kind: Kind = kind
+    def __init__(
+        self, kind: ClaimKind, session: LockSession, request: int, place: LockResource, value: bytes
+    ):
+        self.kind: ClaimKind = kind
         self.session, self.place = session, place
         self.request = request
         """The number that the session gave to its request."""
@@ -33,24 +35,24 @@ class Claim:
         """The claim's number; 0 while it waits."""
 
 
-class Place:
+class LockResource:
     """A named place; it exists as long as there is a claim on it."""
 
     __slots__ = ("holders", "kind", "name", "size", "waiters", "watchers")
 
     def __init__(self, name: bytes) -> None:
         self.name = name
-        self.kind: Kind = "WATCH"
+        self.kind: ClaimKind = "WATCH"
         """WATCH while there are only watchers: the first other claim determines the kind."""
         self.size = 0
         """The most claims that may hold the place at once, 0 for any number; or the
         parties of a barrier.
         """
-        self.holders: dict[Claim, None] = {}
+        self.holders: dict[LockClaim, None] = {}
         """Claims with a number, or whose barrier has opened."""
-        self.waiters: dict[Claim, None] = {}
+        self.waiters: dict[LockClaim, None] = {}
         """Waiting claims, in the order in which they arrived."""
-        self.watchers: dict[Claim, None] = {}
+        self.watchers: dict[LockClaim, None] = {}
 
     @property
     def open(self) -> bool:
@@ -58,7 +60,7 @@ class Place:
         return not self.size or len(self.holders) < self.size
 
 
-class Session:
+class LockSession:
     """A program's session, which lasts as long as the program renews it."""
 
     __slots__ = ("claims", "dropped", "name", "renewal", "title", "ttl_ms")
@@ -69,13 +71,13 @@ class Session:
         """The program's name, for people."""
         self.renewal = 1
         """Grows with each renewal; 0 for a session from a backup, which can only run out."""
-        self.claims: dict[int, Claim] = {}
+        self.claims: dict[int, LockClaim] = {}
         """The session's claims, by request."""
         self.dropped: dict[int, None] = {}
         """Requests that were dropped before they arrived, and must have no effect."""
 
 
-class State:
+class LockTable:
     """All sessions, places and counters, with the operations on them."""
 
     def __init__(self) -> None:
@@ -83,8 +85,8 @@ class State:
         """Cluster time, which only affects the size of numbers."""
         self.last = 0
         """The last number that was given."""
-        self.sessions: dict[bytes, Session] = {}
-        self.places: dict[bytes, Place] = {}
+        self.sessions: dict[bytes, LockSession] = {}
+        self.places: dict[bytes, LockResource] = {}
         self.counters: dict[bytes, int] = {}
         self.floor = 0
         """All counters go on above this number; 0 unless the state comes from a backup."""
@@ -97,7 +99,7 @@ class State:
         was no call yet.
         """
 
-    def _give(self, claims: Iterable[Claim]) -> None:
+    def _give(self, claims: Iterable[LockClaim]) -> None:
         """Give `claims` the next number.
 
         It also exceeds all numbers given before the present cluster time.  So numbers keep growing
@@ -128,11 +130,11 @@ class State:
 
     # -- sessions --
 
-    def open(self, name: bytes, ttl_ms: int, title: bytes) -> Session:
+    def open(self, name: bytes, ttl_ms: int, title: bytes) -> LockSession:
         """Return the session `name`, a new one if there is none."""
         session = self.sessions.get(name)
         if session is None:
-            session = self.sessions[name] = Session(name, ttl_ms, title)
+            session = self.sessions[name] = LockSession(name, ttl_ms, title)
             self._note(name)
         return session
 
@@ -147,11 +149,11 @@ class State:
         if self.renewed is not None:
             self.renewed[name] = None
 
-    def session(self, name: bytes) -> Session:
+    def session(self, name: bytes) -> LockSession:
         """Return an existing session; raises Refused if it has ended."""
         session = self.sessions.get(name)
         if session is None or not session.renewal:
-            raise Refused("NOSESSION this session has ended, and all that it held is free")
+            raise LockCommandError("NOSESSION this session has ended, and all that it held is free")
         return session
 
     def close(self, name: bytes) -> bool:
@@ -166,8 +168,15 @@ class State:
     # -- claims --
 
     def claim(
-        self, kind: Kind, name: bytes, request: int, at: bytes, size: int, value: bytes, now: bool
-    ) -> Claim | None:
+        self,
+        kind: ClaimKind,
+        name: bytes,
+        request: int,
+        at: bytes,
+        size: int,
+        value: bytes,
+        now: bool,
+    ) -> LockClaim | None:
         """Make a claim, or return the one that `request` has made before.
 
         With `now` the claim is made only if it need not wait; otherwise this returns None.
@@ -177,14 +186,16 @@ class State:
         if claim is not None:
             return claim
         if request in session.dropped:
-            raise Refused("DROPPED this request was given up before it came")
-        place = self.places.get(at) or Place(at)
+            raise LockCommandError("DROPPED this request was given up before it came")
+        place = self.places.get(at) or LockResource(at)
         if kind != "WATCH" and place.kind != "WATCH" and (place.kind, place.size) != (kind, size):
-            raise Refused(f"SIZE others use this name for {place.size or 'any number'}, not {size}")
+            raise LockCommandError(
+                f"SIZE others use this name for {place.size or 'any number'}, not {size}"
+            )
         if now and kind == "HOLD" and (place.waiters or not (place.open or place.kind == "WATCH")):
             return None
         self.places[at] = place
-        claim = session.claims[request] = Claim(kind, session, request, place, value)
+        claim = session.claims[request] = LockClaim(kind, session, request, place, value)
         if kind == "WATCH":
             place.watchers[claim] = None
             self._give([claim])
@@ -204,11 +215,11 @@ class State:
         self._remove([claim])
         return True
 
-    def _remove(self, claims: Iterable[Claim]) -> None:
+    def _remove(self, claims: Iterable[LockClaim]) -> None:
         """Remove `claims`, which have left their session, from their places, and let
         waiting ones follow.
         """
-        left: dict[Place, bool] = {}
+        left: dict[LockResource, bool] = {}
         for claim in claims:
             place = claim.place
             held = claim in place.holders and claim.kind == "HOLD"
@@ -222,7 +233,7 @@ class State:
             if not (place.holders or place.waiters or place.watchers):
                 del self.places[place.name]
 
-    def _settle(self, place: Place, changed: bool = False) -> None:
+    def _settle(self, place: LockResource, changed: bool = False) -> None:
         """Give numbers to the claims whose turn it is, and to watchers if holders
         have `changed`.
         """

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from comitia.kernel import DecodeError
-from comitia.machines.locks import Coordination
+from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.acl import User, Users
 from comitia.machines.redis.command_spec import LEVEL
@@ -104,7 +104,7 @@ class Databases:
         self._others_dice = Dice()
         self.texts = Texts()
         """The texts of scripts."""
-        self.coordination = Coordination()
+        self.coordination = LockMachine()
         """The state of locks and related objects, separate from all keys."""
         self.coordination.listen(self._wake)
         self.users: Users = {}

@@ -7,7 +7,7 @@ from functools import partial
 from operator import itemgetter
 
 from comitia.extension import Packed
-from comitia.machines.locks import Coordination
+from comitia.machines.locks import LockMachine
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import Refusal
 from comitia.machines.redis.command_spec import LEVEL, Command, Function
@@ -56,7 +56,8 @@ def only_reads(args: Sequence[bytes]) -> bool:
 
 
 class Redis:
-    """16 databases.  See `comitia.machines.state_machine.Machine` for the meaning of each call."""
+    """16 databases.  See `comitia.machines.state_machine.StateMachine` for the meaning of each
+    call."""
 
     knows = LEVEL
     """The newest feature level of this version: see `comitia.machines.redis.command_spec`."""
@@ -244,10 +245,10 @@ class Redis:
             if len(db)
         }
 
-    # -- sessions of `comitia.machines.locks`: see `Leasing` --
+    # -- sessions of `comitia.machines.locks`: see `LeaseOwner` --
 
     @property
-    def coordination(self) -> Coordination:
+    def coordination(self) -> LockMachine:
         """Return the machine of the sessions and locks, which the caller may only read."""
         return self._databases.coordination
 
@@ -256,7 +257,7 @@ class Redis:
         return self._databases.coordination.renewed()
 
     def renews(self, command: Sequence[bytes]) -> bool:
-        """Return whether `command` only keeps a session alive: see `Renewing`."""
+        """Return whether `command` only keeps a session alive: see `RenewalClassifier`."""
         return tuple(command[:2]) == (b"COORDINATION.DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
@@ -351,7 +352,7 @@ class Redis:
     # -- the whole --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Resuming`.  Keys stay as they are."""
+        """Go on from a backup: see `Restorable`.  Keys stay as they are."""
         self._databases.coordination.resume()
 
     def digest(self) -> bytes:

@@ -35,7 +35,7 @@ import msgspec
 from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.reply import Reply
-from comitia.machines.sliced_work import finish
+from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.machines.zookeeper import legacy_replies
@@ -96,7 +96,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 class ZooKeeper:
-    """A `Machine` that is also `Changing` and `Leasing`: see `comitia.machines.state_machine`."""
+    """A `StateMachine` that is also `ChangeSource` and `LeaseOwner`: see `comitia.machines.state_machine`."""
 
     knows = level = 0  # the first machine of the log keeps the level
 
@@ -334,7 +334,7 @@ class ZooKeeper:
         for _, operation, path, client in commands:
             try:
                 found = READS[int(operation)](self.tree, path, client)
-                error, body = 0, found if isinstance(found, bytes) else finish(found)
+                error, body = 0, found if isinstance(found, bytes) else run_to_completion(found)
             except Refused as refused:
                 error, body = refused.code, b""
             replies.append(RESULT.pack(self.tree.zxid, error) + body)

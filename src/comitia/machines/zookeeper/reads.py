@@ -11,7 +11,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from comitia.machines.sliced_work import Sliced, finish
+from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.records import (
     BAD_ARGUMENTS,
@@ -42,7 +42,7 @@ PAGE: Final = 1000
 MAX_MULTI_REPLY, MAX_MULTI_READS = 64 << 20, 100_000
 """A multiRead with a longer reply, or with more steps, is refused."""
 
-Answer = bytes | Sliced[bytes]
+Answer = bytes | SlicedWork[bytes]
 
 
 def _exists(tree: Tree, path: bytes, client: bytes) -> bytes:
@@ -69,13 +69,13 @@ def _children(tree: Tree, path: bytes, client: bytes, with_stat: bool = False) -
     return strings(tree.children(path)) + stat_of(node) * with_stat
 
 
-def _many_children(tree: Tree, path: bytes, client: bytes, with_stat: bool) -> Sliced[bytes]:
+def _many_children(tree: Tree, path: bytes, client: bytes, with_stat: bool) -> SlicedWork[bytes]:
     stat = stat_of(tree.find(path, client, acl.READ))
     pages = yield from encoded([*tree.children(path)])
     return b"".join([*pages, stat * with_stat])
 
 
-def encoded(names: list[bytes]) -> Sliced[list[bytes]]:
+def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
     """Return a vector of strings, in pieces."""
     pages = [INT.pack(len(names))]
     for at in range(0, len(names), PAGE):
@@ -97,7 +97,7 @@ def _descendants(tree: Tree, path: bytes, client: bytes) -> Answer:
     return INT.pack(count) if count < PAGE else _many_descendants(tree, path)
 
 
-def _many_descendants(tree: Tree, path: bytes) -> Sliced[bytes]:
+def _many_descendants(tree: Tree, path: bytes) -> SlicedWork[bytes]:
     """Count while the tree changes, as ZooKeeper does: a copy would take as long as the count."""
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):
@@ -142,10 +142,10 @@ def multi_read(tree: Tree, request: bytes, client: bytes) -> Answer:
     steps = islice(_steps(request), PAGE)
     work = sum(1 + (kind == GET_CHILDREN and _count(tree, path)) for kind, path in steps)
     sliced = _multi_read(tree, request, client)
-    return finish(sliced) if work < PAGE else sliced
+    return run_to_completion(sliced) if work < PAGE else sliced
 
 
-def _multi_read(tree: Tree, request: bytes, client: bytes) -> Sliced[bytes]:
+def _multi_read(tree: Tree, request: bytes, client: bytes) -> SlicedWork[bytes]:
     found: list[bytes | list[bytes]] = []
     least = 0  # of the reply's bytes
     for operation, path in _steps(request):

@@ -28,7 +28,7 @@ from comitia.node.admin.admin_requests import Refused
 from comitia.node.admin.event_log import Events
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.json_http import answer, deny, foreign, sent
-from comitia.node.admin.login_throttle import Guessing
+from comitia.node.admin.login_throttle import TooManyAttempts
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import profiled, say
 from comitia.node.admin.status import status, unready
@@ -287,7 +287,7 @@ class Api:
         user, password = _credentials(request.headers.get("authorization", ""))
         try:
             admitted = self._admits(user, password, request.client.host if request.client else "")
-        except Guessing as error:
+        except TooManyAttempts as error:
             return deny(429, str(error))
         if not admitted:
             wrong = "the password is wrong, or its user may not do everything; " if password else ""

@@ -18,11 +18,11 @@ SOURCES: Final = 10_000
 """The number of addresses that are remembered."""
 
 
-class Guessing(Exception):
+class TooManyAttempts(Exception):
     """A password was not checked; the text gives the reason, and the time of the next check."""
 
 
-class Guesses:
+class LoginThrottle:
     """The recent wrong passwords at one member, by address."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class Guesses:
             del wrong[given]
         if len(wrong) >= DIFFERENT and hash((user, password)) not in wrong:
             wait_s = min(wrong.values()) + WITHIN_S - now_s
-            raise Guessing(
+            raise TooManyAttempts(
                 f"password not looked at: {DIFFERENT} different wrong ones came from "
                 f"{source or 'there'} within {WITHIN_S:.0f} s; try again in {wait_s:.0f} s"
             )

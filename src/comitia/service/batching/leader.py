@@ -26,7 +26,7 @@ WEIGHT = 1 / 4
 
 
 @dataclass(slots=True)
-class _Member:
+class _MemberTiming:
     commands: float = 0.0
     """The average size of its batches."""
     cycle_s: float = LONGEST_S
@@ -36,11 +36,11 @@ class _Member:
     """The arrival of its oldest batch that the leader still holds."""
 
 
-class Pacing:
+class LeaderPacing:
     """The leader's view of the members that send batches; the caller tells the time."""
 
     def __init__(self) -> None:
-        self._members: defaultdict[NodeId, _Member] = defaultdict(_Member)
+        self._members: defaultdict[NodeId, _MemberTiming] = defaultdict(_MemberTiming)
         self._round_s = 0.0  # the average time from a proposal to its decision
 
     def came(self, origin: NodeId, now_s: float) -> None:

@@ -11,7 +11,7 @@ from comitia.extension import Packed
 from comitia.kernel import BYTES_A_MS
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.service.outcome import Done, GivenUp, NotExecuted, Unknown
+from comitia.service.outcome import FailedOutcomes, NotExecuted, ReplyCallback, Unknown
 
 MAX_BATCH = 1 << 20
 """A batch of this many bytes accepts no more commands; a single call may be longer."""
@@ -20,7 +20,7 @@ RESEND_MS = 500
 """How long a batch or a question waits before it is sent again; for a batch, doubled each time."""
 
 
-class Gathered:
+class PendingBatch:
     """Commands in order, with the clients that wait for them."""
 
     __slots__ = (
@@ -41,7 +41,9 @@ class Gathered:
     def __init__(self, since_ms: int = 0, before: int = 0) -> None:
         self.commands: list[Command] | Packed = []
         """They stay packed as long as all of them arrive so."""
-        self._waiting: list[tuple[int, Done]] = []  # the number of commands, and their callback
+        self._waiting: list[
+            tuple[int, ReplyCallback]
+        ] = []  # the number of commands, and their callback
         self.awaited = False
         """Whether any client waits for this."""
         self.syncs = 0
@@ -65,7 +67,7 @@ class Gathered:
         """Return whether there is room for `size` more bytes."""
         return self.size + size <= MAX_BATCH
 
-    def add(self, commands: Sequence[Command], size: int, done: Done) -> None:
+    def add(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Add the commands of one connection."""
         if self.commands or type(commands) is not Packed:
             self.commands += commands  # type: ignore[operator]  # both types have +=
@@ -75,13 +77,13 @@ class Gathered:
         self.size += size
         self.awaited = True
 
-    def add_sync(self, done: Done) -> None:
+    def add_sync(self, done: ReplyCallback) -> None:
         """Add a client that only waits."""
         self._waiting.append((0, done))
         self.syncs += 1
         self.awaited = True
 
-    def move_to(self, other: Gathered, goes: Callable[[Command], bool]) -> None:
+    def move_to(self, other: PendingBatch, goes: Callable[[Command], bool]) -> None:
         """Move to `other` the calls of which every command `goes`; they keep their order."""
         if self.sifted == len(self._waiting) or self.level:  # the level precedes its commands
             return
@@ -104,7 +106,9 @@ class Gathered:
             self.commands, self.size, self.awaited = kept, size, bool(self._waiting)
         self.sifted = len(self._waiting)
 
-    def tell_by(self, tell: Callable[[Done, Sequence[Reply] | GivenUp], None]) -> None:
+    def tell_by(
+        self, tell: Callable[[ReplyCallback, Sequence[Reply] | FailedOutcomes], None]
+    ) -> None:
         """Pass all replies to the clients through `tell`."""
         self._waiting = [(count, partial(tell, done)) for count, done in self._waiting]
 
@@ -119,7 +123,7 @@ class Gathered:
     def give_up(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
         """Give each client this `outcome` for its commands, and for those `behind` them."""
         for count, done in self._waiting[self._told :]:
-            done(GivenUp([outcome] * count, behind))
+            done(FailedOutcomes([outcome] * count, behind))
 
     def answer(self, replies: Sequence[Reply]) -> None:
         """Pass on the next `replies`; a client with several commands gets them together."""
@@ -135,12 +139,12 @@ class Gathered:
         assert told < len(self._waiting) or begin == last, f"{last - begin} replies too many"
 
 
-class Outgoing:
+class InFlightBatch:
     """A batch on its way through the log."""
 
     __slots__ = ("copies", "gathered", "refused", "resend_ms", "sends", "sent_s", "sequence")
 
-    def __init__(self, sequence: int, gathered: Gathered) -> None:
+    def __init__(self, sequence: int, gathered: PendingBatch) -> None:
         self.sequence, self.gathered = sequence, gathered
         self.copies = 0
         """How many copies were sent and not refused: if none, it was certainly not executed."""

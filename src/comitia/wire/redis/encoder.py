@@ -9,16 +9,16 @@ from comitia.extension import USED, native
 from comitia.machines.reply import (
     OK,
     BigNumber,
-    ByKey,
     Decimal,
     Failure,
-    Members,
+    KeyedReply,
+    MultiReply,
     NullArray,
-    Pairs,
+    PairsReply,
     Push,
     Reply,
-    Several,
-    Shaped,
+    SetReply,
+    TypedReply,
     Verbatim,
 )
 
@@ -62,16 +62,16 @@ def _encoder(version: int) -> Encode:
             return b"*%d\r\n" % (2 * len(reply)) + items
         return b"%%%d\r\n" % len(reply) + items
 
-    def shaped(sign: bytes) -> Callable[[Shaped], bytes]:
+    def shaped(sign: bytes) -> Callable[[TypedReply], bytes]:
         head = (b"*" if version == 2 else sign) + b"%d\r\n"
         return lambda reply: head % len(reply.items) + b"".join(map(encode, reply.items))
 
-    def paired(reply: Pairs) -> bytes:
+    def paired(reply: PairsReply) -> bytes:
         if version == 3:
             return array(reply.items)
         return array([each for pair in reply.items for each in pair])  # type: ignore[union-attr]
 
-    def by_key(reply: ByKey) -> bytes:
+    def by_key(reply: KeyedReply) -> bytes:
         if version == 2:
             return array(reply.items)
         items = b"".join([encode(each) for pair in reply.items for each in pair])  # type: ignore[union-attr]
@@ -125,12 +125,12 @@ def _encoder(version: int) -> Encode:
         tuple: array,
         dict: pairs,
         float: decimal,
-        Members: shaped(b"~"),
+        SetReply: shaped(b"~"),
         Push: shaped(b">"),
-        Pairs: paired,
-        ByKey: by_key,
+        PairsReply: paired,
+        KeyedReply: by_key,
         Encoded: bytes,
-        Several: lambda reply: b"".join(map(encode, reply.items)),
+        MultiReply: lambda reply: b"".join(map(encode, reply.items)),
     }
 
     def encode(reply: Reply) -> bytes:

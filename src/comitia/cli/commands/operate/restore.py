@@ -190,17 +190,17 @@ def make(
     """Make the directories, all or none.  Raises ClickException."""
     from comitia.cli.support.backup import load_backup
     from comitia.frontends.registry import further_doors
-    from comitia.machines.multiplexer import Together
+    from comitia.machines.multiplexer import Multiplexer
     from comitia.machines.sessions import RESTORED
-    from comitia.machines.state_machine import Resuming
+    from comitia.machines.state_machine import Restorable
     from comitia.ops.bootstrap import Bootstrap
 
     gc.collect()  # the state in which the backup was checked
     service = load_backup(backup)
     machine = service.sessions.machine
-    if isinstance(machine, Together) and not further_doors(protocol):
+    if isinstance(machine, Multiplexer) and not further_doors(protocol):
         machine.used.clear()  # they have no keys, and the new members have no such machines
-    if isinstance(machine, Resuming):
+    if isinstance(machine, Restorable):
         machine.resume()
 
     def state() -> Iterator[bytes]:

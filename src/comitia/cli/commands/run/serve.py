@@ -110,7 +110,7 @@ def command(path: Path | None, **flags: Any) -> None:
     Settings come from the file, then from COMITIA_* variables, then from flags.
     """
     with collector.resting():
-        from comitia.frontends.registry import front_of, keeps_log
+        from comitia.frontends.registry import keeps_log, server_factory
         from comitia.node.storage.identity import Outdated
         from comitia.service.member_process import run as serve
 
@@ -126,7 +126,7 @@ def command(path: Path | None, **flags: Any) -> None:
     except (ConfigError, Unprotected) as error:
         raise click.UsageError(str(error)) from error
     try:
-        made, front = front_of(protocol, config.reads, config.timeout_ms)
+        made, front = server_factory(protocol, config.reads, config.timeout_ms)
     except LookupError as error:
         raise click.UsageError(str(error)) from error
     if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:

@@ -114,7 +114,7 @@ def command(
 
     The same command starts it again with its data.
     """
-    from comitia.frontends.registry import further_doors, smallest
+    from comitia.frontends.registry import further_doors, min_cluster_size
     from comitia.ops.temporary_cluster import protocol_options
 
     held = stored_identities(Path(data))
@@ -124,7 +124,7 @@ def command(
         settings["cluster"] = identity.cluster
         settings["protocol"] = protocol or identity.protocol
     served = servable_protocol(settings["protocol"])
-    size = cluster_size(Path(data), nodes, held) if held else nodes or smallest(served)
+    size = cluster_size(Path(data), nodes, held) if held else nodes or min_cluster_size(served)
     # Where members may lie the first port is the gateway's, which trusts no single member.
     gated = served.lies is not None
     try:
@@ -268,10 +268,10 @@ def cluster_size(data: Path, nodes: int | None, held: dict[int, Identity]) -> in
 def servable_protocol(name: str) -> Protocol:
     """Return the protocol with this name.  Raises UsageError if it does not serve clients."""
     from comitia.cli.support.object_names import protocol_named
-    from comitia.frontends.registry import front_of
+    from comitia.frontends.registry import server_factory
 
     try:
-        return front_of(protocol_named(name))[0]
+        return server_factory(protocol_named(name))[0]
     except LookupError as error:
         raise click.UsageError(str(error)) from error
 

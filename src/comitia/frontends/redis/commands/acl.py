@@ -24,7 +24,7 @@ from comitia.machines.redis.arguments import Refusal, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.config import DOORS
-from comitia.service.replicated import Service
+from comitia.service.replicated import ReplicatedService
 from comitia.wire.zookeeper.sasl import keys_of
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ def _changing(connection: Connection, submit: Submit) -> Answer:
         return _IN_MULTI
     if connection.door.loading:
         return LOADING
-    if not isinstance(connection.door.backend, Service):
+    if not isinstance(connection.door.backend, ReplicatedService):
         return _NO_LOG
     return submit if connection.door.allows(1) else TOO_NEW
 

@@ -12,7 +12,7 @@ from comitia.machines.redis.acl import DEFAULT, Denied
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
-from comitia.node.admin.login_throttle import Guessing
+from comitia.node.admin.login_throttle import TooManyAttempts
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -45,7 +45,7 @@ def _authenticate(connection: Connection, name: bytes, password: bytes) -> None:
     door = connection.door
     try:
         user = door.access.known(name, password, connection.address.rpartition(":")[0].strip("[]"))
-    except Guessing as error:
+    except TooManyAttempts as error:
         door.access.note(connection, Denied("auth", b"AUTH"), name)
         raise Refusal(Failure(f"WRONGPASS {error}")) from error
     if user is None:

@@ -17,7 +17,7 @@ from comitia.frontends.redis.subscriptions import (
     Question,
 )
 from comitia.machines.redis.command_spec import CommandTable
-from comitia.machines.reply import Failure, Push, Reply, Several
+from comitia.machines.reply import Failure, MultiReply, Push, Reply
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -59,7 +59,7 @@ def _subscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
             for name in args[1:]:
                 subscriptions.add(connection, kind, name)
                 told.append(_told(connection, kind, b"subscribe", name))
-            return Several(told)
+            return MultiReply(told)
 
         if kind == CHANNEL and all(name == SWITCHED for name in args[1:]):
             return finish(None)  # this needs no leader
@@ -78,7 +78,7 @@ def _unsubscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
         for name in args[1:] or list(connection.subscribed.get(kind, ())):
             connection.door.subscriptions.remove(connection, kind, name)
             told.append(_told(connection, kind, b"unsubscribe", name))
-        return Several(told or [_told(connection, kind, b"unsubscribe", None)])
+        return MultiReply(told or [_told(connection, kind, b"unsubscribe", None)])
 
     unsubscribe.__doc__ = f"{kind.decode().upper()}UNSUBSCRIBE [name ...]"
     return unsubscribe

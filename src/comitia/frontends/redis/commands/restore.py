@@ -24,7 +24,7 @@ from comitia.machines.redis.transactions import packed
 from comitia.machines.redis.types.container import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
-from comitia.service.outcome import GivenUp
+from comitia.service.outcome import FailedOutcomes
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -68,8 +68,8 @@ def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
             def addressed(step: Sequence[Command]) -> list[Command]:
                 return [addressing(database, each) for each in step]
 
-            def ended(reply: Reply | GivenUp) -> None:
-                tell(reply if type(reply) is GivenUp else _said(reply, past))
+            def ended(reply: Reply | FailedOutcomes) -> None:
+                tell(reply if type(reply) is FailedOutcomes else _said(reply, past))
 
             past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
             done = packed(NOBODY, addressed(last))

@@ -10,7 +10,7 @@ from comitia.frontends.redis.actions import Answer
 from comitia.frontends.redis.client_cache import Copies
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.reply import OK, Failure, Members
+from comitia.machines.reply import OK, Failure, SetReply
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -157,7 +157,7 @@ def client_trackinginfo(connection: Connection, args: Args) -> Answer:
     """CLIENT TRACKINGINFO"""
     copies = connection.copies
     if copies is None:
-        return {b"flags": Members([b"off"]), b"redirect": -1, b"prefixes": []}
+        return {b"flags": SetReply([b"off"]), b"redirect": -1, b"prefixes": []}
     told = {
         b"bcast": copies.bcast,
         b"optin": copies.optin,
@@ -168,7 +168,7 @@ def client_trackinginfo(connection: Connection, args: Args) -> Answer:
         b"broken_redirect": copies.broken,
     }
     return {
-        b"flags": Members([b"on", *(name for name, true in told.items() if true)]),
+        b"flags": SetReply([b"on", *(name for name, true in told.items() if true)]),
         b"redirect": copies.redirect,
         b"prefixes": sorted(copies.prefixes),
     }

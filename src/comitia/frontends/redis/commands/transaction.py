@@ -20,7 +20,7 @@ from comitia.machines.redis.large_values import steps
 from comitia.machines.redis.transactions import packed
 from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.service.backend import nobody
+from comitia.service.backend import ignore_replies
 from comitia.wire.redis.parser import HEADER, MAX_REQUEST
 
 if TYPE_CHECKING:
@@ -190,7 +190,7 @@ class Transaction:
         self._blind = False
         if self.watching:
             self.watching = False
-            connection.door.backend.write([[b"UNWATCH", _client(connection)]], 0, nobody)
+            connection.door.backend.write([[b"UNWATCH", _client(connection)]], 0, ignore_replies)
 
 
 def _in_parts(

@@ -12,7 +12,7 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.rdb import encoding
 from comitia.machines.redis.scripts.flags import FLAGS
 from comitia.machines.redis.scripts.libraries import Library
-from comitia.machines.reply import OK, Failure, Members, Reply
+from comitia.machines.reply import OK, Failure, Reply, SetReply
 
 commands = CommandTable()
 _LIBRARY = b"\xf5"  # marks that the text of a library follows in a payload
@@ -100,7 +100,7 @@ def _described(name: bytes, library: Library, with_code: bool) -> Reply:
             {
                 b"name": each.name,
                 b"description": each.description,
-                b"flags": Members([flag for flag in FLAGS if flag in each.flags]),
+                b"flags": SetReply([flag for flag in FLAGS if flag in each.flags]),
             }
             for each in library.functions.values()
         ],

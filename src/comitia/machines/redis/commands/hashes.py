@@ -12,7 +12,7 @@ from comitia.machines.redis.random_elements import picked, wanted
 from comitia.machines.redis.scan_cursor import cursor_of, options
 from comitia.machines.redis.types.decimals import NOT_A_FLOAT, added, decimal
 from comitia.machines.redis.types.hashes import Hash
-from comitia.machines.reply import OK, Failure, Pairs, Reply
+from comitia.machines.reply import OK, Failure, PairsReply, Reply
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -202,7 +202,7 @@ def hrandfield(db: Keyspace, args: Args) -> Reply:
     if fields is None:
         return []
     found = fields.at(picked(db.databases.dice, count, len(fields)))
-    return Pairs(found) if with_values else [field for field, _ in found]
+    return PairsReply(found) if with_values else [field for field, _ in found]
 
 
 @commands.command(

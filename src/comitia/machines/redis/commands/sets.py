@@ -11,7 +11,7 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import picked, wanted
 from comitia.machines.redis.scan_cursor import cursor_of, options
 from comitia.machines.redis.types.sets import SMALL, Set
-from comitia.machines.reply import Failure, Members, Reply
+from comitia.machines.reply import Failure, Reply, SetReply
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -107,7 +107,7 @@ def smismember(db: Keyspace, args: Args) -> Reply:
 def smembers(db: Keyspace, args: Args) -> Reply:
     """SMEMBERS key"""
     members = db.look(args[1], Set)
-    return Members([] if members is None else [*members.names()])
+    return SetReply([] if members is None else [*members.names()])
 
 
 @commands.command(
@@ -121,7 +121,7 @@ def spop(db: Keyspace, args: Args) -> Reply:
     count = positive(args[2]) if len(args) == 3 else None
     there = db.look(args[1], Set)
     if there is None or count == 0:
-        return None if count is None else Members([])
+        return None if count is None else SetReply([])
     dice = db.databases.dice
     if count is None:
         found = [there.pick(dice)[0]]
@@ -130,12 +130,12 @@ def spop(db: Keyspace, args: Args) -> Reply:
     else:
         found = [*there.names()]
         db.remove(args[1])
-        return Members(found)
+        return SetReply(found)
     members = db.writable(args[1], Set)
     for member in found:
         members.discard(member)
     db.wrote(args[1], members)
-    return found[0] if count is None else Members(found)
+    return found[0] if count is None else SetReply(found)
 
 
 @commands.command(
@@ -226,7 +226,7 @@ def _store(db: Keyspace, args: Args, combine: Callable[[Sequence[Set]], Set]) ->
 )  # fmt: skip
 def sunion(db: Keyspace, args: Args) -> Reply:
     """SUNION key [key ...]"""
-    return Members([*_union(_sources(db, args[1:])).names()])
+    return SetReply([*_union(_sources(db, args[1:])).names()])
 
 
 @commands.command(
@@ -235,7 +235,7 @@ def sunion(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def sinter(db: Keyspace, args: Args) -> Reply:
     """SINTER key [key ...]"""
-    return Members([*_common(_sources(db, args[1:]))])
+    return SetReply([*_common(_sources(db, args[1:]))])
 
 
 @commands.command(
@@ -244,7 +244,7 @@ def sinter(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def sdiff(db: Keyspace, args: Args) -> Reply:
     """SDIFF key [key ...]"""
-    return Members([*_difference(_sources(db, args[1:])).names()])
+    return SetReply([*_difference(_sources(db, args[1:])).names()])
 
 
 @commands.command(

@@ -19,7 +19,7 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.reply import Failure, Pairs, Reply
+from comitia.machines.reply import Failure, PairsReply, Reply
 from comitia.machines.sliced_work import sorted_in_runs
 
 commands = CommandTable()
@@ -161,7 +161,7 @@ def _show(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -
     request = Request(db, args[1:], known | _SHOWN, args[0])
     entries = sorted_in_runs((score, member) for member, score in combine(request).items())
     if request.with_scores:
-        return Pairs([(member, score) for score, member in entries])
+        return PairsReply([(member, score) for score, member in entries])
     return [member for _, member in entries]
 
 

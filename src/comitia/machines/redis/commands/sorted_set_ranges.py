@@ -17,7 +17,7 @@ from comitia.machines.redis.types.sorted_set_ranges import (
     limited,
 )
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.reply import Failure, Pairs, Reply
+from comitia.machines.reply import Failure, PairsReply, Reply
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -93,7 +93,7 @@ class Request:
         """Return the requested members."""
         entries = self.found(db)
         if self.with_scores:
-            return Pairs([(member, score) for score, member in entries])
+            return PairsReply([(member, score) for score, member in entries])
         return [member for _, member in entries]
 
 

@@ -18,7 +18,7 @@ from comitia.machines.redis.random_elements import picked, wanted
 from comitia.machines.redis.scan_cursor import cursor_of, options
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.reply import NULL_ARRAY, Failure, Pairs, Reply
+from comitia.machines.reply import NULL_ARRAY, Failure, PairsReply, Reply
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -177,7 +177,7 @@ def _pop(db: Keyspace, args: Args, *, highest: bool) -> Reply:
     if db.look(args[1], SortedSet) is None or not count:
         return []
     found = popped(db, args[1], count, highest=highest)
-    return Pairs(found) if len(args) == 3 else [*found[0]]
+    return PairsReply(found) if len(args) == 3 else [*found[0]]
 
 
 @commands.command(
@@ -255,7 +255,7 @@ def zrandmember(db: Keyspace, args: Args) -> Reply:
         found = [(member, score) for score, member in members.order.part(0, len(members))[::-1]]
     else:
         found = members.at(picked(db.databases.dice, count, len(members)))
-    return Pairs(found) if with_scores else [member for member, _ in found]
+    return PairsReply(found) if with_scores else [member for member, _ in found]
 
 
 def _written(score: float, *, small: bool) -> bytes:

@@ -18,7 +18,7 @@ from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import HIGHEST, id_of, written
 from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
-from comitia.machines.reply import NULL_ARRAY, ByKey, Failure, Reply
+from comitia.machines.reply import NULL_ARRAY, Failure, KeyedReply, Reply
 
 commands = CommandTable()
 Args = Sequence[bytes]
@@ -164,7 +164,7 @@ def xread(db: Keyspace, args: Args) -> Reply:
     found = _found(db, reading)
     if not found:
         return NULL_ARRAY
-    return ByKey(
+    return KeyedReply(
         [(key, entries(islice(stream.between(id + 1), reading.most))) for key, stream, id in found]
     )
 
@@ -253,4 +253,4 @@ def xreadgroup(db: Keyspace, args: Args) -> Reply:
             found.append((key, _new(db, stream, group, reading)))
         else:
             found.append((key, _old(db, stream, group, reading, id)))
-    return ByKey(found) if found else NULL_ARRAY
+    return KeyedReply(found) if found else NULL_ARRAY

@@ -8,14 +8,14 @@ from typing import Any
 from comitia.machines.redis.arguments import INT64_MIN
 from comitia.machines.reply import (
     BigNumber,
-    ByKey,
     Decimal,
     Failure,
-    Members,
+    KeyedReply,
     NullArray,
-    Pairs,
+    PairsReply,
     Reply,
-    Shaped,
+    SetReply,
+    TypedReply,
     Verbatim,
 )
 
@@ -64,12 +64,12 @@ class Showing:
             assert isinstance(text, bytes)
             return text if version == 2 else table({b"double": float(text)})
         if version == 3:
-            if isinstance(reply, ByKey):
+            if isinstance(reply, KeyedReply):
                 reply = dict(reply.items)  # type: ignore[arg-type]
             if isinstance(reply, dict):
                 pairs = {key: self._nested(value, version) for key, value in reply.items()}
                 return table({b"map": table(pairs)})
-            if isinstance(reply, Members):
+            if isinstance(reply, SetReply):
                 members = [self._nested(member, version) for member in reply.items]
                 return table({b"set": table(dict.fromkeys(members, True))})
         return table([self._nested(each, version) for each in _flat(reply, version)])
@@ -79,9 +79,9 @@ def _flat(reply: Any, version: int) -> list[Any]:
     """Return the elements of a reply that is an array in this version."""
     if isinstance(reply, dict):
         return [each for pair in reply.items() for each in pair]
-    if isinstance(reply, Pairs) and version == 2:
+    if isinstance(reply, PairsReply) and version == 2:
         return [each for pair in reply.items for each in pair]  # type: ignore[union-attr]
-    return list(reply.items if isinstance(reply, Shaped) else reply)
+    return list(reply.items if isinstance(reply, TypedReply) else reply)
 
 
 ARRAY, MAP, SET, ERROR, OK, DOUBLE, BIG, VERBATIM, TRUE, FALSE = range(1, 11)
@@ -107,7 +107,7 @@ def result(first: Any, rest: Iterator[Any]) -> Reply:
                 pairs[key] = result(next(rest), rest)
             return pairs
         items = [result(next(rest), rest) for _ in range(count)]
-        return items if kind == ARRAY else Members(items)
+        return items if kind == ARRAY else SetReply(items)
     if kind in (TRUE, FALSE):
         return bool(kind == TRUE)
     if kind == DOUBLE:

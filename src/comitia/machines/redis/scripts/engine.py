@@ -37,7 +37,7 @@ from comitia.machines.redis.scripts.struct_library import (
     unpack,
 )
 from comitia.machines.redis.scripts.tail_calls import framed
-from comitia.machines.reply import OK, Failure, Reply, Shaped
+from comitia.machines.reply import OK, Failure, Reply, TypedReply
 
 STEPS = 100_000_000
 """The most instructions that a script may execute: an empty loop ends after 0.3 s."""
@@ -497,7 +497,7 @@ def _measure(reply: Any) -> tuple[int, int]:
     """Return the number of elements in a reply, and their approximate size in Lua, in bytes."""
     if isinstance(reply, bytes | str):
         return 1, len(reply) + 40
-    if isinstance(reply, Shaped):
+    if isinstance(reply, TypedReply):
         reply = reply.items
     elif isinstance(reply, dict):
         reply = [*reply, *reply.values()]
