@@ -39,7 +39,7 @@ from comitia import protocols
 from comitia.clients.admin import status_of
 from comitia.clients.redis import PortClient
 from comitia.node.admin.status import Status
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.torture.partition_proxy import Relay
 

@@ -40,7 +40,7 @@ from door_load import Measured
 from comitia.clients.admin import status_of
 from comitia.clients.etcd import Gateway
 from comitia.clients.zookeeper import Session
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.torture.client_gate import Curtain
 from comitia.torture.redis_client import Refused, Unknown

@@ -47,7 +47,7 @@ from comitia.kernel import Request
 from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.listen_addresses import listening
-from comitia.node.transport.address_book import Address, Place
+from comitia.node.transport.address_book import Place
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
 from comitia.protocols.commit.consus.messages import Look, Transact
 from comitia.protocols.commit.consus.state import CONFLICT
@@ -60,6 +60,7 @@ from comitia.protocols.commit.messages import (
     Task,
     Willing,
 )
+from comitia.system.addresses import Address
 from comitia.system.logging import Journal
 
 PART_BYTES = 16 << 20

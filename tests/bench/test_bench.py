@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from comitia.bench.load import Load, measure
 from comitia.cli import main
 from comitia.history.formats.readers import read
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 

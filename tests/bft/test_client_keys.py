@@ -16,9 +16,9 @@ from comitia.bft.gateway_process import Places, Settings
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import CLIENT, Keyring, KeysError, generate
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.links import Links
 from comitia.protocols.pbft import PROTOCOL
+from comitia.system.addresses import Address
 
 MEMBERS = (1, 2, 3, 4)
 

@@ -21,10 +21,11 @@ from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
 from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.listen_addresses import listening
-from comitia.node.transport.address_book import Address, Place
+from comitia.node.transport.address_book import Place
 from comitia.sim.determinism import certain
 from comitia.sim.replay.counterexample import record, story
 from comitia.sim.run import Settings, build, simulate
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 from .ben_or import BenOr, Hasty, Vote, protocol, rounds

@@ -17,9 +17,9 @@ from comitia.clients.admin import entry
 from comitia.explorer.cluster_contents import Contents, contents
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listening, server
-from comitia.node.service_reports import Excerpt, Held, Summary, string_key
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
+from comitia.system.service_reports import Excerpt, Held, Summary, string_key
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")

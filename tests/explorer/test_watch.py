@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from comitia.explorer.cluster_monitor import Change, Watch
 from comitia.node.admin.status import Peer, Status
-from comitia.node.service_reports import Summary, Usage
 from comitia.ops.cluster_status import ClusterStatus
+from comitia.system.service_reports import Summary, Usage
 
 
 def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status:

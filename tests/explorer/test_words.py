@@ -14,8 +14,8 @@ from comitia.explorer.lessons import LESSONS
 from comitia.explorer.page import FOLDER
 from comitia.explorer.session import Scenario, Session
 from comitia.frontends.etcd.status_report import ADVICE
-from comitia.node.service_reports import Summary, Usage
 from comitia.ops.cluster_health import assess_health
+from comitia.system.service_reports import Summary, Usage
 
 
 def words(name: str) -> dict[str, str]:

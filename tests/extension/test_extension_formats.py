@@ -72,7 +72,7 @@ def test_it_takes_only_the_commands_that_the_client_may_send(native) -> None:
 def test_other_commands_join_packed_ones_as_the_same_objects(native) -> None:
     commands = native.parse(bulk_command(SET), PLAIN)
     commands += [GET]
-    assert commands == [SET, GET] and commands[1] is GET  # `ReplicatedService.withdraw` relies on it
+    assert commands == [SET, GET] and commands[1] is GET  # `withdraw` relies on it
 
 
 @pytest.mark.parametrize("version", [2, 3])

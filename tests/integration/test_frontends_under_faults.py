@@ -13,8 +13,8 @@ from click.testing import CliRunner
 from processes import wait
 
 from comitia.cli import main
-from comitia.node.transport.address_book import Address
 from comitia.ops.local_cluster import LocalCluster, Ports
+from comitia.system.addresses import Address
 from comitia.system.ports import free_block, free_ports
 from comitia.torture.campaign import Audience, Plan
 from comitia.torture.faults import FAULTS, Faults, faketime

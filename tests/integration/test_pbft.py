@@ -35,8 +35,8 @@ from comitia.bft.client import Client, Refused
 from comitia.bft.gateway_process import Settings
 from comitia.cli.commands.run.up import stored_identities
 from comitia.node.tls.keyring import CLIENT, Keyring
-from comitia.node.transport.address_book import Address
 from comitia.ops.local_cluster import LocalGateway
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 

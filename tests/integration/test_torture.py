@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.history import Register, check, operations
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.clients import Bulk, Client, Counter, Findings, Locker, Locks, Registers
 from comitia.torture.redis_client import Asking, Refused, Unknown
 from comitia.torture.user_program import Balancer

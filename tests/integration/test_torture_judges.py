@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from lock_servers import Etcd, ZooKeeper
 
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture import lock_history
 from comitia.torture.campaign import Audience, Plan
 from comitia.torture.client_gate import Curtain

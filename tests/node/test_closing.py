@@ -12,11 +12,12 @@ import pytest
 from net_cluster import bound
 
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.links import Links
 from comitia.node.transport.peer_connection import Inbound
 from comitia.service.connection import ClientConnection
 from comitia.service.listener import Listener
+from comitia.system.addresses import Address
 
 
 def links_in(directory: Path) -> Links:

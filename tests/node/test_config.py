@@ -9,7 +9,7 @@ import pytest
 
 from comitia.node.config import Config, ConfigError, load
 from comitia.node.port_protection import check_protected
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 
 def test_flags_outweigh_variables_which_outweigh_the_file(tmp_path: Path) -> None:

@@ -17,10 +17,10 @@ from comitia.kernel import Propose
 from comitia.node import timeout_extension
 from comitia.node.host import Host
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.peer_connection import Outbound
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
+from comitia.system.addresses import Address
 from comitia.torture.partition_proxy import Relay
 
 BYTES_A_S = 1 << 20

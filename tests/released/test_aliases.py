@@ -37,8 +37,8 @@ def test_a_pickle_finds_a_class_under_its_old_name() -> None:
 
 
 def test_a_patch_under_the_old_name_reaches_the_module(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.serve.service.Service", None)
-    assert import_module("comitia.service.replicated").Service is None
+    monkeypatch.setattr("comitia.serve.service.UNKNOWN", None)
+    assert import_module("comitia.service.replicated").UNKNOWN is None
 
 
 def test_every_form_of_import_works_and_warns_at_its_own_line(tmp_path) -> None:

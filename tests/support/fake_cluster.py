@@ -11,8 +11,8 @@ from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import decode_batch
 from comitia.machines.state_machine import StateMachine
-from comitia.node.transport.address_book import Address
 from comitia.service.replicated import ReplicatedService
+from comitia.system.addresses import Address
 
 
 class Member(Replica):

@@ -15,9 +15,10 @@ from comitia.node.host import Host
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import Gate
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.links import Links
 from comitia.protocols.raft import PROTOCOL
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 

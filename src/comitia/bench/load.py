@@ -12,7 +12,7 @@ from random import Random
 import hiredis
 
 from comitia.clients.admin import entry
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 
 WARM_UP_S = 0.5

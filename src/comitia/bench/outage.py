@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 import hiredis
 
 from comitia.clients.redis import PortClient
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 CLIENTS = 4
 """The number of clients at each surviving node."""

@@ -10,7 +10,7 @@ from random import Random
 
 from comitia.clients.admin import entry
 from comitia.history.recorder import Recorder
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.redis_client import PATIENCE_S, Asking, Refused, Unknown
 
 

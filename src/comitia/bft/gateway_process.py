@@ -21,13 +21,14 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.links import Links, runs_already
 from comitia.node.transport.peer_status import Report
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
 from comitia.service.member_process import stop_signal_event
+from comitia.system.addresses import Address
 from comitia.system.systemd import notify
 
 WHO_S = 5.0

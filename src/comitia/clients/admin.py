@@ -14,8 +14,8 @@ import msgspec
 
 from comitia.node.admin.status import Status
 from comitia.node.tls.certificates import by_the_clock
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.dialer import Dialler, reached
+from comitia.system.addresses import Address
 
 TIMEOUT_S = 20.0
 PATIENCE_S = 3.0

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from random import Random
 from typing import Any, Final
 
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.client_gate import Curtain
 from comitia.torture.redis_client import PATIENCE_S, Refused, Unexpected, Unknown
 

@@ -9,7 +9,7 @@ from typing import Any
 import hiredis
 
 from comitia.clients.admin import entry
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.client_gate import Curtain
 from comitia.torture.lock_clients import ended
 from comitia.torture.redis_client import PATIENCE_S, Refused, Unexpected, Unknown

@@ -1,7 +1,7 @@
 """The contents of a cluster: some of its keys, and holders of locks.
 
 Redis is read like any client, with the user's permissions.  The other services give operators an
-excerpt: see `comitia.node.service_reports`.
+excerpt: see `comitia.system.service_reports`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ import msgspec
 
 from comitia.clients.admin import call
 from comitia.clients.redis import PortClient
-from comitia.node.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
+from comitia.system.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
 
 PATIENCE_S: Final = 3.0
 LOOKS: Final = 20

@@ -15,9 +15,9 @@ from typing import Protocol
 
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.flow_control import Intake
-from comitia.node.service_reports import Reporter, Usage
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.peer_status import Memory
+from comitia.system.addresses import Address
+from comitia.system.service_reports import Reporter, Usage
 
 
 class Application:

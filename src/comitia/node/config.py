@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from comitia.errors import Error
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.text_files import TextError, text_in, undecoded
 
 Reads = Literal["lease", "index", "stale"]

@@ -48,12 +48,12 @@ from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import Links
 from comitia.node.transport.peer_status import Report
 from comitia.node.transport.snapshot_transfer import Transfers
 from comitia.node.turn import Turn
+from comitia.system.addresses import Address
 from comitia.system.logging import Journal
 
 INBOX = 10_000

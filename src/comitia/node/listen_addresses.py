@@ -8,7 +8,8 @@ from ipaddress import ip_address
 from comitia.errors import Error
 from comitia.kernel import NodeId, replace
 from comitia.node.config import Config
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
+from comitia.system.addresses import Address
 from comitia.system.logging import Journal
 
 log = Journal("comitia.listening")

@@ -21,9 +21,9 @@ from comitia.node.clocks import Clocks
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
-from comitia.node.transport.address_book import Address
 from comitia.node.transport.links import Links
 from comitia.node.transport.peer_status import Memory, Report
+from comitia.system.addresses import Address
 
 SYNCS = 20
 """The speed of a disk is measured over this many syncs."""

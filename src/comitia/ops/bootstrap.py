@@ -26,7 +26,8 @@ from comitia.node.storage import identity as papers
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Address, Place
+from comitia.node.transport.address_book import Place
+from comitia.system.addresses import Address
 
 TIMEOUT_S = 120.0
 POLL_S = 0.01

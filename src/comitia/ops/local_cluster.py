@@ -15,7 +15,7 @@ from typing import BinaryIO, NamedTuple
 
 from comitia.clients.admin import entry, status_of
 from comitia.node.admin.status import Status
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 OUTDATED = 3

@@ -12,11 +12,11 @@ from typing import Generic, TypeVar
 
 from comitia.node.application import HostAPI
 from comitia.node.flow_control import Intake
-from comitia.node.service_reports import Reporter, Summary
 from comitia.node.tls.listener import Entrance
 from comitia.service.client_budget import ClientBudget
 from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system.logging import Journal
+from comitia.system.service_reports import Reporter, Summary
 
 C = TypeVar("C", bound=ClientConnection)
 

@@ -10,12 +10,12 @@ from typing import Protocol
 from comitia.extension import USED, native
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.node import service_reports
 from comitia.node.config import Config
 from comitia.node.flow_control import Intake
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 from comitia.service.quota import Quota
 from comitia.service.replicated import ReplicatedService
+from comitia.system import service_reports
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,

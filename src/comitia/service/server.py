@@ -15,9 +15,7 @@ from hmac import compare_digest
 from typing import Protocol, TypeAlias, runtime_checkable
 
 from comitia.machines.state_machine import LeaseOwner
-from comitia.node.admin.login_throttle import LoginThrottle
 from comitia.node.application import HostAPI
-from comitia.node.service_reports import Reporter, Usage
 from comitia.service.backend import BaseService
 from comitia.service.client_budget import ClientBudget
 from comitia.service.lease_expiry import LeaseExpiry
@@ -27,6 +25,8 @@ from comitia.service.machine_backend import AccessLevel
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
+from comitia.system.login_throttle import LoginThrottle
+from comitia.system.service_reports import Reporter, Usage
 
 CATCH_UP_S = 5.0
 """How long clients wait for a member to catch up, which needs a majority."""

@@ -16,9 +16,9 @@ import msgspec
 
 from comitia.clients.admin import call
 from comitia.history import Register, check, operations, to_json_lines
-from comitia.node.transport.address_book import Address
 from comitia.ops.local_cluster import LocalCluster
 from comitia.ops.temporary_cluster import temporary_cluster
+from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
 from comitia.torture.client_gate import Curtain

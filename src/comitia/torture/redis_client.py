@@ -8,7 +8,7 @@ from random import Random
 import hiredis
 
 from comitia.clients.redis import PortClient
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.wire.redis.outcomes import Said, said
 
 PATIENCE_S = 10.0

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 Targets = Callable[[], Sequence[Address]]
 

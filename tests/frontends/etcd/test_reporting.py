@@ -16,9 +16,9 @@ from comitia.clients.admin import call, entry, status_of
 from comitia.explorer.cluster_contents import excerpts
 from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
-from comitia.node.service_reports import MOST, Reporter, Summary
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.ports import free_ports
+from comitia.system.service_reports import MOST, Reporter, Summary
 
 
 def staged(folder, **settings):

@@ -28,7 +28,7 @@ from comitia.frontends.redis.commands.table import TABLE
 from comitia.frontends.redis.pipeline_abort import Refusing
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.service.backend import Backend, Done
+from comitia.service.backend import Backend, ReplyCallback
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPTS = {
@@ -243,7 +243,9 @@ class Piecemeal(Refusing):
     def __init__(self, backend: Backend) -> None:
         self.write = self.read = partial(self._pass, backend)  # type: ignore[method-assign]
 
-    def _pass(self, to: Backend, commands: Sequence[Command], size: int, done: Done) -> None:
+    def _pass(
+        self, to: Backend, commands: Sequence[Command], size: int, done: ReplyCallback
+    ) -> None:
         def tell(replies: Sequence[Reply]) -> None:
             for reply in replies:
                 asyncio.get_running_loop().call_soon(done, [reply])
@@ -276,7 +278,7 @@ def test_a_command_that_comes_in_pieces_weighs_all_of_its_bytes(
     client, backend, weights = connect(), stage.front.door.backend, []
     write = backend.write
 
-    def weighed(commands: Sequence[Command], size: int, done: Done) -> None:
+    def weighed(commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         weights.append(size)
         write(commands, size, done)
 

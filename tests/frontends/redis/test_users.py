@@ -16,8 +16,8 @@ from served_member import Stage
 from comitia.machines.redis import Redis
 from comitia.machines.redis.acl import User, categories_of, hashed, ruled
 from comitia.machines.redis.command_spec import Command
-from comitia.node.admin import login_throttle
-from comitia.node.admin.login_throttle import DIFFERENT, WITHIN_S, TooManyAttempts
+from comitia.system import login_throttle
+from comitia.system.login_throttle import DIFFERENT, WITHIN_S, TooManyAttempts
 from comitia.wire.redis.encoder import bulk_command
 
 Connect = Callable[..., redis.Redis]

@@ -46,8 +46,8 @@ from comitia.machines.zookeeper.acl import ADMIN, ALL, CREATE, DELETE, READ, WRI
 from comitia.machines.zookeeper.bulk_import import LIMIT, LOAD, VERIFY, Znode
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.writes import WORDS
-from comitia.node.admin.login_throttle import DIFFERENT
 from comitia.service.machine_backend import MachineBackend
+from comitia.system.login_throttle import DIFFERENT
 
 NO_AUTH, AUTH_FAILED, AUTH_REQUIRED = -102, -115, -124
 CREATOR = [(ALL, "auth", "")]

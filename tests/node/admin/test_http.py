@@ -15,7 +15,7 @@ from net_cluster import Cluster, bound, eventually
 
 from comitia.clients.admin import call
 from comitia.node.admin.http_server import Api, HttpServer
-from comitia.node.admin.login_throttle import TooManyAttempts
+from comitia.system.login_throttle import TooManyAttempts
 
 
 def ask(port: int, request: str) -> int:

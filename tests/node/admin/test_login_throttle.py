@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from comitia.node.admin import login_throttle
-from comitia.node.admin.login_throttle import DIFFERENT, LoginThrottle, TooManyAttempts
+from comitia.system import login_throttle
+from comitia.system.login_throttle import DIFFERENT, LoginThrottle, TooManyAttempts
 
 
 def counted(sources: list[str]) -> LoginThrottle:

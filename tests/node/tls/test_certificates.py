@@ -20,8 +20,9 @@ from comitia.node.tls import certificate_authority as authority
 from comitia.node.tls import certificates
 from comitia.node.tls.certificate_authority import Authority
 from comitia.node.tls.certificates import CertificateError, Certificates
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.links import Links
+from comitia.system.addresses import Address
 
 DAY_S = 86400
 PAGE = Path(__file__).parents[3] / "docs" / "operations.md"

@@ -21,8 +21,9 @@ from comitia.node.tls.keyring import (
     keyring,
 )
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.links import Links
+from comitia.system.addresses import Address
 
 
 def test_keys_that_exist_name_the_missing_extra(tmp_path: Path, monkeypatch) -> None:

@@ -18,7 +18,7 @@ from test_certificates import Deaf, certified, links
 from comitia.node.admin.http_server import Api, HttpServer
 from comitia.node.tls.certificates import Certificates, trusting
 from comitia.node.tls.listener import Entrance
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 
 class Echo(asyncio.Protocol):

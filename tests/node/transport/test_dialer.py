@@ -18,9 +18,10 @@ from comitia.coordination.loop_thread import Home
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import Keyring, generate
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Book, Place
 from comitia.node.transport.dialer import Dialler
 from comitia.node.transport.links import Links
+from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 real = socket.getaddrinfo

@@ -19,10 +19,11 @@ from comitia.node.listen_addresses import announce, places
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
-from comitia.node.transport.address_book import Address, Book, BookError, Place
+from comitia.node.transport.address_book import Book, BookError, Place
 from comitia.node.transport.frames import FrameError, FrameReader
 from comitia.node.transport.handshake import Greeting, GreetingError, objection
 from comitia.node.transport.links import Links
+from comitia.system.addresses import Address
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 

@@ -108,10 +108,10 @@ class Migration:
         return MigrationReport(things, copying=self.copying, replacing=self.replace)
 
     def _redis(self, file: Path) -> None:
-        from comitia.node.transport.address_book import Address
         from comitia.ops.migrate.redis.comparison import RedisComparison
         from comitia.ops.migrate.redis.files import RedisFiles
         from comitia.ops.migrate.redis.importer import RedisImporter, check_reachable
+        from comitia.system.addresses import Address
 
         targets = [Address.parse(target) for target in ports_of("redis", self.targets)]
         tally = self._tally("keys")

@@ -13,9 +13,9 @@ import click
 from comitia.clients.admin import call, entry
 from comitia.node.admin.status import Status
 from comitia.node.config import ConfigError, password_in
-from comitia.node.transport.address_book import Address
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 from comitia.quorums import Electorate
+from comitia.system.addresses import Address
 
 ELECTION_S, PAUSE_S = 5.0, 0.1
 """How long an election may take, and how often nodes are asked meanwhile."""

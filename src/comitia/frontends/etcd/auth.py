@@ -23,8 +23,8 @@ from comitia.machines.etcd.errors import Code, Refused, Status
 from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
-from comitia.node.admin.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.service.machine_backend import AccessLevel
+from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:

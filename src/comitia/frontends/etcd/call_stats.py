@@ -36,7 +36,7 @@ class Counts:
         """The number of calls, by the path of the method and by the code."""
 
     def totals(self) -> dict[str, int]:
-        """Return the totals of a `comitia.node.service_reports.Summary`."""
+        """Return the totals of a `comitia.system.service_reports.Summary`."""
         totals = {"requests": 0, "errors": 0, "failures": 0}
         for method in METHODS.values():
             for code, count in self.ended[method.path].items():

@@ -12,9 +12,9 @@ from comitia.frontends.etcd.quota import Space
 from comitia.machines.etcd.machine import Etcd
 from comitia.node.application import HostAPI
 from comitia.node.host import Host
-from comitia.node.service_reports import Excerpt, Summary
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
+from comitia.system.service_reports import Excerpt, Summary
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric

@@ -14,7 +14,7 @@ from comitia.machines.etcd.machine import NOSPACE
 from comitia.machines.etcd.mvcc_store import EVERYTHING, Store
 from comitia.machines.etcd.users import OPERATOR
 from comitia.node.admin.fault_tolerance import full_disk
-from comitia.node.service_reports import (
+from comitia.system.service_reports import (
     EXAMINED,
     MOST,
     Excerpt,

@@ -36,10 +36,10 @@ from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, Refusi
 from comitia.machines.redis.acl import User
 from comitia.machines.redis.databases import addressing
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.node.transport.address_book import Address
 from comitia.service import connection
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
+from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS, Encoded, join
 from comitia.wire.redis.parser import MOVING, Requests
 

@@ -13,11 +13,11 @@ from comitia.machines.redis import Redis, lazy_free
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.databases import COUNT
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.service_reports import Reporter
 from comitia.service.leaderless_backend import LeaderlessBackend, RegisterAdapter
 from comitia.service.machine_backend import AccessLevel
 from comitia.service.replicated import ReplicatedService
 from comitia.service.server import Server
+from comitia.system.service_reports import Reporter
 
 
 class RedisFrontend(Server):

@@ -12,7 +12,7 @@ from hashlib import sha1
 
 from comitia.kernel import NodeId, Replica
 from comitia.node.application import HostAPI
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 ALIAS = "mymaster"
 """The usual name of the master in applications, besides the cluster's name."""

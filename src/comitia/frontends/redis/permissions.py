@@ -33,7 +33,7 @@ from comitia.machines.redis.acl import (
 )
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.reply import Failure
-from comitia.node.admin.login_throttle import LoginThrottle
+from comitia.system.login_throttle import LoginThrottle
 from comitia.wire.zookeeper.sasl import keys_of
 
 REFUSALS = 128

@@ -22,11 +22,11 @@ from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.databases import COUNT
 from comitia.node.application import HostAPI
-from comitia.node.service_reports import Summary
 from comitia.service.backend import Backend, BaseService
 from comitia.service.command_stats import CommandStats
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
+from comitia.system.service_reports import Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from comitia.machines.redis import Redis
-from comitia.node.service_reports import Reporter, Summary
 from comitia.service.command_stats import CommandStats
+from comitia.system.service_reports import Reporter, Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.shared_state import Doorway

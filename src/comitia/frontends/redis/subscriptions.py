@@ -23,9 +23,9 @@ from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.key_listeners import Published
 from comitia.machines.reply import Push, Reply
 from comitia.node.application import HostAPI
-from comitia.node.transport.address_book import Address
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, Reason
+from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS
 
 TOGETHER = 200

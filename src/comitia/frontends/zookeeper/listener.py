@@ -25,11 +25,11 @@ from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.records import LONG
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
 from comitia.node.application import HostAPI
-from comitia.node.service_reports import Excerpt, Summary
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
 from comitia.system.logging import Journal
+from comitia.system.service_reports import Excerpt, Summary
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:

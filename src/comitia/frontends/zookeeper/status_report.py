@@ -13,7 +13,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from comitia.frontends.zookeeper.four_letter_words import figures
 from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import Tree, acl_of, parent_of, parts_of
-from comitia.node.service_reports import (
+from comitia.system.service_reports import (
     EXAMINED,
     MOST,
     Excerpt,

@@ -96,7 +96,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 class ZooKeeper:
-    """A `StateMachine` that is also `ChangeSource` and `LeaseOwner`: see `comitia.machines.state_machine`."""
+    """A `StateMachine` that is also a `ChangeSource` and a `LeaseOwner`."""
 
     knows = level = 0  # the first machine of the log keeps the level
 

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import NodeId, Read, Reconfigure, Request, Slot, Transfer, replace
 from comitia.node.clocks import wall_ms
-from comitia.node.transport.address_book import Address, Place
+from comitia.node.transport.address_book import Place
 from comitia.quorums.byzantine import quorum_size
+from comitia.system.addresses import Address
 from comitia.system.logging import Journal
 
 if TYPE_CHECKING:

@@ -28,7 +28,6 @@ from comitia.node.admin.admin_requests import Refused
 from comitia.node.admin.event_log import Events
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.json_http import answer, deny, foreign, sent
-from comitia.node.admin.login_throttle import TooManyAttempts
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 from comitia.node.admin.profiling import profiled, say
 from comitia.node.admin.status import status, unready
@@ -38,8 +37,9 @@ from comitia.node.storage import backup_file
 from comitia.node.storage.compaction import Busy
 from comitia.node.storage.node_id_change import give
 from comitia.node.tls.listener import Entrance
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.system.fork import computed
+from comitia.system.login_throttle import TooManyAttempts
 
 OPERATION_S = 15.0
 """How long an operator waits before the outcome counts as unknown."""

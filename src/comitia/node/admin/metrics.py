@@ -1,7 +1,7 @@
 """Metrics for Prometheus, read from a host on request: nothing is counted twice.
 
 Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
-Each service adds its figures, and its original's names: see `comitia.node.service_reports`.
+Each service adds its figures, and its original's names: see `comitia.system.service_reports`.
 """
 
 from __future__ import annotations

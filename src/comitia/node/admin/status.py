@@ -12,8 +12,8 @@ from comitia import __version__, extension
 from comitia.kernel import Replica
 from comitia.node.admin.fault_tolerance import health, outside
 from comitia.node.admin.passwords import difference
-from comitia.node.service_reports import Summary, Usage
 from comitia.node.tls.certificates import ending
+from comitia.system.service_reports import Summary, Usage
 
 if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
     from comitia.node.host import Host

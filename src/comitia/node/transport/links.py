@@ -27,12 +27,13 @@ from comitia.node.tls.listener import Entrance
 from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
 from comitia.node.transport import peer_status as reports
-from comitia.node.transport.address_book import Address, Book, BookError, Place
+from comitia.node.transport.address_book import Book, BookError, Place
 from comitia.node.transport.dialer import Dialler
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.handshake import Greeting, disk_of
 from comitia.node.transport.peer_connection import GREETING_S, Inbound, Outbound, Sending
 from comitia.node.transport.peer_status import Report, ReportError
+from comitia.system.addresses import Address
 from comitia.system.logging import Journal
 from comitia.system.memory import memory_limit
 from comitia.system.periodic import Regularly

@@ -7,7 +7,7 @@ import msgspec
 from comitia.kernel import NodeId
 from comitia.kernel.admission import Introduction
 from comitia.kernel.message import Record
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 
 class Memory(Record):

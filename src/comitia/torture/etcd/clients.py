@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from comitia.clients.etcd import Declined, Gateway
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.client_gate import Curtain
 from comitia.torture.clients import Bulk, Cast, Client, Findings, Registers
 from comitia.torture.etcd.history_check import Compaction, Entry, Ledger, Read, Transaction, Watch

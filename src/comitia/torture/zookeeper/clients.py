@@ -9,7 +9,7 @@ from random import Random
 from typing import TypeVar
 
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, Session
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 from comitia.torture.client_gate import Curtain
 from comitia.torture.clients import Bulk, Cast, Counter, Registers
 from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, Contender, Ended, Observer

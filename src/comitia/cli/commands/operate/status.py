@@ -10,8 +10,8 @@ import click
 from comitia.cli.support.node_options import cluster_status, node_option, output_option
 from comitia.node.admin.service_summary import Service, described
 from comitia.node.admin.status import Status
-from comitia.node.service_reports import OUTDATED
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
+from comitia.system.service_reports import OUTDATED
 
 
 @click.command(epilog="Example: comitia status -o json")

@@ -15,7 +15,7 @@ from comitia.system.event_loop import run
 
 if TYPE_CHECKING:
     from comitia.bench.load import Measured
-    from comitia.node.transport.address_book import Address
+    from comitia.system.addresses import Address
 
 T = TypeVar("T")
 
@@ -130,7 +130,7 @@ def command(
     read the table.
     """
     from comitia.bench.load import measure, standard
-    from comitia.node.transport.address_book import Address
+    from comitia.system.addresses import Address
 
     check_together(context, wanted is not None)
     if wanted is not None:

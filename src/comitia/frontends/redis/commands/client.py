@@ -12,7 +12,7 @@ from comitia.machines.redis.acl import DEFAULT, Denied
 from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
-from comitia.node.admin.login_throttle import TooManyAttempts
+from comitia.system.login_throttle import TooManyAttempts
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection

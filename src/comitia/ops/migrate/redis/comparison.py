@@ -25,7 +25,6 @@ from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.redis.types.stream_index import written
 from comitia.machines.redis.types.streams import Stream
-from comitia.node.transport.address_book import Address
 from comitia.ops.migrate.differences import Differences, key_name
 from comitia.ops.migrate.redis.aof_replay import Item
 from comitia.ops.migrate.redis.importer import (
@@ -40,6 +39,7 @@ from comitia.ops.migrate.redis.importer import (
     name_of,
     why_unsupported,
 )
+from comitia.system.addresses import Address
 
 T = TypeVar("T")
 

@@ -23,9 +23,9 @@ from comitia.machines.redis.rdb.encoding import sealed
 from comitia.machines.redis.rdb.reader import Entry, Library, Script
 from comitia.machines.redis.rdb.values import Foreign, dumped, version_of
 from comitia.machines.redis.types.container import Container
-from comitia.node.transport.address_book import Address
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
+from comitia.system.addresses import Address
 
 BATCH_BYTES: Final = 128 << 10
 """Roughly this many bytes are sent at a time."""

@@ -16,7 +16,7 @@ from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
 from comitia.machines.zookeeper.records import INT, RESULT, Refused, string
-from comitia.node.transport.address_book import Address
+from comitia.system.addresses import Address
 
 PART_BYTES: Final = 256 << 10
 """Roughly this many bytes of nodes are sent at a time."""
