@@ -37,11 +37,11 @@ import hiredis
 
 from comitia import protocols
 from comitia.clients.admin import status_of
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.node.admin.status import Status
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.partition_proxy import PartitionProxy
 
 ROOT = Path(__file__).parents[1]
 IDS = (1, 2, 3)
@@ -58,7 +58,7 @@ class Cluster:
         self.protocol, self.directory = protocol, directory
         ports = free_ports(9)
         self.redis, self.http = (dict(zip(IDS, ports[k::3], strict=True)) for k in (0, 1))
-        self.relay = Relay(dict(zip(IDS, ports[2::3], strict=True)))
+        self.relay = PartitionProxy(dict(zip(IDS, ports[2::3], strict=True)))
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def start(self, id: int) -> None:
@@ -161,7 +161,7 @@ class Client:
     complaints: dict[str, int] = field(default_factory=dict)
     node: int = 0
     homesick: bool = True
-    _client: PortClient | None = None
+    _client: RedisConnection | None = None
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -194,7 +194,7 @@ class Client:
         """Return the reply to `command`.  Raises OSError, Unserved."""
         if self._client is None:
             at = Address("127.0.0.1", self.ports[self.node])
-            self._client = await PortClient.open(at, CLIENT_PATIENCE_S)
+            self._client = await RedisConnection.open(at, CLIENT_PATIENCE_S)
         self.asked += 1
         [reply] = await self._client.ask(command)
         if isinstance(reply, hiredis.ReplyError):

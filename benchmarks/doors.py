@@ -38,12 +38,12 @@ from cluster import CLIENTS, ENVIRONMENT
 from door_load import Measured
 
 from comitia.clients.admin import status_of
-from comitia.clients.etcd import Gateway
-from comitia.clients.zookeeper import Session
+from comitia.clients.etcd import EtcdClient
+from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
-from comitia.torture.client_gate import Curtain
-from comitia.torture.redis_client import Refused, Unknown
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 MEMBERS = (0, 1, 2)
@@ -189,17 +189,17 @@ class Etcd(Trio):
 async def first_write(door: str, ports: Sequence[int]) -> None:
     """Return once one of `ports` has acknowledged a write; new clients try every `AGAIN_S`."""
     written, random = asyncio.Event(), Random(1)
-    way = lambda: [Address("127.0.0.1", port) for port in ports], random, Curtain()
+    way = lambda: [Address("127.0.0.1", port) for port in ports], random, RequestGate()
 
     async def attempt() -> None:
-        client = Session(*way, 30) if door == "zookeeper" else Gateway(*way)
+        client = ZooKeeperClient(*way, 30) if door == "zookeeper" else EtcdClient(*way)
         try:
-            if isinstance(client, Session):
+            if isinstance(client, ZooKeeperClient):
                 await client.set_data(b"/key-000-000", door_load.VALUE)
             else:
                 await client.call("kv/put", key=b"key-000-000", value=door_load.VALUE)
             written.set()
-        except (Refused, Unknown):
+        except (RequestRefused, IndeterminateOutcome):
             return
         finally:
             client.hang_up()

@@ -81,7 +81,7 @@ def test_a_recorded_history_is_judged_right_whatever_an_earlier_run_left(
 def test_a_server_that_only_refuses_is_not_judged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.bench.recorded_load.PATIENCE_S", 0.2)
+    monkeypatch.setattr("comitia.bench.recorded_load.REQUEST_TIMEOUT_S", 0.2)
     with refusing() as port:
         result = CliRunner().invoke(
             main, ["bench", "--target", f"127.0.0.1:{port}", "--record", str(tmp_path / "x")]

@@ -19,7 +19,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.storage.identity import Outdated
 from comitia.node.tls.certificate_authority import Authority
 from comitia.ops.local_cluster import Ports
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.partition_proxy import PartitionProxy
 
 
 def opened(data, members, node, **more):
@@ -165,7 +165,7 @@ def test_members_with_different_lists_are_told_so(tmp_path):
 def test_a_member_may_listen_elsewhere_than_where_others_reach_it(tmp_path):
     """As behind a router that translates addresses."""
     ports, loop = Ports.free(3), Home()
-    relay = Relay({node: at.peer for node, at in ports.items()})
+    relay = PartitionProxy({node: at.peer for node, at in ports.items()})
     loop.run(relay.start()).result()
     members = {node: f"127.0.0.1:{port}" for node, port in relay.ports.items()}
     stocks = [

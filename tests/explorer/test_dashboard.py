@@ -13,7 +13,7 @@ import redis
 from browser import browser, tab
 from test_watch import said, told
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.explorer.cluster_contents import Contents, contents
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listening, server
@@ -214,7 +214,7 @@ def test_a_user_is_shown_the_keys_that_are_for_it_or_told_why_there_are_none(
     at = str(cluster.addresses([1])[0])
     ask(at, [b"SET", b"app:1", b"v"], [b"SET", b"other", b"v"])
     ask(at, b"ACL SETUSER viewer on >pw ~app:* +@all -@dangerous".split())
-    monkeypatch.setattr(entry, "user", "viewer")
-    monkeypatch.setattr(entry, "password", "pw")
+    monkeypatch.setattr(credentials, "user", "viewer")
+    monkeypatch.setattr(credentials, "password", "pw")
     assert [(key.name, key.text) for key in looked([at], "").keys] == [("app:1", "v")]
     assert "NOPERM this user has no permissions" in looked([at], "other").error

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.page import of_protocols, page
 from comitia.explorer.server import Explorer, listening, server
@@ -83,7 +83,7 @@ def test_where_a_password_is_asked_for_the_dashboard_is_where_nobody_guesses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert Dashboard([]).path == "/"
-    monkeypatch.setattr(entry, "password", "secret")
+    monkeypatch.setattr(credentials, "password", "secret")
     one, other = Dashboard([]), Dashboard([])
     assert len(one.path) > 16 and one.path != other.path
     listener, running = listening(None), server(one.app())

@@ -16,9 +16,9 @@ from comitia.cli import main
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block, free_ports
-from comitia.torture.campaign import Audience, Plan
-from comitia.torture.faults import FAULTS, Faults, faketime
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.campaign import TorturePlan, TortureWorkload
+from comitia.torture.faults import FAULTS, FaultInjector, faketime
+from comitia.torture.partition_proxy import PartitionProxy
 
 DOORS = ("zookeeper", "etcd")
 
@@ -49,7 +49,7 @@ def test_a_member_with_further_doors_can_be_replaced(tmp_path: Path) -> None:
         cluster.kill(3)
         shutil.rmtree(tmp_path / "n3")
         cluster.start(3)
-        asyncio.run(Faults(cluster, Relay({}), Random(1), slack=2).replace(3))
+        asyncio.run(FaultInjector(cluster, PartitionProxy({}), Random(1), slack=2).replace(3))
         assert wait(lambda: cluster.serving(3), "the new member").node == 4
     finally:
         cluster.stop()
@@ -92,12 +92,14 @@ def test_an_impossible_run_is_refused(words: str, said: str) -> None:
 def test_the_judges_find_a_mistake(
     door: str, mistake: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.torture.campaign.SHOWN", None)
+    monkeypatch.setattr("comitia.torture.campaign.MAX_VIOLATIONS", None)
     cluster = LocalCluster(tmp_path, Ports.free(1))
     cluster.doors = {door: free_ports(1)[0]}
     cluster.programs[1] = (str(Path(__file__).with_name("mistaken.py")), mistake)
-    plan = Plan(protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path)
-    audience = Audience(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
+    plan = TorturePlan(
+        protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
+    )
+    audience = TortureWorkload(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
 
     async def until_found() -> None:
         asking = [asyncio.create_task(client.run(lambda: False)) for client in audience.clients]

@@ -10,7 +10,7 @@ import pytest
 import redis
 from processes import wait
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.node.tls.certificate_authority import Authority
 from comitia.node.tls.certificates import trusting
 from comitia.ops.cluster_health import assess_health
@@ -74,7 +74,7 @@ def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
         monkeypatch.setenv("COMITIA_TLS_OPTIONAL", "1")
         restart_each()
         writer.authority = str(certs / "ca.crt")
-        monkeypatch.setattr(entry, "tls", trusting(certs))
+        monkeypatch.setattr(credentials, "tls", trusting(certs))
         monkeypatch.delenv("COMITIA_TLS_OPTIONAL")
         restart_each()
         writer.ended.set()

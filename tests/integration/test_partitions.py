@@ -14,14 +14,14 @@ from processes import Cluster, serving
 from replicated_logs import every_log
 from test_linearizable import Clients
 
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.partition_proxy import PartitionProxy
 
 
 class Links:
     """A relay in a thread of its own, between the nodes of one cluster."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._relay = Relay(cluster.peer)
+        self._relay = PartitionProxy(cluster.peer)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()

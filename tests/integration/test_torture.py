@@ -15,12 +15,20 @@ from click.testing import CliRunner
 from comitia.cli import main
 from comitia.history import Register, check, operations
 from comitia.system.addresses import Address
-from comitia.torture.clients import Bulk, Client, Counter, Findings, Locker, Locks, Registers
-from comitia.torture.redis_client import Asking, Refused, Unknown
-from comitia.torture.user_program import Balancer
+from comitia.torture.clients import (
+    CounterClient,
+    LargeValueClient,
+    RedisLockClient,
+    RedisLockHolders,
+    RegisterClient,
+    WorkloadClient,
+    WorkloadResults,
+)
+from comitia.torture.redis_client import IndeterminateOutcome, RedisClient, RequestRefused
+from comitia.torture.user_program import LoadBalancer
 
 
-class Scripted(Asking):
+class Scripted(RedisClient):
     """Answers as the test says; an exception is raised."""
 
     def __init__(self, *replies: object) -> None:
@@ -35,9 +43,9 @@ class Scripted(Asking):
         return reply(args) if callable(reply) else reply
 
 
-def after(kind: type[Client], *replies: object) -> Findings:
+def after(kind: type[WorkloadClient], *replies: object) -> WorkloadResults:
     """Return what a client has found when it was answered so."""
-    findings = Findings()
+    findings = WorkloadResults()
     asking = Scripted(*replies)
     client = kind(asking, findings, 1, Random(1))
 
@@ -45,7 +53,7 @@ def after(kind: type[Client], *replies: object) -> Findings:
         while len(asking.replies) > 1:
             try:
                 await client.step()
-            except (Refused, Unknown):
+            except (RequestRefused, IndeterminateOutcome):
                 continue
         await client.settle()
 
@@ -57,12 +65,12 @@ def after(kind: type[Client], *replies: object) -> Findings:
     ("replies", "wrong"),
     [
         ((1, 2, 3, "3"), False),
-        ((1, Unknown(), 3, "3"), False),
-        ((1, Unknown(), 2, "2"), False),
-        ((1, Refused(), 2, "2"), False),
+        ((1, IndeterminateOutcome(), 3, "3"), False),
+        ((1, IndeterminateOutcome(), 2, "2"), False),
+        ((1, RequestRefused(), 2, "2"), False),
         ((1, 2, 2, "2"), True),  # an acknowledged increment was lost
         ((1, 2, "1"), True),
-        ((1, Refused(), 3, "3"), True),  # what was refused was executed
+        ((1, RequestRefused(), 3, "3"), True),  # what was refused was executed
         ((1, 3, "3"), True),  # one counted twice
         ((1, 2, None), True),
     ],
@@ -70,7 +78,7 @@ def after(kind: type[Client], *replies: object) -> Findings:
 def test_a_counter_knows_what_is_lost_or_counted_twice(
     replies: tuple[object, ...], wrong: bool
 ) -> None:
-    assert bool(after(Counter, *replies).wrong) is wrong
+    assert bool(after(CounterClient, *replies).wrong) is wrong
 
 
 def test_large_values_are_whole_and_the_last_ones(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,9 +92,9 @@ def test_large_values_are_whole_and_the_last_ones(monkeypatch: pytest.MonkeyPatc
     def read(place: int, cut: int = 0) -> Callable[[tuple[bytes, ...]], str]:
         return lambda _: written[place][cut:].decode()
 
-    assert not after(Bulk, write, write, read(-1)).wrong
-    assert after(Bulk, write, write, read(-2)).wrong
-    assert after(Bulk, write, write, read(-1, 20)).wrong
+    assert not after(LargeValueClient, write, write, read(-1)).wrong
+    assert after(LargeValueClient, write, write, read(-2)).wrong
+    assert after(LargeValueClient, write, write, read(-1, 20)).wrong
 
 
 def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,9 +102,9 @@ def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> No
         def randrange(self, *_: int) -> int:  # type: ignore[override]
             return 0
 
-    findings, locks = Findings(), Locks()
-    first = Locker(Scripted("OK"), findings, 1, One(1), locks)
-    second = Locker(Scripted(None, "OK"), findings, 2, One(2), locks)
+    findings, locks = WorkloadResults(), RedisLockHolders()
+    first = RedisLockClient(Scripted("OK"), findings, 1, One(1), locks)
+    second = RedisLockClient(Scripted(None, "OK"), findings, 2, One(2), locks)
 
     async def scene() -> None:
         await first.step()
@@ -114,12 +122,12 @@ def test_a_lock_may_end_as_early_as_cluster_time_may_gain(
 ) -> None:
     now_s = 100.0
     monkeypatch.setattr("comitia.torture.clients.time.monotonic", lambda: now_s)
-    findings, locks = Findings(), Locks()
+    findings, locks = WorkloadResults(), RedisLockHolders()
 
     async def scene() -> None:
         nonlocal now_s
         for number in (1, 2):
-            client = Locker(Scripted("OK"), findings, number, Random(1), locks)
+            client = RedisLockClient(Scripted("OK"), findings, number, Random(1), locks)
             await client.step()
             now_s += (3000 - early_ms) / 1000
 
@@ -128,7 +136,7 @@ def test_a_lock_may_end_as_early_as_cluster_time_may_gain(
 
 
 def test_a_stale_read_is_in_the_history() -> None:
-    findings = after(Registers, *[lambda args: "OK" if args[0] == b"SET" else "old"] * 40)
+    findings = after(RegisterClient, *[lambda args: "OK" if args[0] == b"SET" else "old"] * 40)
     assert not check(operations(findings.recorder.events), Register())
 
 
@@ -181,7 +189,7 @@ def test_the_balancer_passes_on_the_answer_to_a_client_that_sends_no_more() -> N
 
     async def scene() -> bytes:
         async with await asyncio.start_server(echo, "127.0.0.1", 0) as member:
-            balancer = Balancer(lambda: [Address(*member.sockets[0].getsockname())])
+            balancer = LoadBalancer(lambda: [Address(*member.sockets[0].getsockname())])
             at = await balancer.start()
             reader, writer = await asyncio.open_connection(at.host, at.port)
             writer.write(b"ruok")

@@ -11,89 +11,106 @@ from lock_servers import Etcd, ZooKeeper
 
 from comitia.system.addresses import Address
 from comitia.torture import lock_history
-from comitia.torture.campaign import Audience, Plan
-from comitia.torture.client_gate import Curtain
+from comitia.torture.campaign import TorturePlan, TortureWorkload
+from comitia.torture.client_gate import RequestGate
 from comitia.torture.etcd.history_check import (
-    Compaction,
-    Entry,
-    Ledger,
-    Read,
-    Transaction,
-    Watch,
-    judge,
+    EtcdHistory,
+    KeyVersion,
+    RecordedCompaction,
+    RecordedRead,
+    RecordedTransaction,
+    RecordedWatch,
+    find_violations,
 )
-from comitia.torture.lock_history import Tenure
-from comitia.torture.redis_client import Unknown
+from comitia.torture.lock_history import HoldInterval
+from comitia.torture.redis_client import IndeterminateOutcome
 
 
 @pytest.mark.parametrize(
     ("later", "wrong"),
     [
-        (Tenure("lock", "b", 8, 2.0, 3.0), ""),
-        (Tenure("other", "b", 8, 1.0, 3.0), ""),
-        (Tenure("lock", "a", 7, 1.6, 1.5), ""),  # an observer saw the holder
-        (Tenure("lock", "", 7, 1.6, 1.5), ""),
-        (Tenure("lock", "b", 8, 2.1, 1.9), ""),  # the holder may have changed during the request
-        (Tenure("lock", "b", 8, 1.9, 3.0), "b had token 8 0.100 s before the time of a"),
-        (Tenure("lock", "b", 6, 5.0, 6.0), "a had token 7 5.000 s before the time of b"),
-        (Tenure("lock", "b", 7, 5.0, 6.0), "a and b both had token 7"),
+        (HoldInterval("lock", "b", 8, 2.0, 3.0), ""),
+        (HoldInterval("other", "b", 8, 1.0, 3.0), ""),
+        (HoldInterval("lock", "a", 7, 1.6, 1.5), ""),  # an observer saw the holder
+        (HoldInterval("lock", "", 7, 1.6, 1.5), ""),
+        (
+            HoldInterval("lock", "b", 8, 2.1, 1.9),
+            "",
+        ),  # the holder may have changed during the request
+        (HoldInterval("lock", "b", 8, 1.9, 3.0), "b had token 8 0.100 s before the time of a"),
+        (HoldInterval("lock", "b", 6, 5.0, 6.0), "a had token 7 5.000 s before the time of b"),
+        (HoldInterval("lock", "b", 7, 5.0, 6.0), "a and b both had token 7"),
     ],
 )
-def test_a_higher_token_begins_after_every_lower_one(later: Tenure, wrong: str) -> None:
-    found = list(lock_history.judge([later, Tenure("lock", "a", 7, 1.0, 2.0)]))
+def test_a_higher_token_begins_after_every_lower_one(later: HoldInterval, wrong: str) -> None:
+    found = list(lock_history.find_violations([later, HoldInterval("lock", "a", 7, 1.0, 2.0)]))
     assert len(found) == bool(wrong)
     assert wrong in "".join(found)
 
 
 def test_a_long_holder_is_not_forgotten_behind_a_short_one() -> None:
-    history = [Tenure("x", "a", 1, 0, 9), Tenure("x", "b", 2, 10, 0), Tenure("x", "c", 3, 5, 6)]
-    assert ["c had token 3" in line for line in lock_history.judge(history)] == [True]
+    history = [
+        HoldInterval("x", "a", 1, 0, 9),
+        HoldInterval("x", "b", 2, 10, 0),
+        HoldInterval("x", "c", 3, 5, 6),
+    ]
+    assert ["c had token 3" in line for line in lock_history.find_violations(history)] == [True]
 
 
-def right_ledger() -> Ledger:
+def right_ledger() -> EtcdHistory:
     """Return revision 2, which puts x and y; 5, which puts x and deletes y; 7, which puts y."""
-    one, two, three = Entry("one", 2, 2, 1), Entry("two", 2, 5, 2), Entry("three", 7, 7, 1)
+    one, two, three = (
+        KeyVersion("one", 2, 2, 1),
+        KeyVersion("two", 2, 5, 2),
+        KeyVersion("three", 7, 7, 1),
+    )
     told = [(2, {"x": one, "y": one}), (5, {"x": two, "y": None}), (6, {}), (7, {"y": three})]
-    return Ledger(
+    return EtcdHistory(
         transactions=[
-            Transaction("x", 0, "one", ["x", "y"], [], True, asked_s=1, answered_s=2, revision=2),
-            Transaction(
+            RecordedTransaction(
+                "x", 0, "one", ["x", "y"], [], True, asked_s=1, answered_s=2, revision=2
+            ),
+            RecordedTransaction(
                 "x", 2, "two", ["x"], ["y", "z"], True, asked_s=3, answered_s=4, revision=5
             ),
-            Transaction("y", 0, "three", ["y"], [], asked_s=5),
-            Transaction("x", 2, "late", ["x"], [], False, asked_s=5, answered_s=6, revision=6),
-            Transaction("x", 5, "never arrived", ["x"], [], asked_s=5),
+            RecordedTransaction("y", 0, "three", ["y"], [], asked_s=5),
+            RecordedTransaction(
+                "x", 2, "late", ["x"], [], False, asked_s=5, answered_s=6, revision=6
+            ),
+            RecordedTransaction("x", 5, "never arrived", ["x"], [], asked_s=5),
         ],
         reads=[
-            Read(0, {"x": two}, asked_s=5, answered_s=6, revision=5),
-            Read(4, {"x": one, "y": one}, asked_s=7, answered_s=8, revision=7),
-            Read(4, None, asked_s=11, answered_s=12),
+            RecordedRead(0, {"x": two}, asked_s=5, answered_s=6, revision=5),
+            RecordedRead(4, {"x": one, "y": one}, asked_s=7, answered_s=8, revision=7),
+            RecordedRead(4, None, asked_s=11, answered_s=12),
         ],
-        compactions=[Compaction(5, asked_s=9, answered_s=10)],
-        watches=[Watch(1, [*told]), Watch(3, told[1:]), Watch(4, [], 13)],
+        compactions=[RecordedCompaction(5, asked_s=9, answered_s=10)],
+        watches=[RecordedWatch(1, [*told]), RecordedWatch(3, told[1:]), RecordedWatch(4, [], 13)],
     )
 
 
-def change(part: str, place: int, **fields: object) -> Callable[[Ledger], None]:
-    def apply(ledger: Ledger) -> None:
+def change(part: str, place: int, **fields: object) -> Callable[[EtcdHistory], None]:
+    def apply(ledger: EtcdHistory) -> None:
         for name, value in fields.items():
             setattr(getattr(ledger, part)[place], name, value)
 
     return apply
 
 
-def tell(*revisions: int) -> Callable[[Ledger], None]:
+def tell(*revisions: int) -> Callable[[EtcdHistory], None]:
     """Let a further watch from revision 1 be told these revisions."""
 
-    def apply(ledger: Ledger) -> None:
+    def apply(ledger: EtcdHistory) -> None:
         told = dict(ledger.watches[0].told)
-        ledger.watches.append(Watch(1, [(revision, told[revision]) for revision in revisions]))
+        ledger.watches.append(
+            RecordedWatch(1, [(revision, told[revision]) for revision in revisions])
+        )
 
     return apply
 
 
 def test_the_judge_accepts_a_right_ledger() -> None:
-    assert list(judge(right_ledger())) == []
+    assert list(find_violations(right_ledger())) == []
 
 
 @pytest.mark.parametrize(
@@ -114,40 +131,40 @@ def test_the_judge_accepts_a_right_ledger() -> None:
         (change("transactions", 1, puts=["x", "w"]), "instead of"),  # half of it was executed
         (change("transactions", 3, expected=5), "where its guard held"),
         (change("transactions", 1, asked_s=6.5, answered_s=6.6), "got revision 5 after 6"),
-        (change("reads", 0, found={"x": Entry("two", 2, 5, 1)}), "instead of"),
+        (change("reads", 0, found={"x": KeyVersion("two", 2, 5, 1)}), "instead of"),
         (change("reads", 1, at=0, revision=4), "a read got revision 4 after 6"),
         (change("reads", 1, asked_s=11, answered_s=12), "after that revision was compacted"),
         (change("reads", 2, at=5), "5 is compacted, which nobody asked for"),
     ],
 )
-def test_the_judge_refuses_a_wrong_ledger(spoil: Callable[[Ledger], None], wrong: str) -> None:
+def test_the_judge_refuses_a_wrong_ledger(spoil: Callable[[EtcdHistory], None], wrong: str) -> None:
     ledger = right_ledger()
     spoil(ledger)
-    assert wrong in "\n".join(judge(ledger))
+    assert wrong in "\n".join(find_violations(ledger))
 
 
 def test_a_restore_excuses_only_what_no_watch_could_see_any_more() -> None:
     ledger = right_ledger()
     ledger.seen, ledger.restored_s = 7, 20
     ledger.transactions.append(
-        Transaction("x", 5, "last", ["x"], [], True, asked_s=14, answered_s=15, revision=8)
+        RecordedTransaction("x", 5, "last", ["x"], [], True, asked_s=14, answered_s=15, revision=8)
     )
-    ledger.watches.append(Watch(8, [], 21))
-    assert list(judge(ledger)) == []
+    ledger.watches.append(RecordedWatch(8, [], 21))
+    assert list(find_violations(ledger)) == []
     ledger.seen, ledger.restored_s = 8, 22
-    assert len(list(judge(ledger))) == 2
+    assert len(list(find_violations(ledger))) == 2
 
 
 def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
     async def scene() -> None:
-        curtain = Curtain()
+        curtain = RequestGate()
         before = await curtain.wait()
         with curtain.closed():
             waiting = asyncio.create_task(curtain.wait())
             await asyncio.sleep(0)
             assert not waiting.done()
         curtain.check(await waiting)
-        with pytest.raises(Unknown):
+        with pytest.raises(IndeterminateOutcome):
             curtain.check(before)
 
     asyncio.run(scene())
@@ -163,8 +180,10 @@ def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
 )
 def test_the_judges_accept_the_original_server(kind: type[Etcd], tmp_path: Path) -> None:
     server = kind(tmp_path, 1)
-    plan = Plan(protocol="", door=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path)
-    audience = Audience(plan, lambda: [Address("127.0.0.1", server.ports[0])])
+    plan = TorturePlan(
+        protocol="", door=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
+    )
+    audience = TortureWorkload(plan, lambda: [Address("127.0.0.1", server.ports[0])])
 
     async def show() -> None:
         while len({(each.name, each.token) for each in audience.findings.tenures}) < 40:

@@ -21,14 +21,14 @@ from comitia.node.transport.peer_connection import Outbound
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
 from comitia.system.addresses import Address
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.partition_proxy import PartitionProxy
 
 BYTES_A_S = 1 << 20
 VALUE = bytes(BYTES_A_S)
 """Takes a second, and no protocol waits longer than 0.6 s for a leader."""
 
 
-class SlowRelay(Relay):
+class SlowRelay(PartitionProxy):
     """Passes on `BYTES_A_S` each way of each connection."""
 
     async def _pump(
@@ -46,7 +46,9 @@ class SlowRelay(Relay):
 
 
 def on_slow_lines(
-    directory: Path, scene: Callable[[Cluster, Relay], Awaitable[None]], protocol: str = "raft"
+    directory: Path,
+    scene: Callable[[Cluster, PartitionProxy], Awaitable[None]],
+    protocol: str = "raft",
 ) -> None:
     """Play `scene` with a cluster that has a leader."""
 
@@ -72,7 +74,7 @@ def on_slow_lines(
 def test_a_leader_keeps_its_office_while_a_large_value_is_on_its_way(
     tmp_path: Path, protocol: str
 ) -> None:
-    async def scene(cluster: Cluster, relay: Relay) -> None:
+    async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
         def led() -> list[tuple[int | None, int]]:
             views = [host.view for host in cluster.hosts.values()]
             return [(view.leader, view.epoch) for view in views]
@@ -144,7 +146,7 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
 
 @pytest.mark.slow
 def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path) -> None:
-    async def scene(cluster: Cluster, relay: Relay) -> None:
+    async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
         leader = await cluster.leader()
         others = [host for host in cluster.hosts.values() if host is not leader]
         leader.request(Propose(VALUE))
@@ -165,7 +167,7 @@ def test_a_peer_that_reads_for_long_is_not_dialled_anew(
     monkeypatch.setattr("comitia.node.transport.peer_connection.SILENCE_S", 0.5)
     monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.1)
 
-    async def scene(cluster: Cluster, relay: Relay) -> None:
+    async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
         cluster.hosts[1].send_application(2, VALUE)  # else it is lost with the connection
         await eventually(lambda: bool(cluster.ledger(2).messages))
 
@@ -254,7 +256,7 @@ def test_a_peer_whose_loop_is_held_up_may_be_silent_until_it_goes_on_or_ends(
     monkeypatch.setattr("comitia.node.transport.links.LATELY_S", 0)
     monkeypatch.setattr("comitia.node.transport.links.HELD_UP_S", 3600)
 
-    async def scene(cluster: Cluster, relay: Relay) -> None:
+    async def scene(cluster: Cluster, relay: PartitionProxy) -> None:
         await cluster.linked()
         busy, links = cluster.hosts[1], cluster.hosts[2].links
         go_on = busy._go_on

@@ -11,7 +11,7 @@ from random import Random
 
 import hiredis
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 
@@ -79,8 +79,8 @@ class _Client(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # uvloop's are no subclasses
-        if entry.greeting:
-            transport.write(entry.greeting)  # type: ignore[attr-defined]
+        if credentials.greeting:
+            transport.write(credentials.greeting)  # type: ignore[attr-defined]
         else:
             self.send()
 
@@ -140,7 +140,7 @@ class _Run:
                 lambda first=first: _Client(self, requests, first),
                 at.host,
                 at.port,
-                ssl=entry.tls,
+                ssl=credentials.tls,
             )
             self._open += 1
         await asyncio.wait_for(self._over, WARM_UP_S + self._seconds + 30)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 import hiredis
 
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
 
 CLIENTS = 4
@@ -77,14 +77,14 @@ class _Watch:
         command = [b"SET", b"outage:%d:%d" % (at.port, number), b"x"]
         while True:
             with contextlib.suppress(OSError):
-                client = await PortClient.open(at, WITHIN_S)
+                client = await RedisConnection.open(at, WITHIN_S)
                 try:
                     await self._keep_asking(client, command)
                 finally:
                     client.close()
             await asyncio.sleep(PAUSE_S)
 
-    async def _keep_asking(self, client: PortClient, command: Sequence[bytes]) -> None:
+    async def _keep_asking(self, client: RedisConnection, command: Sequence[bytes]) -> None:
         while True:
             [reply] = await client.ask(command)
             if isinstance(reply, hiredis.ReplyError):

@@ -8,10 +8,15 @@ import time
 from collections.abc import Sequence
 from random import Random
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.history.recorder import Recorder
 from comitia.system.addresses import Address
-from comitia.torture.redis_client import PATIENCE_S, Asking, Refused, Unknown
+from comitia.torture.redis_client import (
+    REQUEST_TIMEOUT_S,
+    IndeterminateOutcome,
+    RedisClient,
+    RequestRefused,
+)
 
 
 class _Caller:
@@ -20,7 +25,7 @@ class _Caller:
     def __init__(self, targets: Sequence[Address], recorder: Recorder, seed: int) -> None:
         self._recorder = recorder
         self._random = Random(seed)
-        self._asking = Asking(lambda: targets, self._random)
+        self._asking = RedisClient(lambda: targets, self._random)
 
     async def _call(self, process: int, value: str | None, key: str) -> bool | None:
         """Write `value`, or read if it is None; True: answered, False: refused, None: unknown."""
@@ -30,8 +35,8 @@ class _Caller:
         note("invoke", process, f, value, key)
         try:
             reply = await self._asking.ask(*command)
-        except (Refused, Unknown) as error:
-            unknown = isinstance(error, Unknown)
+        except (RequestRefused, IndeterminateOutcome) as error:
+            unknown = isinstance(error, IndeterminateOutcome)
             note("info" if unknown else "fail", process, f, value, key)
             await asyncio.sleep(0.05)
             return None if unknown else False
@@ -43,11 +48,11 @@ class _Caller:
 
         Raises TimeoutError if no write of a key is answered.
         """
-        until_s = time.monotonic() + PATIENCE_S
+        until_s = time.monotonic() + REQUEST_TIMEOUT_S
         for key in (f"bench:{number}" for number in range(keys)):
             while await self._call(process := next(processes), f"{process}-first", key) is not True:
                 if time.monotonic() > until_s:
-                    raise TimeoutError(f"no SET of {key} was answered in {PATIENCE_S:g} s")
+                    raise TimeoutError(f"no SET of {key} was answered in {REQUEST_TIMEOUT_S:g} s")
 
     async def run(self, until_s: float, keys: int, processes: itertools.count[int]) -> None:
         random = self._random
@@ -71,7 +76,7 @@ async def record(
     The keys are written first.  Raises OSError if no node listens, and TimeoutError if none
     answers.
     """
-    _, writer = await entry.open(targets[0])
+    _, writer = await credentials.open(targets[0])
     writer.close()
     processes = itertools.count(1)
     callers = [_Caller(targets, recorder, seed) for seed in range(clients)]

@@ -18,11 +18,11 @@ from comitia.node.transport.dialer import Dialler, reached
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 20.0
-PATIENCE_S = 3.0
+STATUS_TIMEOUT_S = 3.0
 """How long a node may take to report its status."""
 
 
-class Entry:
+class Credentials:
     """The identity with which this program reaches protected nodes."""
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class Entry:
         writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
         if self.greeting:
             writer.write(self.greeting)
-            _check(await reader.readline())
+            _check_auth_reply(await reader.readline())
         return reader, writer
 
     def connect(self, at: Address, timeout_s: float) -> socket.socket:
@@ -68,45 +68,45 @@ class Entry:
                 found = self.tls.wrap_socket(found, server_hostname=at.host)
             if self.greeting:
                 found.sendall(self.greeting)
-                _check(found.recv(1 << 10))
+                _check_auth_reply(found.recv(1 << 10))
         except OSError:
             found.close()
             raise
         return found
 
 
-def _check(reply: bytes) -> None:
+def _check_auth_reply(reply: bytes) -> None:
     """Raise ConnectionRefusedError if a greeting was answered with an error."""
     if not reply.startswith(b"+"):
         raise ConnectionRefusedError(reply.decode(errors="replace").strip().removeprefix("-"))
 
 
-entry = Entry()
+credentials = Credentials()
 """Set once, when the program starts, by the options of the `comitia` command."""
 
 
-class _Plain(http.client.HTTPConnection):
+class _HttpConnection(http.client.HTTPConnection):
     """A connection that a name server delays no longer than its timeout."""
 
     def connect(self) -> None:
         self.sock = reached(self.host, self.port, self.timeout)
 
 
-class _Encrypted(_Plain):
+class _HttpsConnection(_HttpConnection):
     default_port = http.client.HTTPS_PORT
 
     def connect(self) -> None:
         super().connect()
-        assert entry.tls is not None
-        self.sock = entry.tls.wrap_socket(self.sock, server_hostname=self.host)
+        assert credentials.tls is not None
+        self.sock = credentials.tls.wrap_socket(self.sock, server_hostname=self.host)
 
 
 def call(method: str, at: str, path: str, body: object = None, timeout_s: float = TIMEOUT_S) -> Any:
     """Return (code, decoded JSON) of a node's answer.  Raises OSError."""
-    connection = connected(at, timeout_s)
+    connection = http_connection(at, timeout_s)
     try:
         data = None if body is None else json.dumps(body)
-        connection.request(method, path, data, entry.headers)
+        connection.request(method, path, data, credentials.headers)
         answer = connection.getresponse()
         text = answer.read()
         try:
@@ -114,9 +114,9 @@ def call(method: str, at: str, path: str, body: object = None, timeout_s: float 
         except ValueError:
             return answer.status, {"error": text.decode(errors="replace").strip()}
     except ssl.SSLError as error:
-        raise ConnectionError(_unsafe(error)) from error
+        raise ConnectionError(_explain_tls_error(error)) from error
     except (http.client.HTTPException, ConnectionResetError) as error:
-        if entry.tls is None and _encrypts(at):
+        if credentials.tls is None and _speaks_tls(at):
             raise ConnectionError("it speaks TLS: name its authority, --tls FOLDER") from error
         if isinstance(error, ConnectionResetError):
             raise
@@ -125,27 +125,27 @@ def call(method: str, at: str, path: str, body: object = None, timeout_s: float 
         connection.close()
 
 
-def connected(at: str, timeout_s: float) -> http.client.HTTPConnection:
+def http_connection(at: str, timeout_s: float) -> http.client.HTTPConnection:
     """Return a connection, not opened yet, to the node at `at`.  Raises ValueError."""
     address = Address.parse(at)
-    kind = _Plain if entry.tls is None else _Encrypted
+    kind = _HttpConnection if credentials.tls is None else _HttpsConnection
     return kind(address.host, address.port, timeout=timeout_s)
 
 
-def _encrypts(at: str) -> bool:
+def _speaks_tls(at: str) -> bool:
     """Return whether the server at `at` answers a client that speaks TLS."""
     address = Address.parse(at)
     asking = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     asking.check_hostname, asking.verify_mode = False, ssl.CERT_NONE  # it is sent no data
     try:
-        with reached(address.host, address.port, PATIENCE_S) as plain:
+        with reached(address.host, address.port, STATUS_TIMEOUT_S) as plain:
             asking.wrap_socket(plain).close()
     except OSError:
         return False
     return True
 
 
-def _unsafe(error: ssl.SSLError) -> str:
+def _explain_tls_error(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         if doubt := by_the_clock(error):
             return (
@@ -161,7 +161,7 @@ def _unsafe(error: ssl.SSLError) -> str:
     return f"no encrypted connection: {error.reason or error}"
 
 
-def status_of(at: str, patience_s: float = PATIENCE_S) -> Status:
+def status_of(at: str, patience_s: float = STATUS_TIMEOUT_S) -> Status:
     """Return the status of the node at `at`.  Raises OSError."""
     code, answer = call("GET", at, "/status", timeout_s=patience_s)
     if code != 200:

@@ -11,33 +11,40 @@ from random import Random
 from typing import Any, Final
 
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import Curtain
-from comitia.torture.redis_client import PATIENCE_S, Refused, Unexpected, Unknown
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.redis_client import (
+    REQUEST_TIMEOUT_S,
+    IndeterminateOutcome,
+    RequestRefused,
+    UnexpectedReply,
+)
 
-OPEN_OUTCOMES: Final = (1, 2, 4, 8, 14)
+INDETERMINATE_CODES: Final = (1, 2, 4, 8, 14)
 """The codes of gRPC for cancelled, unknown, deadline exceeded, exhausted and unavailable."""
 NOT_EXECUTED: Final = "there is no connection available"
 """After this message, and no other, etcd's own client repeats a write."""
 
 
-class Declined(Unexpected):
+class EtcdErrorReply(UnexpectedReply):
     """The server has answered with an error that a healthy cluster would give as well."""
 
 
-class Gateway:
+class EtcdClient:
     """A connection to one of several servers, renewed when necessary."""
 
     def __init__(
-        self, targets: Callable[[], Sequence[Address]], random: Random, curtain: Curtain
+        self, targets: Callable[[], Sequence[Address]], random: Random, curtain: RequestGate
     ) -> None:
         self._targets, self._random, self.curtain = targets, random, curtain
         self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
-    async def call(self, path: str, patience_s: float = PATIENCE_S, /, **request: object) -> Any:
+    async def call(
+        self, path: str, patience_s: float = REQUEST_TIMEOUT_S, /, **request: object
+    ) -> Any:
         """Return the only answer to a request.  Raises Refused, Unknown, Declined."""
         answers = [answer async for answer in self.answers(path, patience_s, **request)]
         if len(answers) != 1:
-            raise Unknown(f"{path} gave {len(answers)} answers")
+            raise IndeterminateOutcome(f"{path} gave {len(answers)} answers")
         return answers[0]
 
     async def answers(
@@ -60,7 +67,7 @@ class Gateway:
                 yield _result(path, line)
             complete = True
         except (OSError, EOFError) as error:
-            raise Unknown(str(error) or "no answer in time") from error
+            raise IndeterminateOutcome(str(error) or "no answer in time") from error
         finally:
             if not complete:
                 self.hang_up()
@@ -71,10 +78,10 @@ class Gateway:
         if self._stream is None:
             at = self._random.choice(self._targets())
             try:
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(REQUEST_TIMEOUT_S):
                     self._stream = await asyncio.open_connection(at.host, at.port)
             except OSError as error:
-                raise Refused(f"{at} is not reached: {error}") from error
+                raise RequestRefused(f"{at} is not reached: {error}") from error
         return self._stream
 
     def hang_up(self) -> None:
@@ -108,12 +115,12 @@ def _result(path: str, line: bytes) -> Any:
     with contextlib.suppress(ValueError):
         answer = json.loads(line)
     if not isinstance(answer, dict):
-        raise Unexpected(f"{path} was answered with {line[:80]!r}")
+        raise UnexpectedReply(f"{path} was answered with {line[:80]!r}")
     if "error" not in answer:
         return answer.get("result", answer)
     error = answer["error"] if isinstance(answer["error"], dict) else answer  # in a stream or not
     message = f"{path}: {error.get('message', answer['error'])}"
     if NOT_EXECUTED in message:
-        raise Refused(message)
-    unknown = error.get("code", error.get("grpc_code")) in OPEN_OUTCOMES
-    raise (Unknown if unknown else Declined)(message)
+        raise RequestRefused(message)
+    unknown = error.get("code", error.get("grpc_code")) in INDETERMINATE_CODES
+    raise (IndeterminateOutcome if unknown else EtcdErrorReply)(message)

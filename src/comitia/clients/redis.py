@@ -8,12 +8,12 @@ from typing import Any
 
 import hiredis
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 
 
-class PortClient:
+class RedisConnection:
     """One connection.  After an error it cannot be used any more."""
 
     def __init__(
@@ -23,10 +23,10 @@ class PortClient:
         self._parser = hiredis.Reader()
 
     @classmethod
-    async def open(cls, at: Address, patience_s: float) -> PortClient:
+    async def open(cls, at: Address, patience_s: float) -> RedisConnection:
         """Connect within `patience_s`, and wait as long for each answer.  Raises OSError."""
         async with asyncio.timeout(patience_s):
-            return cls(*await entry.open(at), patience_s)
+            return cls(*await credentials.open(at), patience_s)
 
     async def ask(self, *commands: Sequence[bytes]) -> list[Any]:
         """Return the replies; errors of the server are `hiredis.ReplyError` objects among them.

@@ -14,9 +14,14 @@ from random import Random
 from typing import Final
 
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import Curtain
-from comitia.torture.lock_clients import ended
-from comitia.torture.redis_client import PATIENCE_S, Refused, Unexpected, Unknown
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.lock_clients import expiry_error
+from comitia.torture.redis_client import (
+    REQUEST_TIMEOUT_S,
+    IndeterminateOutcome,
+    RequestRefused,
+    UnexpectedReply,
+)
 
 CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, PING, SET_WATCHES = (
     1, 2, 3, 4, 5, 8, 11, 101,
@@ -25,7 +30,7 @@ XIDS: Final = {PING: -2, SET_WATCHES: -8}
 EVENT_XID: Final = -1
 EPHEMERAL, SEQUENTIAL = 1, 2
 NO_NODE, NODE_EXISTS, EXPIRED = -101, -110, -112
-OPEN_OUTCOMES: Final = (-4, -7, -118, -122)
+INDETERMINATE_CODES: Final = (-4, -7, -118, -122)
 """Connection lost, operation timed out, session moved, request timed out."""
 STAT: Final = struct.Struct(">qqqqiiiqiiq")
 CHILDREN: Final = 9
@@ -51,14 +56,14 @@ def buffer_at(record: bytes, at: int) -> bytes:
 OPEN_ACL: Final = integer(1) + integer(31) + buffer(b"world") + buffer(b"anyone")
 
 
-class Session:
+class ZooKeeperClient:
     """Every request raises Refused or Unknown; after Ended, the next one opens a new session."""
 
     def __init__(
         self,
         targets: Callable[[], Sequence[Address]],
         random: Random,
-        curtain: Curtain,
+        curtain: RequestGate,
         timeout_s: float,
     ) -> None:
         self._targets, self._random, self._curtain = targets, random, curtain
@@ -131,20 +136,22 @@ class Session:
         """Return the body of the reply; None for an `expected` error."""
         act, sent = await self._curtain.wait(), False
         try:
-            async with asyncio.timeout(min(PATIENCE_S, self._timeout_s * 2 / 3)):
+            async with asyncio.timeout(min(REQUEST_TIMEOUT_S, self._timeout_s * 2 / 3)):
                 if self._stream is None:
                     await self._attach(act)
                 sent, asked_s = True, time.monotonic()
                 error, reply = await self._exchange(kind, request, act)
         except (OSError, EOFError) as broken:
             self.hang_up()
-            raise (Unknown if sent else Refused)(str(broken) or "no answer in time") from broken
-        except Unknown:
+            raise (IndeterminateOutcome if sent else RequestRefused)(
+                str(broken) or "no answer in time"
+            ) from broken
+        except IndeterminateOutcome:
             self.hang_up()
             raise
         if error and error not in expected:
             self.hang_up()
-            raise Unexpected(
+            raise UnexpectedReply(
                 f"request type {kind} was answered with error {error}: {request[:60]!r}"
             )
         self.sure_s, self._act = asked_s + self._timeout_s * 2 / 3, act
@@ -161,13 +168,13 @@ class Session:
         if timeout_ms <= 0:
             raise self._ended()
         if self.id not in (0, id):
-            raise Unexpected(f"session {self.id:#x} was continued as {id:#x}")
+            raise UnexpectedReply(f"session {self.id:#x} was continued as {id:#x}")
         self.id, self._password, self._timeout_s = id, buffer_at(answer, 16), timeout_ms / 1000
         if self.watched:
             paths = integer(len(self.watched)) + b"".join(map(buffer, self.watched))
             request = struct.pack(">q", self._zxid) + paths + integer(0) + integer(0)
             if (error := (await self._exchange(SET_WATCHES, request, act))[0]) != 0:
-                raise Unexpected(f"setWatches was answered with error {error}")
+                raise UnexpectedReply(f"setWatches was answered with error {error}")
 
     async def _exchange(self, kind: int, request: bytes, act: int) -> tuple[int, bytes]:
         """Send a request; note the events before its reply; return its error code and body."""
@@ -182,11 +189,11 @@ class Session:
                 break
             self.watched.discard(buffer_at(frame, 24))
         if answered != xid:
-            raise Unexpected(f"request {xid} got the reply to request {answered}")
+            raise UnexpectedReply(f"request {xid} got the reply to request {answered}")
         if error == EXPIRED:
             raise self._ended()
-        if error in OPEN_OUTCOMES:
-            raise Unknown(f"error {error}")
+        if error in INDETERMINATE_CODES:
+            raise IndeterminateOutcome(f"error {error}")
         if kind not in XIDS:
             self._zxid = max(self._zxid, zxid)
         return error, frame[16:]
@@ -198,7 +205,7 @@ class Session:
         self._curtain.check(act)
         return frame
 
-    def _ended(self) -> Unknown:
-        error = ended(f"session {self.id:#x}", 0 if self.outdated else self.sure_s)
+    def _ended(self) -> IndeterminateOutcome:
+        error = expiry_error(f"session {self.id:#x}", 0 if self.outdated else self.sure_s)
         self.vanish()
         return error

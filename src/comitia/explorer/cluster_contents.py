@@ -14,7 +14,7 @@ import hiredis
 import msgspec
 
 from comitia.clients.admin import call
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
 from comitia.system.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
 
@@ -41,11 +41,11 @@ class Contents(Excerpt, kw_only=True):
 class Asking:
     """A client whose commands somebody counts: nodes count them as load."""
 
-    def __init__(self, client: PortClient, count: Callable[[int], None]) -> None:
+    def __init__(self, client: RedisConnection, count: Callable[[int], None]) -> None:
         self._client, self._count = client, count
 
     async def ask(self, *commands: Sequence[bytes]) -> list[Any]:
-        """Return the replies, as `PortClient.ask` does."""
+        """Return the replies, as `RedisConnection.ask` does."""
         self._count(len(commands))  # before: a node may be asked for its load meanwhile
         replies = await self._client.ask(*commands)
         self._count(-sum(isinstance(reply, hiredis.ReplyError) for reply in replies))
@@ -62,7 +62,7 @@ async def contents(
     error = "no node serves clients"
     for at in addresses:
         try:
-            client = await PortClient.open(Address.parse(at), PATIENCE_S)
+            client = await RedisConnection.open(Address.parse(at), PATIENCE_S)
             try:
                 return await _looked(
                     Asking(client, count), prefix.encode("utf-8", "surrogateescape")

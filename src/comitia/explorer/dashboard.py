@@ -19,7 +19,7 @@ from starlette.responses import HTMLResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from comitia import __version__, protocols
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.explorer.cluster_contents import contents, excerpts
 from comitia.explorer.cluster_monitor import WATCHED_S, Watch, http_of, redis_of
 from comitia.explorer.page import described, page
@@ -57,7 +57,7 @@ class Dashboard:
         """
         self.watch = Watch(nodes)
         self._redis, self._chaos = redis, dict(chaos or {})
-        self.path = f"/{token_urlsafe(12)}/" if entry.password else "/"
+        self.path = f"/{token_urlsafe(12)}/" if credentials.password else "/"
         """The path of the page: nobody can guess it if other users need a password."""
 
     def app(self) -> Starlette:

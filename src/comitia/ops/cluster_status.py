@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from comitia.clients.admin import PATIENCE_S, status_of
+from comitia.clients.admin import STATUS_TIMEOUT_S, status_of
 from comitia.node.admin.status import Peer, Status
 
 STALE_S = 2.0
@@ -27,7 +27,7 @@ class ClusterStatus(NamedTuple):
     """The HTTP address at which each was asked."""
 
 
-def poll_nodes(nodes: Iterable[str], patience_s: float = PATIENCE_S) -> ClusterStatus:
+def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:
     """Ask the first of `nodes` that takes part for the others, and then ask them.
 
     Raises ConnectionError, with the reasons, if none of `nodes` answers.

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from comitia.clients.admin import entry, status_of
+from comitia.clients.admin import credentials, status_of
 from comitia.node.admin.status import Status
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
@@ -254,7 +254,7 @@ class LocalGateway:
 def _answers(port: int) -> bool:
     """Return whether Redis clients get answers at `port`."""
     try:
-        with entry.connect(Address("127.0.0.1", port), 5) as client:
+        with credentials.connect(Address("127.0.0.1", port), 5) as client:
             client.sendall(b"PING\r\n")
             return client.recv(100).startswith(b"+PONG")
     except OSError:

@@ -21,23 +21,37 @@ from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
-from comitia.torture.client_gate import Curtain
-from comitia.torture.clients import Bulk, Cast, Client, Counter, Findings, Locker, Locks, Registers
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.clients import (
+    ClientPool,
+    CounterClient,
+    LargeValueClient,
+    RedisLockClient,
+    RedisLockHolders,
+    RegisterClient,
+    WorkloadClient,
+    WorkloadResults,
+)
 from comitia.torture.etcd import clients as etcd
 from comitia.torture.etcd import history_check
-from comitia.torture.faults import FAULTS, WITHIN_S, Faults, Stuck
-from comitia.torture.partition_proxy import Relay
-from comitia.torture.redis_client import Asking, Refused, Unexpected, Unknown
-from comitia.torture.user_program import Guest
+from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, RecoveryTimeout
+from comitia.torture.partition_proxy import PartitionProxy
+from comitia.torture.redis_client import (
+    IndeterminateOutcome,
+    RedisClient,
+    RequestRefused,
+    UnexpectedReply,
+)
+from comitia.torture.user_program import ProgramRunner
 from comitia.torture.zookeeper import clients as zookeeper
 
-JUDGING_S = 120.0
-EQUAL_S = 60.0
-SHOWN = 10
+CHECK_TIMEOUT_S = 120.0
+CONVERGENCE_TIMEOUT_S = 60.0
+MAX_VIOLATIONS = 10
 """A judge names at most this many wrong answers: one fault often causes hundreds."""
 
 
-class Plan(msgspec.Struct, kw_only=True, frozen=True):
+class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     """The settings of a run."""
 
     protocol: str
@@ -61,7 +75,7 @@ class Plan(msgspec.Struct, kw_only=True, frozen=True):
     """A program that is the cluster's only client, if there is one."""
 
 
-class Report(msgspec.Struct, kw_only=True):
+class TortureReport(msgspec.Struct, kw_only=True):
     """The outcome of a run."""
 
     protocol: str
@@ -80,26 +94,26 @@ class Report(msgspec.Struct, kw_only=True):
     data: str
 
 
-class Audience:
+class TortureWorkload:
     """The clients of one front door, and the judges of what they have heard."""
 
-    def __init__(self, plan: Plan, targets: Callable[[], Sequence[Address]]) -> None:
+    def __init__(self, plan: TorturePlan, targets: Callable[[], Sequence[Address]]) -> None:
         """The front door listens at `targets`."""
         self._plan = plan
-        self.findings, self.curtain = Findings(), Curtain()
-        self._ledgers: etcd.Ledgers = {}
-        cast = Cast(plan.seed, plan.pause_ms / 1000, self.findings)
+        self.findings, self.curtain = WorkloadResults(), RequestGate()
+        self._ledgers: etcd.Histories = {}
+        cast = ClientPool(plan.seed, plan.pause_ms / 1000, self.findings)
         if plan.door == "zookeeper":
             zookeeper.add_clients(cast, targets, self.curtain)
         elif plan.door == "etcd":
             etcd.add_clients(cast, targets, self.curtain, self._ledgers)
         else:
-            asking = partial(Asking, targets)
-            cast.add(6, Registers, asking)
+            asking = partial(RedisClient, targets)
+            cast.add(6, RegisterClient, asking)
             if plan.protocol != "abd":  # a protocol that only reads and writes
-                cast.add(3, Counter, asking)
-                cast.add(4, Locker, asking, Locks())
-            cast.add(2, Bulk, asking)
+                cast.add(3, CounterClient, asking)
+                cast.add(4, RedisLockClient, asking, RedisLockHolders())
+            cast.add(2, LargeValueClient, asking)
         self.clients = cast.clients
 
     async def attend(self, show: Awaitable[None]) -> None:
@@ -112,7 +126,7 @@ class Audience:
             finally:
                 ending.set()
                 await asyncio.gather(*asked)
-            await _settle(self.clients, self.findings, self._plan.slack * WITHIN_S)
+            await _final_checks(self.clients, self.findings, self._plan.slack * RECOVERY_TIMEOUT_S)
         finally:
             for client in self.clients:
                 client.asking.hang_up()
@@ -122,23 +136,23 @@ class Audience:
         data, findings = self._plan.data, self.findings
         events = findings.recorder.events
         (data / "history.jsonl").write_text("".join(f"{e}\n" for e in to_json_lines(events)))
-        end_s = time.monotonic() + JUDGING_S
+        end_s = time.monotonic() + CHECK_TIMEOUT_S
         verdict = check(operations(events), Register(), expired=lambda: time.monotonic() > end_s)
         if not verdict:
             findings.wrong.append(str(verdict))
         if findings.tenures:
             (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
-            findings.wrong += islice(lock_history.judge(findings.tenures), SHOWN)
+            findings.wrong += islice(lock_history.find_violations(findings.tenures), MAX_VIOLATIONS)
         for act, each in self._ledgers.items():
             each.restored_s = [*self.curtain.closed_s, inf][act]
             (data / f"ledger-{act}.json").write_bytes(msgspec.json.encode(each))
-            findings.wrong += islice(history_check.judge(each), SHOWN)
+            findings.wrong += islice(history_check.find_violations(each), MAX_VIOLATIONS)
 
 
-async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
+async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureReport:
     """Run `plan`; failures that it finds are in the report.  Raises NodeFailed, OSError."""
     cluster = temporary_cluster(plan.data, plan.protocol, {"options": plan.options}, plan.nodes)
-    relay = Relay({id: ports.peer for id, ports in cluster.ports.items()})
+    relay = PartitionProxy({id: ports.peer for id, ports in cluster.ports.items()})
     await relay.start()
     if cluster.gateway is None:  # otherwise nodes speak TLS, and a relay cannot tell who dials
         cluster.relayed = dict(relay.ports)
@@ -152,10 +166,10 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
         return [Address("127.0.0.1", cluster.door(plan.door, id)) for id in cluster.ids]
 
     async def show() -> None:
-        deadline_s = time.monotonic() + plan.slack * WITHIN_S
+        deadline_s = time.monotonic() + plan.slack * RECOVERY_TIMEOUT_S
         while plan.door != "redis" and not findings.tenures:  # the first fault meets a holder
             if time.monotonic() > deadline_s:
-                raise Stuck("no client gets a lock, although there was no fault")
+                raise RecoveryTimeout("no client gets a lock, although there was no fault")
             await asyncio.sleep(0.1)
         until_s = time.monotonic() + plan.seconds
         await break_until(lambda: time.monotonic() > until_s)
@@ -165,11 +179,11 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
         await faults.run(names, over)
         tell(f"{plan.protocol}: all faults are over; looking at what is left")
 
-    audience, guest = Audience(plan, targets), Guest(plan.program, targets)
+    audience, guest = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
     findings = audience.findings
     curtain = None if plan.door == "redis" or plan.program else audience.curtain
     random = Random(f"{plan.seed} faults")
-    faults = Faults(cluster, relay, random, plan.slack, curtain, at_leader=plan.at_leader)
+    faults = FaultInjector(cluster, relay, random, plan.slack, curtain, at_leader=plan.at_leader)
     try:
         cluster.start_all()
         if cluster.gateway is not None:
@@ -183,15 +197,15 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
             findings.wrong += [f"{served} ended with code {c}" for c in guest.exit_codes if c]
         else:
             await audience.attend(show())
-        await _equal(cluster, findings, plan.slack * EQUAL_S)
-    except Stuck as error:
+        await _check_convergence(cluster, findings, plan.slack * CONVERGENCE_TIMEOUT_S)
+    except RecoveryTimeout as error:
         findings.wrong.append(str(error))
     finally:
         await asyncio.to_thread(cluster.stop)
         await relay.close()
     await asyncio.to_thread(audience.judge)
     (plan.data / "faults").write_text("\n".join(faults.notes) + "\n")
-    return Report(
+    return TortureReport(
         protocol=plan.protocol,
         door=plan.door,
         seed=plan.seed,
@@ -207,21 +221,25 @@ async def torture(plan: Plan, tell: Callable[[str], None]) -> Report:
     )
 
 
-async def _settle(clients: Sequence[Client[Any]], findings: Findings, within_s: float) -> None:
+async def _final_checks(
+    clients: Sequence[WorkloadClient[Any]], findings: WorkloadResults, within_s: float
+) -> None:
     for client in clients:
         deadline_s = time.monotonic() + within_s
         while True:
             try:
                 await client.settle()
                 break
-            except (Refused, Unknown) as error:
-                if isinstance(error, Unexpected) or time.monotonic() > deadline_s:
+            except (RequestRefused, IndeterminateOutcome) as error:
+                if isinstance(error, UnexpectedReply) or time.monotonic() > deadline_s:
                     findings.wrong.append(f"after all faults: {error}")
                     break
                 await asyncio.sleep(0.2)
 
 
-async def _equal(cluster: LocalCluster, findings: Findings, within_s: float) -> None:
+async def _check_convergence(
+    cluster: LocalCluster, findings: WorkloadResults, within_s: float
+) -> None:
     """Check that members that have applied the same log hold the same data."""
     if not any((status := cluster.status(id)) and status.led for id in cluster.ids):
         return

@@ -7,10 +7,10 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-from comitia.torture.redis_client import Unknown
+from comitia.torture.redis_client import IndeterminateOutcome
 
 
-class Curtain:
+class RequestGate:
     """Stands between the clients and the cluster, and is closed from a backup to its restoration.
 
     The backup then holds everything that any client has learnt, so every judge stays valid.
@@ -35,7 +35,7 @@ class Curtain:
     def check(self, act: int) -> None:
         """Raise Unknown unless a client may see the answer to a request that it sent in `act`."""
         if act != self.act:
-            raise Unknown("a backup was taken meanwhile")
+            raise IndeterminateOutcome("a backup was taken meanwhile")
 
     @contextlib.contextmanager
     def closed(self) -> Iterator[None]:

@@ -11,25 +11,30 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, LOOK_MS
-from comitia.torture.lock_history import Tenure
-from comitia.torture.redis_client import Asking, Refused, Unexpected, Unknown
+from comitia.torture.lock_history import HoldInterval
+from comitia.torture.redis_client import (
+    IndeterminateOutcome,
+    RedisClient,
+    RequestRefused,
+    UnexpectedReply,
+)
 
 KEYS = 4
 GENERATION_S = 20.0
 """Registers get new names this often: short histories of a key are judged quickly."""
 LOCK_MS = 3000
-SURE_MS = LOCK_MS - LOCK_MS * FASTER_MS // LOOK_MS - 1
+MIN_HELD_MS = LOCK_MS - LOCK_MS * FASTER_MS // LOOK_MS - 1
 """A lock is held for at least this long: cluster time may gain a little, and is in whole ms."""
 BULK_KEYS, BULK_BYTES = 200, 48 << 10
 """Enough that snapshots are taken: the log grows by 64 MiB in some 1,400 writes."""
 
 
 @dataclass
-class Findings:
+class WorkloadResults:
     """The findings that the clients share."""
 
     recorder: Recorder = field(default_factory=lambda: Recorder(time.monotonic_ns))
-    tenures: list[Tenure] = field(default_factory=list)
+    tenures: list[HoldInterval] = field(default_factory=list)
     wrong: list[str] = field(default_factory=list)
     answered: int = 0
     refused: int = 0
@@ -42,14 +47,14 @@ class Findings:
         return self.processes
 
 
-class Connection(Protocol):
+class ConnectionAPI(Protocol):
     """A client's way to the cluster.  Every request raises Refused or Unknown."""
 
     def hang_up(self) -> None:
         """Close the connection; the next request opens another."""
 
 
-class Keys(Connection, Protocol):
+class KeyValueAPI(ConnectionAPI, Protocol):
     """Keys with values, at any front door."""
 
     async def read(self, key: bytes) -> object:
@@ -59,7 +64,7 @@ class Keys(Connection, Protocol):
         """Set the value."""
 
 
-class Counters(Connection, Protocol):
+class CounterAPI(ConnectionAPI, Protocol):
     """Numbers that begin at 0."""
 
     async def increment(self, key: bytes) -> int:
@@ -69,16 +74,16 @@ class Counters(Connection, Protocol):
         """Return the number."""
 
 
-C = TypeVar("C", bound=Connection)
+C = TypeVar("C", bound=ConnectionAPI)
 
 
-class Client(Generic[C]):
+class WorkloadClient(Generic[C]):
     """Sends commands until the run is over."""
 
     pause_s = 0.05
     """The client waits up to this long between two commands."""
 
-    def __init__(self, asking: C, findings: Findings, number: int, random: Random) -> None:
+    def __init__(self, asking: C, findings: WorkloadResults, number: int, random: Random) -> None:
         self.asking, self.findings, self.number, self.random = asking, findings, number, random
         self.over: Callable[[], bool] = lambda: False
 
@@ -89,12 +94,12 @@ class Client(Generic[C]):
             try:
                 await self.step()
                 self.findings.answered += 1
-            except Refused:
+            except RequestRefused:
                 self.findings.refused += 1
                 await asyncio.sleep(0.05)
-            except Unexpected as error:
+            except UnexpectedReply as error:
                 self.findings.wrong.append(str(error))
-            except Unknown:
+            except IndeterminateOutcome:
                 self.findings.unknown += 1
             await asyncio.sleep(self.random.random() * self.pause_s)
 
@@ -106,17 +111,17 @@ class Client(Generic[C]):
         """Check the remaining data after all faults are over."""
 
 
-class Cast:
+class ClientPool:
     """The clients of one run, each with its own random numbers."""
 
-    def __init__(self, seed: int, pause_s: float, findings: Findings) -> None:
+    def __init__(self, seed: int, pause_s: float, findings: WorkloadResults) -> None:
         self._seed, self._pause_s, self._findings = seed, pause_s, findings
-        self.clients: list[Client[Any]] = []
+        self.clients: list[WorkloadClient[Any]] = []
 
     def add(
         self,
         count: int,
-        kind: Callable[..., Client[C]],
+        kind: Callable[..., WorkloadClient[C]],
         connect: Callable[[Random], C],
         *more: object,
     ) -> None:
@@ -129,7 +134,7 @@ class Cast:
             self.clients.append(client)
 
 
-class Registers(Client[Keys]):
+class RegisterClient(WorkloadClient[KeyValueAPI]):
     """Reads and writes of a few keys, recorded for a later verdict."""
 
     process = 0
@@ -149,17 +154,17 @@ class Registers(Client[Keys]):
             if value:
                 await self.asking.write(key.encode(), value.encode())
             shown = value or await self.asking.read(key.encode())
-        except Refused:
+        except RequestRefused:
             note("fail", self.process, f, value, key)
             raise
-        except Unknown:
+        except IndeterminateOutcome:
             note("info", self.process, f, value, key)
             self.process = 0
             raise
         note("ok", self.process, f, shown, key)
 
 
-class Counter(Client[Counters]):
+class CounterClient(WorkloadClient[CounterAPI]):
     """Increments of one key per client: each acknowledged one counts, and none counts twice."""
 
     last = acknowledged = unknown = 0
@@ -167,7 +172,7 @@ class Counter(Client[Counters]):
     async def step(self) -> None:
         try:
             value = await self.asking.increment(self.key)
-        except Unknown:
+        except IndeterminateOutcome:
             self.unknown += 1
             raise
         self.acknowledged += 1
@@ -192,7 +197,7 @@ class Counter(Client[Counters]):
         self.judge(await self.asking.count(self.key), self.last)
 
 
-class Locks:
+class RedisLockHolders:
     """The certain holders of locks, by elapsed time; shared by all clients that take locks."""
 
     def __init__(self) -> None:
@@ -200,11 +205,16 @@ class Locks:
         """By lock: the span of time in which no other client can have it, and its holder."""
 
 
-class Locker(Client[Asking]):
+class RedisLockClient(WorkloadClient[RedisClient]):
     """SET NX PX: while one client certainly holds a lock, no other client gets it."""
 
     def __init__(
-        self, asking: Asking, findings: Findings, number: int, random: Random, locks: Locks
+        self,
+        asking: RedisClient,
+        findings: WorkloadResults,
+        number: int,
+        random: Random,
+        locks: RedisLockHolders,
     ) -> None:
         super().__init__(asking, findings, number, random)
         self.locks = locks
@@ -223,7 +233,7 @@ class Locker(Client[Asking]):
                 f"lock:{lock} was given to {me} {until_s - answered_s:.3f} s before the time of "
                 f"{holder} was over"
             )
-        self.locks.held[lock] = answered_s, asked_s + SURE_MS / 1000, me
+        self.locks.held[lock] = answered_s, asked_s + MIN_HELD_MS / 1000, me
 
     async def settle(self) -> None:
         """Check that every lock ends, and not much later than it should."""
@@ -233,10 +243,12 @@ class Locker(Client[Asking]):
                 self.findings.wrong.append(f"lock:{lock} is still held by {holder}")
 
 
-class Bulk(Client[Keys]):
+class LargeValueClient(WorkloadClient[KeyValueAPI]):
     """Large values, so that nodes compact their logs and send snapshots."""
 
-    def __init__(self, asking: Keys, findings: Findings, number: int, random: Random) -> None:
+    def __init__(
+        self, asking: KeyValueAPI, findings: WorkloadResults, number: int, random: Random
+    ) -> None:
         super().__init__(asking, findings, number, random)
         self.may_be: dict[int, set[int]] = {}
 
@@ -246,7 +258,7 @@ class Bulk(Client[Keys]):
         may_be.add(value)
         try:
             await self.asking.write(self.name(key), self.value(value))
-        except Refused:
+        except RequestRefused:
             may_be.discard(value)
             raise
         self.may_be[key] = {value}

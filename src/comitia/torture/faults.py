@@ -17,14 +17,14 @@ from pathlib import Path
 from random import Random
 
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.torture.client_gate import Curtain
-from comitia.torture.partition_proxy import Relay
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.partition_proxy import PartitionProxy
 
-WITHIN_S = 90.0
+RECOVERY_TIMEOUT_S = 90.0
 """The time within which a cluster must be whole again."""
-ENDS_S = 10.0
+STOP_TIMEOUT_S = 10.0
 """The time that a clean stop may take."""
-OUTDATED_S = 15.0
+OLD_COPY_TIMEOUT_S = 15.0
 HOUR = "3600"
 FAULTS = (
     "kill", "kill-all", "pause", "stop", "cut", "full-disk", "new-ports", "lost-disk", "old-copy",
@@ -32,7 +32,7 @@ FAULTS = (
 )  # fmt: skip
 
 
-class Stuck(Exception):
+class RecoveryTimeout(Exception):
     """The cluster did not recover; the text names the fault."""
 
 
@@ -53,16 +53,16 @@ def wrong_wall_clock() -> dict[str, str]:
     }
 
 
-class Faults:
+class FaultInjector:
     """Injects one fault after the other, never more than the protocol tolerates at a time."""
 
     def __init__(
         self,
         cluster: LocalCluster,
-        relay: Relay,
+        relay: PartitionProxy,
         random: Random,
         slack: float = 1.0,
-        curtain: Curtain | None = None,
+        curtain: RequestGate | None = None,
         *,
         at_leader: bool = False,
     ) -> None:
@@ -105,10 +105,11 @@ class Faults:
 
     async def whole(self, after: str) -> None:
         """Wait until every node serves, is reachable and has caught up.  Raises Stuck."""
-        deadline_s = time.monotonic() + self.slack * WITHIN_S
+        timeout_s = self.slack * RECOVERY_TIMEOUT_S
+        deadline_s = time.monotonic() + timeout_s
         while not await asyncio.to_thread(self._is_whole):
             if time.monotonic() > deadline_s:
-                raise Stuck(f"the cluster is not whole {self.slack * WITHIN_S:.0f} s after {after}")
+                raise RecoveryTimeout(f"the cluster is not whole {timeout_s:.0f} s after {after}")
             await asyncio.sleep(0.2)
 
     def _is_whole(self) -> bool:
@@ -157,9 +158,11 @@ class Faults:
         process = self.cluster.processes.pop(id)
         process.send_signal(number)
         try:
-            return await asyncio.to_thread(process.wait, self.slack * ENDS_S)
+            return await asyncio.to_thread(process.wait, self.slack * STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            self.wrong.append(f"n{id} did not end {self.slack * ENDS_S:.0f} s after {number.name}")
+            self.wrong.append(
+                f"n{id} did not end {self.slack * STOP_TIMEOUT_S:.0f} s after {number.name}"
+            )
             process.kill()
             return await asyncio.to_thread(process.wait)
 
@@ -262,7 +265,7 @@ class Faults:
         await self.start(id)
         process = self.cluster.processes.pop(id)
         try:
-            code = await asyncio.to_thread(process.wait, self.slack * OUTDATED_S)
+            code = await asyncio.to_thread(process.wait, self.slack * OLD_COPY_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self.wrong.append(f"n{id} runs on an older copy of its disk")
             process.kill()
@@ -301,7 +304,7 @@ class Faults:
 
     async def _operate(self, *words: str) -> str:
         """Repeat a command of `comitia` until it succeeds; return its output.  Raises Stuck."""
-        deadline_s = time.monotonic() + self.slack * WITHIN_S
+        deadline_s = time.monotonic() + self.slack * RECOVERY_TIMEOUT_S
         while True:
             done = await asyncio.to_thread(
                 subprocess.run,
@@ -312,7 +315,9 @@ class Faults:
             if done.returncode == 0:
                 return done.stdout
             if time.monotonic() > deadline_s:
-                raise Stuck(f"comitia {' '.join(words)} keeps failing: {done.stdout}{done.stderr}")
+                raise RecoveryTimeout(
+                    f"comitia {' '.join(words)} keeps failing: {done.stdout}{done.stderr}"
+                )
             await asyncio.sleep(1)
 
     def _lose(self, id: int) -> None:
@@ -327,12 +332,12 @@ class Faults:
     async def replace(self, id: int) -> None:
         """Let an operator replace the member that runs in the place of node `id`."""
         status = None
-        deadline_s = time.monotonic() + self.slack * WITHIN_S
+        deadline_s = time.monotonic() + self.slack * RECOVERY_TIMEOUT_S
         while status is None and time.monotonic() < deadline_s:
             await asyncio.sleep(0.3)
             status = await asyncio.to_thread(self.cluster.status, id)
         if status is None:
-            raise Stuck(f"n{id} does not come up with an empty disk")
+            raise RecoveryTimeout(f"n{id} does not come up with an empty disk")
         others = self._naming(other for other in self.cluster.ids if other != id)
         await self._operate("members", "replace", f"n{status.node}", "--yes", *others)
         if (now := await asyncio.to_thread(self.cluster.status, id)) is not None:
@@ -351,4 +356,4 @@ def _copy(folder: Path, copy: Path) -> None:
             return
         except (shutil.Error, FileNotFoundError):
             shutil.rmtree(copy, ignore_errors=True)
-    raise Stuck(f"{folder} changes too fast to be copied")
+    raise RecoveryTimeout(f"{folder} changes too fast to be copied")

@@ -7,24 +7,24 @@ import time
 from random import Random
 from typing import Protocol
 
-from comitia.torture.clients import Client, Connection, Findings
-from comitia.torture.lock_history import Tenure
-from comitia.torture.redis_client import Refused, Unexpected, Unknown
+from comitia.torture.clients import ConnectionAPI, WorkloadClient, WorkloadResults
+from comitia.torture.lock_history import HoldInterval
+from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
 
 TTL_S = 4
 """The time to live of a contender's session."""
 LOCK, ELECTION = "lock", "election"
-HELD_S = {LOCK: 0.3, ELECTION: 8.0}
+MAX_HOLD_S = {LOCK: 0.3, ELECTION: 8.0}
 """A holder stays up to this long; a leader stays long enough to meet the next fault."""
-VANISHES = {LOCK: 0.04, ELECTION: 0.3}
+CRASH_PROBABILITY = {LOCK: 0.04, ELECTION: 0.3}
 """The share of holders that fall silent instead of giving their place up."""
 
 
-class Ended(Unknown):
+class SessionExpiredError(IndeterminateOutcome):
     """The cluster says that the client's session is over."""
 
 
-class Candidacy(Connection, Protocol):
+class LockSessionAPI(ConnectionAPI, Protocol):
     """A session with one place in a queue.  Its requests raise Refused and Unknown."""
 
     sure_s: float
@@ -46,11 +46,16 @@ class Candidacy(Connection, Protocol):
         """Return the owner and the token of the holder, if there is one."""
 
 
-class Contender(Client[Candidacy]):
+class LockContender(WorkloadClient[LockSessionAPI]):
     """Wins `name`, holds it for a while, and then resigns or vanishes."""
 
     def __init__(
-        self, asking: Candidacy, findings: Findings, number: int, random: Random, name: str
+        self,
+        asking: LockSessionAPI,
+        findings: WorkloadResults,
+        number: int,
+        random: Random,
+        name: str,
     ) -> None:
         super().__init__(asking, findings, number, random)
         self.name = name
@@ -59,50 +64,52 @@ class Contender(Client[Candidacy]):
         owner = f"{self.number}-{self.random.getrandbits(40)}"
         try:
             token = await self.asking.win(self.name, owner)
-            tenure = Tenure(self.name, owner, token, time.monotonic(), self.asking.sure_s)
+            tenure = HoldInterval(self.name, owner, token, time.monotonic(), self.asking.sure_s)
             self.findings.tenures.append(tenure)
             await self._hold(tenure)
-            if self.random.random() < VANISHES[self.name]:
+            if self.random.random() < CRASH_PROBABILITY[self.name]:
                 self.asking.vanish()
             else:
                 tenure.until_s = min(tenure.until_s, time.monotonic())
                 await self.asking.resign()
-        except (Refused, Unknown):
+        except (RequestRefused, IndeterminateOutcome):
             self.asking.vanish()
             raise
 
-    async def _hold(self, tenure: Tenure) -> None:
+    async def _hold(self, tenure: HoldInterval) -> None:
         """Keep the session alive through faults, and note how long it is certain to last."""
-        end_s = time.monotonic() + self.random.random() * HELD_S[self.name]
+        end_s = time.monotonic() + self.random.random() * MAX_HOLD_S[self.name]
         while time.monotonic() < end_s and not self.over():
             await asyncio.sleep(min(TTL_S / 10, end_s - time.monotonic()))
             try:
                 await self.asking.renew()
-            except (Ended, Unexpected):
+            except (SessionExpiredError, UnexpectedReply):
                 raise
-            except (Refused, Unknown):
+            except (RequestRefused, IndeterminateOutcome):
                 continue
             finally:
                 tenure.until_s = self.asking.sure_s
 
 
-class Observer(Client[Candidacy]):
+class LockObserver(WorkloadClient[LockSessionAPI]):
     """Asks who holds the lock and who leads, as the followers of a leader do."""
 
     async def step(self) -> None:
         name, asked_s = self.random.choice((LOCK, ELECTION)), time.monotonic()
         if (holder := await self.asking.first(name)) is not None:
-            self.findings.tenures.append(Tenure(name, *holder, time.monotonic(), asked_s))
+            self.findings.tenures.append(HoldInterval(name, *holder, time.monotonic(), asked_s))
 
     async def settle(self) -> None:
         """Check that the sessions of vanished contenders end."""
         for name in (LOCK, ELECTION):
             if (holder := await self.asking.first(name)) is not None:
-                raise Unknown(f"{name} is still held by {holder[0]}, which has vanished")
+                raise IndeterminateOutcome(
+                    f"{name} is still held by {holder[0]}, which has vanished"
+                )
 
 
-def ended(what: str, sure_s: float) -> Unknown:
+def expiry_error(what: str, sure_s: float) -> IndeterminateOutcome:
     """Return the error for a session that is over: it is a failure if the end came too early."""
     if (early_s := sure_s - time.monotonic()) > 0:
-        return Unexpected(f"{what} ended {early_s:.3f} s before its time")
-    return Ended(f"{what} has ended")
+        return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")
+    return SessionExpiredError(f"{what} has ended")

@@ -12,7 +12,7 @@ from itertools import groupby
 import msgspec
 
 
-class Tenure(msgspec.Struct):
+class HoldInterval(msgspec.Struct):
     """One client's knowledge of a holder, which may be the client itself."""
 
     name: str
@@ -25,11 +25,11 @@ class Tenure(msgspec.Struct):
     """The owner had not lost the lock before this time."""
 
 
-def judge(tenures: Iterable[Tenure]) -> Iterator[str]:
+def find_violations(tenures: Iterable[HoldInterval]) -> Iterator[str]:
     """Yield a sentence for each breach of the rule."""
     ordered = sorted(tenures, key=lambda tenure: (tenure.name, tenure.token))
     for name, of_lock in groupby(ordered, lambda tenure: tenure.name):
-        last: Tenure | None = None  # of all lower tokens, the one that was held longest
+        last: HoldInterval | None = None  # of all lower tokens, the one that was held longest
         for token, group in groupby(of_lock, lambda tenure: tenure.token):
             same = list(group)
             if len(owners := sorted({tenure.owner for tenure in same} - {""})) > 1:

@@ -12,7 +12,7 @@ import socket
 from comitia.node.transport import frames, handshake
 
 
-class Relay:
+class PartitionProxy:
     """One listening port per node; the relay passes connections on to the node's own port."""
 
     def __init__(self, peers: dict[int, int]) -> None:

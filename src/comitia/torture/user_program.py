@@ -16,7 +16,7 @@ from comitia.system.addresses import Address
 Targets = Callable[[], Sequence[Address]]
 
 
-class Guest:
+class ProgramRunner:
     """Runs a program again and again, until the time is over or it has failed."""
 
     def __init__(self, words: Sequence[str], targets: Targets) -> None:
@@ -28,7 +28,7 @@ class Guest:
         self, seconds: float, break_until: Callable[[Callable[[], bool]], Awaitable[None]]
     ) -> None:
         """Let faults happen for as long as the program runs.  Raises OSError if it cannot start."""
-        balancer = Balancer(self._targets)
+        balancer = LoadBalancer(self._targets)
         running = asyncio.create_task(self._repeat(seconds, await balancer.start()))
         try:
             await break_until(running.done)
@@ -62,7 +62,7 @@ async def _run(words: Sequence[str]) -> int:
         await process.wait()
 
 
-class Balancer:
+class LoadBalancer:
     """One address for all members: each connection goes to the next member that accepts it."""
 
     def __init__(self, targets: Targets) -> None:

@@ -12,7 +12,7 @@ from kazoo.security import make_digest_acl
 from prometheus_client.parser import text_string_to_metric_families
 
 from comitia.cli.commands.operate.status import command as status_command
-from comitia.clients.admin import call, entry, status_of
+from comitia.clients.admin import call, credentials, status_of
 from comitia.explorer.cluster_contents import excerpts
 from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
@@ -198,7 +198,7 @@ def test_only_an_operator_gets_excerpts_of_a_cluster_with_a_password(tmp_path, m
     (tmp_path / "password").write_text("correct-horse")
     with staged(tmp_path, password_file=str(tmp_path / "password")) as stage:
         assert "needs the password" in shown(stage, "zookeeper", "/zoo").error
-        monkeypatch.setattr(entry, "password", "correct-horse")
+        monkeypatch.setattr(credentials, "password", "correct-horse")
         assert shown(stage, "zookeeper", "/zoo").keys[0].name == "/zookeeper"
         assert shown(stage, "etcd").error == ""
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from comitia.clients.admin import call, entry
+from comitia.clients.admin import call, credentials
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls import certificate_authority as authority
 from comitia.node.tls import certificates
@@ -163,7 +163,7 @@ def test_a_clock_is_doubted_before_a_certificate_is_replaced(
         peer.dial(Deaf())
         await until(lambda: 1 in peer.refusals)
         assert f"the clock shows {date.today()}" in peer.refusals[1]
-        entry.tls = certificates.trusting(certs)
+        credentials.tls = certificates.trusting(certs)
         with pytest.raises(OSError, match="the clock shows"):
             await asyncio.to_thread(call, "GET", f"127.0.0.1:{port}", "/status")
         for each in (peer, member):
@@ -172,7 +172,7 @@ def test_a_clock_is_doubted_before_a_certificate_is_replaced(
     try:
         asyncio.run(play())
     finally:
-        entry.tls = None
+        credentials.tls = None
 
 
 def test_clients_know_a_node_by_the_authority_and_its_host(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from redis_fixtures import peer, port, redis_server, stage
 
 from comitia.cli import main
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_ports
 
@@ -24,7 +24,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[.
     """Starts a node with one further front door, and with settings."""
     started: list[LocalCluster] = []
     for name in ("tls", "user", "password"):  # commands set them for the whole process
-        monkeypatch.setattr(entry, name, getattr(entry, name))
+        monkeypatch.setattr(credentials, name, getattr(credentials, name))
 
     def start(door: str, **settings: str) -> LocalCluster:
         settings["timeout_ms"] = "30000"  # a write that timed out would be repeated

@@ -17,7 +17,7 @@ import redis
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.large_values import last_step, steps
@@ -101,9 +101,9 @@ def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
 ) -> None:
     monkeypatch.setattr(importer, "LARGE_BYTES", 0)  # all containers are built step by step
     monkeypatch.setattr(importer, "RETRY_DELAY_S", 0.0)
-    ask, asked = PortClient.ask, 0
+    ask, asked = RedisConnection.ask, 0
 
-    async def broken(self: PortClient, *commands: Any) -> list[Any]:
+    async def broken(self: RedisConnection, *commands: Any) -> list[Any]:
         nonlocal asked
         asked += 1
         replies = await ask(self, *commands)
@@ -111,7 +111,7 @@ def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
             raise ConnectionResetError("it was executed, and nobody knows")
         return replies
 
-    monkeypatch.setattr(PortClient, "ask", broken)
+    monkeypatch.setattr(RedisConnection, "ask", broken)
     result = imported(port, FILES[0])
     assert result.exit_code == 0, result.output
     assert client.lrange("list", 0, -1) == [*"abcdefghi", "70000", "x" * 70]

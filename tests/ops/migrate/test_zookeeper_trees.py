@@ -13,7 +13,7 @@ from lock_servers import ZooKeeper
 from zookeeper_clients import connected
 
 from comitia.cli import main
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.machines.zookeeper.bulk_import import LOAD
 from comitia.node.tls.certificates import trusting
 from comitia.ops.migrate.zookeeper import import_client
@@ -195,7 +195,10 @@ def test_a_subtree_moves_alone_into_a_protected_cluster(
 ) -> None:
     (tmp_path / "password").write_text("a long password of the cluster")
     CliRunner().invoke(main, ["tls", "init", str(tmp_path / "tls")], catch_exceptions=False)
-    entry.tls, entry.password = trusting(tmp_path / "tls/n1"), "a long password of the cluster"
+    credentials.tls, credentials.password = (
+        trusting(tmp_path / "tls/n1"),
+        "a long password of the cluster",
+    )
     cluster = node("zookeeper", tls=str(tmp_path / "tls"), password_file=str(tmp_path / "password"))
     words = (
         "import", f"zookeeper://127.0.0.1:{original}/app/queue", "--target",

@@ -13,7 +13,7 @@ import click
 
 from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.cli.support.node_options import TLS_PATH, address
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.ops.migrate.differences import listing
 from comitia.system.event_loop import run
 from comitia.text_files import TextError, text_in
@@ -155,7 +155,9 @@ class Migration:
 
         hosts, root = _parted(self.source if files is None else "", self.subtree)
         digests, tally = _digests(self.digest_file), self._tally("nodes")
-        link = ImportClient(ports_of("zookeeper", self.targets), [*_logins(), *digests], entry.tls)
+        link = ImportClient(
+            ports_of("zookeeper", self.targets), [*_logins(), *digests], credentials.tls
+        )
         with tally.shown(self.output) as tell, closing(link):
             if files is None:
                 link.try_out()  # before the tree is read, which may take long
@@ -193,9 +195,9 @@ def _store(cluster: Sequence[str]) -> EtcdEndpoints:
     from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
 
     folder = click.get_current_context().meta.get(TLS_PATH)
-    if entry.tls and folder and not entry.password and (folder / KEY).is_file():
+    if credentials.tls and folder and not credentials.password and (folder / KEY).is_file():
         try:
-            entry.tls.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
+            credentials.tls.load_cert_chain(folder / CERTIFICATE, folder / KEY, password="")
         except OSError as error:
             raise MigrationError(f"{folder}: no certificate and its key: {error}") from error
     return EtcdEndpoints(ports_of("etcd", cluster))
@@ -225,8 +227,8 @@ def _parted(url: str, subtree: str | None = None) -> tuple[str, str]:
 
 def _logins() -> list[str]:
     """Return the identity that admits this client; with the cluster's password it passes ACLs."""
-    user = "super" if entry.user == "default" else entry.user
-    return [f"{user}:{entry.password}"] if entry.password else []
+    user = "super" if credentials.user == "default" else credentials.user
+    return [f"{user}:{credentials.password}"] if credentials.password else []
 
 
 def export_tree(
@@ -241,7 +243,7 @@ def export_tree(
     """Copy the cluster's tree to the ZooKeeper at `url`."""
     trees, (hosts, root), digests = _trees(), _parted(url), _digests(digest_file)
     ours = trees.Ensemble(
-        ",".join(ports_of("zookeeper", cluster)), [*_logins(), *digests], entry.tls
+        ",".join(ports_of("zookeeper", cluster)), [*_logins(), *digests], credentials.tls
     )
     theirs, tally = trees.Ensemble(hosts, digests), MigrationReport("nodes", replacing=replace)
     with tally.shown(output) as tell, ours.client() as reading, theirs.client() as writing:

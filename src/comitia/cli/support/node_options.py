@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
-from comitia.clients.admin import call, entry
+from comitia.clients.admin import call, credentials
 from comitia.node.admin.status import Status
 from comitia.node.config import ConfigError, password_in
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
@@ -36,12 +36,12 @@ TLS_PATH = "comitia.tls"
 
 
 def _set_tls(context: click.Context, option: click.Parameter, path: Path | None) -> None:
-    entry.tls, context.meta[TLS_PATH] = None, path
+    credentials.tls, context.meta[TLS_PATH] = None, path
     if path is not None:
         from comitia.node.tls.certificates import CertificateError, trusting
 
         try:
-            entry.tls = trusting(path)
+            credentials.tls = trusting(path)
         except CertificateError as error:
             raise click.BadParameter(str(error)) from error
 
@@ -59,13 +59,13 @@ tls_option = click.option(
 
 def _set_password(context: click.Context, option: click.Parameter, path: Path | None) -> None:
     try:
-        entry.password = password_in(path or "", os.environ) or ""
+        credentials.password = password_in(path or "", os.environ) or ""
     except ConfigError as error:
         raise click.BadParameter(str(error)) from error
 
 
 def _set_user(context: click.Context, option: click.Parameter, name: str) -> None:
-    entry.user = name
+    credentials.user = name
 
 
 password_option = click.option(

@@ -11,19 +11,40 @@ from itertools import groupby
 from random import Random
 from typing import Any
 
-from comitia.clients.etcd import Declined, Gateway
+from comitia.clients.etcd import EtcdClient, EtcdErrorReply
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import Curtain
-from comitia.torture.clients import Bulk, Cast, Client, Findings, Registers
-from comitia.torture.etcd.history_check import Compaction, Entry, Ledger, Read, Transaction, Watch
-from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, Contender, Ended, Observer, ended
-from comitia.torture.redis_client import Refused, Unexpected, Unknown
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.clients import (
+    ClientPool,
+    LargeValueClient,
+    RegisterClient,
+    WorkloadClient,
+    WorkloadResults,
+)
+from comitia.torture.etcd.history_check import (
+    EtcdHistory,
+    KeyVersion,
+    RecordedCompaction,
+    RecordedRead,
+    RecordedTransaction,
+    RecordedWatch,
+)
+from comitia.torture.lock_clients import (
+    ELECTION,
+    LOCK,
+    TTL_S,
+    LockContender,
+    LockObserver,
+    SessionExpiredError,
+    expiry_error,
+)
+from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
 
 KEYS = 8
 COMPACTED = "required revision has been compacted"
-BACK = 300
+MAX_REVISIONS_BACK = 300
 """Reads, watches and compactions go back by up to this many revisions."""
-QUEUE_S = 30.0
+WAIT_TIMEOUT_S = 30.0
 """A contender waits this long for its turn."""
 
 
@@ -32,10 +53,10 @@ def text(message: Any, field: str) -> str:
     return b64decode(message.get(field, "")).decode(errors="replace")
 
 
-def entry(found: Any) -> Entry:
+def entry(found: Any) -> KeyVersion:
     """Return the entry in a KeyValue."""
     numbers = (int(found.get(name, 0)) for name in ("create_revision", "mod_revision", "version"))
-    return Entry(text(found, "value"), *numbers)
+    return KeyVersion(text(found, "value"), *numbers)
 
 
 def revision(answer: Any) -> int:
@@ -43,10 +64,10 @@ def revision(answer: Any) -> int:
     return int(answer["header"]["revision"])
 
 
-class Keys:
+class EtcdKeys:
     """Single keys."""
 
-    def __init__(self, gateway: Gateway) -> None:
+    def __init__(self, gateway: EtcdClient) -> None:
         self._gateway, self.hang_up = gateway, gateway.hang_up
 
     async def read(self, key: bytes) -> object:
@@ -57,10 +78,10 @@ class Keys:
         await self._gateway.call("kv/put", key=key, value=value)
 
 
-class Leasing:
+class EtcdLockSession:
     """A lease with its place in the queue of etcd's Lock or Election service."""
 
-    def __init__(self, renewing: Gateway, queueing: Gateway) -> None:
+    def __init__(self, renewing: EtcdClient, queueing: EtcdClient) -> None:
         self._renewing, self._queueing = renewing, queueing
         self._lease, self.sure_s, self._act = "", 0.0, 0
 
@@ -68,7 +89,7 @@ class Leasing:
         self._lease = ""
 
     async def win(self, name: str, owner: str) -> int:
-        with contextlib.suppress(Ended):
+        with contextlib.suppress(SessionExpiredError):
             if self._lease:
                 await self.renew()
         if not self._lease:
@@ -87,9 +108,9 @@ class Leasing:
     async def _renew_or_not(self) -> None:
         try:
             await self.renew()
-        except (Ended, Unexpected):
+        except (SessionExpiredError, UnexpectedReply):
             raise
-        except (Refused, Unknown):
+        except (RequestRefused, IndeterminateOutcome):
             return  # the next renewal may still be in time
 
     async def _wait(self, name: str, owner: str) -> int:
@@ -97,17 +118,17 @@ class Leasing:
         call, place = self._queueing.call, {"name": name.encode(), "lease": self._lease}
         try:
             if name == ELECTION:
-                won = await call("election/campaign", QUEUE_S, **place, value=owner.encode())
+                won = await call("election/campaign", WAIT_TIMEOUT_S, **place, value=owner.encode())
                 self._leaving = "election/resign", {"leader": won["leader"]}
                 return int(won["leader"]["rev"])
-            key = (await call("lock/lock", QUEUE_S, **place))["key"]
+            key = (await call("lock/lock", WAIT_TIMEOUT_S, **place))["key"]
             self._leaving = "lock/unlock", {"key": key}
             # A lock's key has no value; observers learn the owner from the one it gets here.
             before = await call(
                 "kv/put", key=key, value=owner.encode(), ignore_lease=True, prev_kv=True
             )
             return entry(before["prev_kv"]).created
-        except Declined as error:
+        except EtcdErrorReply as error:
             if "not found" in str(error) or "expired" in str(error):
                 raise self._ended() from error
             raise
@@ -121,10 +142,10 @@ class Leasing:
             raise error
         self.sure_s = asked_s + TTL_S
 
-    def _ended(self) -> Unknown:
+    def _ended(self) -> IndeterminateOutcome:
         """Return the error for a lease that is over.  A restored cluster renews no old lease."""
         restored = self._act != self._renewing.curtain.act
-        return ended(f"lease {self._lease}", 0 if restored else self.sure_s)
+        return expiry_error(f"lease {self._lease}", 0 if restored else self.sure_s)
 
     async def resign(self) -> None:
         path, request = self._leaving
@@ -141,15 +162,20 @@ class Leasing:
         self._queueing.hang_up()
 
 
-Ledgers = dict[int, Ledger]
+Histories = dict[int, EtcdHistory]
 """One ledger for each act of the curtain, because a restored cluster has no history."""
 
 
-class Clerk(Client[Gateway]):
+class HistoryClient(WorkloadClient[EtcdClient]):
     """A client that works on the keys of the ledger."""
 
     def __init__(
-        self, asking: Gateway, findings: Findings, number: int, random: Random, ledgers: Ledgers
+        self,
+        asking: EtcdClient,
+        findings: WorkloadResults,
+        number: int,
+        random: Random,
+        ledgers: Histories,
     ) -> None:
         super().__init__(asking, findings, number, random)
         self._ledgers = ledgers
@@ -159,7 +185,7 @@ class Clerk(Client[Gateway]):
         act = self.asking.curtain.act
         if act not in self._ledgers:
             now = revision(await self.asking.call("kv/range", key=b"ledger"))
-            self._ledgers.setdefault(act, Ledger(f"ledger/{act}/", now, seen=now))
+            self._ledgers.setdefault(act, EtcdHistory(f"ledger/{act}/", now, seen=now))
         self.ledger = self._ledgers[act]
         prefix = self.ledger.prefix.encode()
         self.keys = [f"{self.ledger.prefix}{number}" for number in range(KEYS)]
@@ -167,16 +193,16 @@ class Clerk(Client[Gateway]):
 
     def earlier(self) -> int:
         """Return a recent revision."""
-        return max(self.ledger.first, self.ledger.seen - self.random.randrange(BACK))
+        return max(self.ledger.first, self.ledger.seen - self.random.randrange(MAX_REVISIONS_BACK))
 
-    async def read(self, at: int = 0) -> Read:
+    async def read(self, at: int = 0) -> RecordedRead:
         """Read all keys, and note the answer."""
-        read = Read(at=at, asked_s=time.monotonic())
+        read = RecordedRead(at=at, asked_s=time.monotonic())
         try:
             answer = await self.asking.call("kv/range", **self.all, revision=at)
             read.revision = revision(answer)
             read.found = {text(found, "key"): entry(found) for found in answer.get("kvs", ())}
-        except Declined as error:
+        except EtcdErrorReply as error:
             if COMPACTED not in str(error):
                 raise
         read.answered_s = time.monotonic()
@@ -184,7 +210,7 @@ class Clerk(Client[Gateway]):
         return read
 
 
-class Writer(Clerk):
+class TransactionClient(HistoryClient):
     """Reads, then changes several keys if one of them is unchanged, as Kubernetes does."""
 
     async def step(self) -> None:
@@ -201,7 +227,7 @@ class Writer(Clerk):
     ) -> None:
         """Send a transaction, and note its outcome."""
         value = f"{self.number}-{self.random.getrandbits(60)}"
-        each = Transaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
+        each = RecordedTransaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
         self.ledger.transactions.append(each)
         compare = {"key": guard.encode(), "target": "MOD", "mod_revision": expected}
         steps = [
@@ -210,14 +236,14 @@ class Writer(Clerk):
         ]
         try:
             answer = await self.asking.call("kv/txn", compare=[compare], success=steps)
-        except Refused:
+        except RequestRefused:
             each.succeeded = False
             raise
         each.succeeded, each.revision = answer.get("succeeded", False), revision(answer)
         each.answered_s = time.monotonic()
 
 
-class Historian(Clerk):
+class CompactionClient(HistoryClient):
     """Reads old revisions, and compacts the history now and then."""
 
     async def step(self) -> None:
@@ -225,17 +251,17 @@ class Historian(Clerk):
         if self.random.random() < 0.98:
             await self.read(self.earlier())
             return
-        each = Compaction(at=self.earlier(), asked_s=time.monotonic())
+        each = RecordedCompaction(at=self.earlier(), asked_s=time.monotonic())
         self.ledger.compactions.append(each)
         try:
             await self.asking.call("kv/compaction", revision=each.at)
             each.answered_s = time.monotonic()
-        except Declined as error:
+        except EtcdErrorReply as error:
             if COMPACTED not in str(error):
                 raise
 
 
-class Watcher(Clerk):
+class WatchClient(HistoryClient):
     """Watches the keys for a few seconds, at any server; at times it begins in the past."""
 
     async def step(self) -> None:
@@ -247,17 +273,19 @@ class Watcher(Clerk):
 
     async def watch(self, start: int, until: int | None = None) -> None:
         """Note the events from the revision `start` on."""
-        watch = Watch(start)
+        watch = RecordedWatch(start)
         self.ledger.watches.append(watch)
         request = {**self.all, "start_revision": start, "progress_notify": True}
-        answers = self.asking.answers("watch", QUEUE_S, create_request=request)
+        answers = self.asking.answers("watch", WAIT_TIMEOUT_S, create_request=request)
         async with contextlib.aclosing(answers):
             async for answer in answers:
                 if answer.get("compact_revision"):
                     watch.compacted_s = time.monotonic()
                     return
                 if answer.get("canceled"):
-                    raise Unknown(f"a watch was cancelled: {answer.get('cancel_reason')}")
+                    raise IndeterminateOutcome(
+                        f"a watch was cancelled: {answer.get('cancel_reason')}"
+                    )
                 events = answer.get("events", ())
                 for at, together in groupby(events, lambda event: entry(event["kv"]).modified):
                     watch.told.append((at, dict(map(_change, together))))
@@ -268,7 +296,7 @@ class Watcher(Clerk):
                     return
 
 
-class Closer(Writer, Watcher):
+class FinalWatchClient(TransactionClient, WatchClient):
     """After all faults, writes a last revision and watches until it comes."""
 
     async def run(self, over: Callable[[], bool]) -> None:
@@ -280,28 +308,36 @@ class Closer(Writer, Watcher):
         last = self.ledger.transactions[-1].revision
         await self.watch(self.ledger.seen + 1, last)
         if self.ledger.seen < last:
-            raise Unknown(f"no watch is told revision {last}")
+            raise IndeterminateOutcome(f"no watch is told revision {last}")
 
 
-def _change(event: Any) -> tuple[str, Entry | None]:
+def _change(event: Any) -> tuple[str, KeyVersion | None]:
     return text(event["kv"], "key"), None if event.get("type") == "DELETE" else entry(event["kv"])
 
 
 def add_clients(
-    cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain, ledgers: Ledgers
+    cast: ClientPool,
+    targets: Callable[[], Sequence[Address]],
+    curtain: RequestGate,
+    ledgers: Histories,
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
-    def gateway(random: Random) -> Gateway:
-        return Gateway(targets, random, curtain)
+    def gateway(random: Random) -> EtcdClient:
+        return EtcdClient(targets, random, curtain)
 
-    def leasing(random: Random) -> Leasing:
-        return Leasing(gateway(random), gateway(random))
+    def leasing(random: Random) -> EtcdLockSession:
+        return EtcdLockSession(gateway(random), gateway(random))
 
-    cast.add(3, Registers, lambda random: Keys(gateway(random)))
-    cast.add(1, Bulk, lambda random: Keys(gateway(random)))
-    for count, clerk in ((3, Writer), (1, Historian), (3, Watcher), (1, Closer)):
+    cast.add(3, RegisterClient, lambda random: EtcdKeys(gateway(random)))
+    cast.add(1, LargeValueClient, lambda random: EtcdKeys(gateway(random)))
+    for count, clerk in (
+        (3, TransactionClient),
+        (1, CompactionClient),
+        (3, WatchClient),
+        (1, FinalWatchClient),
+    ):
         cast.add(count, clerk, gateway, ledgers)
     for name in (LOCK, ELECTION):
-        cast.add(3, Contender, leasing, name)
-    cast.add(1, Observer, leasing)
+        cast.add(3, LockContender, leasing, name)
+    cast.add(1, LockObserver, leasing)

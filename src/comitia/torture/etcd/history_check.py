@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 
-class Entry(NamedTuple):
+class KeyVersion(NamedTuple):
     """The state of one key."""
 
     value: str
@@ -24,12 +24,12 @@ class Entry(NamedTuple):
     version: int
 
 
-State = dict[str, Entry]
-Events = dict[str, Entry | None]
+State = dict[str, KeyVersion]
+Events = dict[str, KeyVersion | None]
 """The changes of one revision; None is a deletion."""
 
 
-class Call(msgspec.Struct, kw_only=True):
+class RecordedCall(msgspec.Struct, kw_only=True):
     """A request, with the times around it."""
 
     asked_s: float
@@ -39,7 +39,7 @@ class Call(msgspec.Struct, kw_only=True):
     """The revision in the header of the answer."""
 
 
-class Transaction(Call):
+class RecordedTransaction(RecordedCall):
     """If the key `guard` was last modified at `expected`, put `value` and delete keys."""
 
     guard: str
@@ -52,7 +52,7 @@ class Transaction(Call):
     """False also if the cluster has refused it; then it has no revision."""
 
 
-class Read(Call):
+class RecordedRead(RecordedCall):
     """A read of all keys at the revision `at`; 0 means now."""
 
     at: int
@@ -60,13 +60,13 @@ class Read(Call):
     """None if the cluster says that the revision is compacted."""
 
 
-class Compaction(Call):
+class RecordedCompaction(RecordedCall):
     """A request to forget the history before the revision `at`."""
 
     at: int
 
 
-class Watch(msgspec.Struct):
+class RecordedWatch(msgspec.Struct):
     """One stream of events from the revision `start` on."""
 
     start: int
@@ -81,7 +81,7 @@ class Watch(msgspec.Struct):
         return max([self.start - 1, *(revision for revision, _ in self.told)])
 
 
-class Ledger(msgspec.Struct):
+class EtcdHistory(msgspec.Struct):
     """Everything that the clients have asked and heard about the keys that begin with `prefix`."""
 
     prefix: str = ""
@@ -89,21 +89,21 @@ class Ledger(msgspec.Struct):
     """A revision at which there were no such keys yet."""
     restored_s: float = inf
     """From this time on a backup was restored, which compacts the history that nobody has seen."""
-    transactions: list[Transaction] = []
-    reads: list[Read] = []
-    compactions: list[Compaction] = []
-    watches: list[Watch] = []
+    transactions: list[RecordedTransaction] = []
+    reads: list[RecordedRead] = []
+    compactions: list[RecordedCompaction] = []
+    watches: list[RecordedWatch] = []
     seen: int = 0
     """Watches have been told everything up to this revision, so it may be compacted."""
 
 
-def judge(ledger: Ledger) -> Iterator[str]:
+def find_violations(ledger: EtcdHistory) -> Iterator[str]:
     """Yield a sentence for each wrong answer."""
-    return _Judge(ledger).findings()
+    return _HistoryChecker(ledger).findings()
 
 
-class _Judge:
-    def __init__(self, ledger: Ledger) -> None:
+class _HistoryChecker:
+    def __init__(self, ledger: EtcdHistory) -> None:
         self._ledger = ledger
         self._horizon = ledger.seen if ledger.restored_s < inf else inf
         """The log is complete up to this revision."""
@@ -126,7 +126,7 @@ class _Judge:
             yield from self._read(read)
         yield from self._real_time()
 
-    def _watch(self, watch: Watch) -> Iterator[str]:
+    def _watch(self, watch: RecordedWatch) -> Iterator[str]:
         """A watch is told each revision once, whole, in order, and before any progress past it."""
         name, reached = f"a watch from revision {watch.start}", watch.start - 1
         for revision, events in watch.told:
@@ -168,20 +168,20 @@ class _Judge:
             elif each.revision and self._holds(each, each.revision):
                 yield f"transaction {each.value} failed at {each.revision}, where its guard held"
 
-    def _holds(self, transaction: Transaction, revision: int) -> bool:
+    def _holds(self, transaction: RecordedTransaction, revision: int) -> bool:
         entry = self._state(revision).get(transaction.guard)
         return transaction.expected == (entry.modified if entry else 0)
 
-    def _events(self, transaction: Transaction, revision: int) -> Events:
+    def _events(self, transaction: RecordedTransaction, revision: int) -> Events:
         """Return the events that `transaction` must cause at `revision`."""
         before = self._state(revision - 1)
         events: Events = {key: None for key in transaction.deletes if key in before}
         for key in transaction.puts:
-            old = before.get(key, Entry("", revision, 0, 0))
-            events[key] = Entry(transaction.value, old.created, revision, old.version + 1)
+            old = before.get(key, KeyVersion("", revision, 0, 0))
+            events[key] = KeyVersion(transaction.value, old.created, revision, old.version + 1)
         return events
 
-    def _read(self, read: Read) -> Iterator[str]:
+    def _read(self, read: RecordedRead) -> Iterator[str]:
         """A read shows the state at its revision, unless that revision is compacted."""
         at = read.at or read.revision
         if read.found is None:
@@ -206,7 +206,7 @@ class _Judge:
         newest = [0, *accumulate((call.revision for call in calls), max)]
         for call in calls:
             known = newest[bisect_left(times, call.asked_s)]
-            changes = isinstance(call, Transaction) and bool(call.succeeded)
+            changes = isinstance(call, RecordedTransaction) and bool(call.succeeded)
             if call.revision < known + changes:
-                kind = type(call).__name__.lower()
+                kind = type(call).__name__.removeprefix("Recorded").lower()
                 yield f"a {kind} got revision {call.revision} after {known} had been answered"

@@ -8,16 +8,23 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import TypeVar
 
-from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, Session
+from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import Curtain
-from comitia.torture.clients import Bulk, Cast, Counter, Registers
-from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, Contender, Ended, Observer
-from comitia.torture.redis_client import Refused, Unexpected, Unknown
+from comitia.torture.client_gate import RequestGate
+from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
+from comitia.torture.lock_clients import (
+    ELECTION,
+    LOCK,
+    TTL_S,
+    LockContender,
+    LockObserver,
+    SessionExpiredError,
+)
+from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
 
 T = TypeVar("T")
 
-LONG_S = 30
+LONG_TIMEOUT_S = 30
 """The timeout of sessions that own no nodes."""
 ATTEMPTS = 200
 """A client repeats a request this often before it gives its session up."""
@@ -25,22 +32,22 @@ DIGITS = 10
 """The name of a sequential node ends with this many digits."""
 
 
-async def repeated(request: Callable[[], Awaitable[T]]) -> T:
+async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request after lost connections, while the session lasts, as client libraries do."""
     for _ in range(ATTEMPTS):
         try:
             return await request()
-        except (Ended, Unexpected):
+        except (SessionExpiredError, UnexpectedReply):
             raise
-        except (Refused, Unknown):
+        except (RequestRefused, IndeterminateOutcome):
             await asyncio.sleep(0.05)
-    raise Unknown(f"no answer in {ATTEMPTS} attempts")
+    raise IndeterminateOutcome(f"no answer in {ATTEMPTS} attempts")
 
 
-class Nodes:
+class ZooKeeperKeys:
     """Keys as nodes below the root, and counters as the numbers of sequential children."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: ZooKeeperClient) -> None:
         self._session = session
         self._parents: set[bytes] = set()
 
@@ -60,14 +67,14 @@ class Nodes:
         if path not in self._parents:
             try:
                 await session.create(path)
-            except Unexpected:
+            except UnexpectedReply:
                 raise
-            except Unknown as error:
-                raise Refused("the counter has no node yet") from error
+            except IndeterminateOutcome as error:
+                raise RequestRefused("the counter has no node yet") from error
             self._parents.add(path)
         child = await session.create(path + b"/", b"", SEQUENTIAL)
         if child is None:
-            raise Unexpected(f"the next sequential child of {path.decode()} exists already")
+            raise UnexpectedReply(f"the next sequential child of {path.decode()} exists already")
         return int(child[-DIGITS:]) + 1
 
     async def count(self, key: bytes) -> int:
@@ -78,23 +85,23 @@ class Nodes:
         self._session.hang_up()
 
 
-class Queueing:
+class ZooKeeperLockSession:
     """ZooKeeper's recipe for locks and elections: the lowest ephemeral sequential node holds."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: ZooKeeperClient) -> None:
         self._session, self._node = session, b""
         self.sure_s = 0.0
 
     async def win(self, name: str, owner: str) -> int:
         session, parent = self._session, b"/" + name.encode()
-        await repeated(lambda: session.create(parent))
-        own = await repeated(lambda: self._join(parent, owner.encode() + b"-"))
+        await with_retries(lambda: session.create(parent))
+        own = await with_retries(lambda: self._join(parent, owner.encode() + b"-"))
         self._node = parent + b"/" + own
         while True:
-            queue = await repeated(lambda: self._queue(parent))
+            queue = await with_retries(lambda: self._queue(parent))
             if own not in queue:
-                await repeated(session.ping)  # raises Ended, if that is the reason
-                raise Unexpected(f"{self._node.decode()} is gone although its session lives")
+                await with_retries(session.ping)  # raises Ended, if that is the reason
+                raise UnexpectedReply(f"{self._node.decode()} is gone although its session lives")
             if queue[0] == own:
                 self.sure_s = session.sure_s
                 return int(own[-DIGITS:])
@@ -107,7 +114,7 @@ class Queueing:
                 return name
         path = await self._session.create(parent + b"/" + prefix, b"", EPHEMERAL | SEQUENTIAL)
         if path is None:
-            raise Unexpected(f"the next sequential child of {parent.decode()} exists already")
+            raise UnexpectedReply(f"the next sequential child of {parent.decode()} exists already")
         return path.rpartition(b"/")[2]
 
     async def _queue(self, parent: bytes) -> list[bytes]:
@@ -116,18 +123,20 @@ class Queueing:
     async def _outlive(self, path: bytes) -> None:
         """Wait until a node is gone.  Its watch must fire before any reply shows that."""
         session = self._session
-        if await repeated(lambda: session.get_data(path, watch=True)) is None:
+        if await with_retries(lambda: session.get_data(path, watch=True)) is None:
             return
-        while await repeated(lambda: session.stat(path)) is not None:
+        while await with_retries(lambda: session.stat(path)) is not None:
             if path not in session.watched:
-                await repeated(lambda: self._must_be_gone(path))
+                await with_retries(lambda: self._must_be_gone(path))
             await asyncio.sleep(0.1)
         if path in session.watched:
-            raise Unexpected(f"{path.decode()} is gone, and the watch on it has not fired")
+            raise UnexpectedReply(f"{path.decode()} is gone, and the watch on it has not fired")
 
     async def _must_be_gone(self, path: bytes) -> None:
         if await self._session.stat(path) is not None:
-            raise Unexpected(f"the watch on {path.decode()} has fired, and nothing has changed")
+            raise UnexpectedReply(
+                f"the watch on {path.decode()} has fired, and nothing has changed"
+            )
 
     async def renew(self) -> None:
         if self._session.outdated:
@@ -136,7 +145,7 @@ class Queueing:
         self.sure_s = self._session.sure_s
 
     async def resign(self) -> None:
-        await repeated(lambda: self._session.delete(self._node))
+        await with_retries(lambda: self._session.delete(self._node))
 
     def vanish(self) -> None:
         self._session.vanish()
@@ -149,18 +158,20 @@ class Queueing:
         self._session.hang_up()
 
 
-def add_clients(cast: Cast, targets: Callable[[], Sequence[Address]], curtain: Curtain) -> None:
+def add_clients(
+    cast: ClientPool, targets: Callable[[], Sequence[Address]], curtain: RequestGate
+) -> None:
     """Add the clients of this front door to `cast`."""
 
-    def nodes(random: Random) -> Nodes:
-        return Nodes(Session(targets, random, curtain, LONG_S))
+    def nodes(random: Random) -> ZooKeeperKeys:
+        return ZooKeeperKeys(ZooKeeperClient(targets, random, curtain, LONG_TIMEOUT_S))
 
-    def queueing(random: Random) -> Queueing:
-        return Queueing(Session(targets, random, curtain, TTL_S))
+    def queueing(random: Random) -> ZooKeeperLockSession:
+        return ZooKeeperLockSession(ZooKeeperClient(targets, random, curtain, TTL_S))
 
-    cast.add(4, Registers, nodes)
-    cast.add(3, Counter, nodes)
-    cast.add(1, Bulk, nodes)
+    cast.add(4, RegisterClient, nodes)
+    cast.add(3, CounterClient, nodes)
+    cast.add(1, LargeValueClient, nodes)
     for name in (LOCK, ELECTION):
-        cast.add(3, Contender, queueing, name)
-    cast.add(2, Observer, queueing)
+        cast.add(3, LockContender, queueing, name)
+    cast.add(2, LockObserver, queueing)

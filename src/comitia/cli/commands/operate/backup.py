@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from comitia.cli.support.node_options import cluster_status, node_option, output_option
-from comitia.clients.admin import connected, entry
+from comitia.clients.admin import credentials, http_connection
 from comitia.system.fsync import sync, sync_directory
 from comitia.system.signals import stopping_like_ctrl_c
 
@@ -112,9 +112,9 @@ def _private(path: str, flags: int) -> int:
 
 def _pieces(at: str) -> Iterator[bytes]:
     """Yield the backup that the node at `at` streams.  Raises NotCopied."""
-    connection = connected(at, ANSWER_S)
+    connection = http_connection(at, ANSWER_S)
     try:
-        connection.request("POST", "/backup", "{}", entry.headers)
+        connection.request("POST", "/backup", "{}", credentials.headers)
         answer = connection.getresponse()
         if answer.status != 200:
             said = json.loads(answer.read())

@@ -13,7 +13,7 @@ from types import FrameType
 
 import click
 
-from comitia.clients.admin import entry
+from comitia.clients.admin import credentials
 from comitia.kernel import Protocol
 from comitia.node.admin.status import Status
 from comitia.node.config import ConfigError, invisible_in, pairs, passwords_in
@@ -133,7 +133,7 @@ def command(
         passwords = passwords_in(password_file or "", os.environ)
     except ConfigError as error:
         raise click.ClickException(str(error)) from error
-    entry.password = next(iter(passwords), "")
+    credentials.password = next(iter(passwords), "")
     if warning := invisible_in(passwords):
         click.echo(f"  warning: {warning}")
     ports = {
@@ -215,7 +215,7 @@ def trust_certificates(folder: Path, names: Sequence[str]) -> None:
             f"{folder} {' '.join(lacking)}"
         )
     try:
-        entry.tls = trusting(folder)
+        credentials.tls = trusting(folder)
     except CertificateError as error:
         raise click.ClickException(str(error)) from error
 

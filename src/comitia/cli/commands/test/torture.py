@@ -100,17 +100,17 @@ def command(
     from comitia.ops.local_cluster import NodeFailed
     from comitia.system.event_loop import run
     from comitia.system.signals import stopping_like_ctrl_c
-    from comitia.torture.campaign import Plan, Report, torture
+    from comitia.torture.campaign import TorturePlan, TortureReport, torture
 
     names = () if faults == "all" else tuple(faults.split(","))
     check_faults(names, door)
     if program and "restore" in names:
         raise click.UsageError("restore would lose what the program writes after the backup")
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
-    reports: list[Report] = []
+    reports: list[TortureReport] = []
     for name in with_door(chosen(protocol, options), door, protocol == "all"):
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
-        plan = Plan(
+        plan = TorturePlan(
             protocol=name,
             door=door,
             nodes=nodes,
@@ -173,9 +173,9 @@ def _made(data: Path | None) -> Path | None:
 
 def show(report: object) -> None:
     """Print the result of a run in two lines, and name the failures."""
-    from comitia.torture.campaign import Report
+    from comitia.torture.campaign import TortureReport
 
-    assert isinstance(report, Report)
+    assert isinstance(report, TortureReport)
     broken = ", ".join(f"{count} {name}" for name, count in sorted(report.faults.items()))
     mark = "✘" if report.wrong else "✔"
     name = report.protocol + ("" if report.door == "redis" else f" for {report.door}")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
-from comitia.clients.admin import connected, entry
+from comitia.clients.admin import credentials, http_connection
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.bulk_import import NOT_EMPTY
 from comitia.machines.etcd.leases import SHORTEST_S
@@ -59,7 +59,7 @@ class EtcdEndpoints:
         while True:
             at = self._targets[0]
             try:
-                if entry.password and not self._token:
+                if credentials.password and not self._token:
                     self._token = self._log_in(at)
                 return self._post(at, name, request)
             except (OSError, http.client.HTTPException) as error:
@@ -73,13 +73,13 @@ class EtcdEndpoints:
             time.sleep(0.1)
 
     def _log_in(self, at: str) -> str:
-        name = "root" if entry.user == "default" else entry.user
-        answer = self._post(at, "Authenticate", {"name": name, "password": entry.password})
+        name = "root" if credentials.user == "default" else credentials.user
+        answer = self._post(at, "Authenticate", {"name": name, "password": credentials.password})
         return str(answer["token"])
 
     def _post(self, at: str, name: str, request: Values) -> Values:
         """Raise OSError if another attempt may succeed, and Stopped otherwise."""
-        method, connection = METHODS[name], connected(at, REPLY_TIMEOUT_S)
+        method, connection = METHODS[name], http_connection(at, REPLY_TIMEOUT_S)
         headers = {"authorization": self._token} if self._token else {}
         try:
             body = json.dumps(method.request.to_json(request))

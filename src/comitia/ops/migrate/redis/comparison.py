@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import hiredis
 
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.rdb.reader import Entry, Library, Script
 from comitia.machines.redis.types.hashes import Hash
@@ -68,7 +68,7 @@ class RedisComparison:
 
     def __init__(self, targets: Sequence[Address]) -> None:
         self._targets = [*targets]
-        self._client: PortClient | None = None
+        self._client: RedisConnection | None = None
         self._keys: defaultdict[int, set[bytes]] = defaultdict(set)  # of the source, by database
         self._libraries: set[str] = set()
         self.found = Differences()
@@ -174,7 +174,7 @@ class RedisComparison:
         deadline_s = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
-                self._client = self._client or await PortClient.open(
+                self._client = self._client or await RedisConnection.open(
                     self._targets[0], REPLY_TIMEOUT_S
                 )
                 selected, *replies = await self._client.ask(

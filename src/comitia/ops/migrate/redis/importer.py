@@ -15,7 +15,7 @@ from typing import Any, Final
 import hiredis
 
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
-from comitia.clients.redis import PortClient
+from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.large_values import counting, last_step, steps
@@ -111,7 +111,7 @@ class RedisImporter:
     async def _client(
         self, number: int, batches: Iterator[list[Item]], tell: Callable[[], None]
     ) -> None:
-        client: PortClient | None = None
+        client: RedisConnection | None = None
         try:
             for left in batches:
                 first = True
@@ -119,7 +119,7 @@ class RedisImporter:
                     try:
                         if client is None:
                             at = self._targets[number % len(self._targets)]
-                            client = await PortClient.open(at, REPLY_TIMEOUT_S)
+                            client = await RedisConnection.open(at, REPLY_TIMEOUT_S)
                         left = await self._send(client, left, first)
                     except (OSError, RetryableError) as error:  # a TimeoutError is an OSError, too
                         await self._rest(str(error) or type(error).__name__)
@@ -142,7 +142,7 @@ class RedisImporter:
             )
         await asyncio.sleep(RETRY_DELAY_S)
 
-    async def _send(self, client: PortClient, items: list[Item], first: bool) -> list[Item]:
+    async def _send(self, client: RedisConnection, items: list[Item], first: bool) -> list[Item]:
         """Send `items` together; return those to repeat.  Raises Again, Stopped, OSError."""
         database = next((item.database for item in items if isinstance(item, Entry)), 0)
         select = [b"SELECT", b"%d" % database]
@@ -181,7 +181,7 @@ class RedisImporter:
             b"ABSTTL", *([b"REPLACE"] if self._replace else []),
         ]  # fmt: skip
 
-    async def _build(self, client: PortClient, entry: Item) -> Any:
+    async def _build(self, client: RedisConnection, entry: Item) -> Any:
         """Build a large container; return the last reply."""
         assert isinstance(entry, Entry) and isinstance(entry.value, Container)
         if not self._replace:
@@ -203,7 +203,7 @@ class RedisImporter:
         replies = await self._execute(client, [last])
         return replies if isinstance(replies, hiredis.ReplyError) else replies[1]
 
-    async def _execute(self, client: PortClient, parts: list[list[Command]]) -> Any:
+    async def _execute(self, client: RedisConnection, parts: list[list[Command]]) -> Any:
         """Execute each of `parts` as a transaction; return the last replies, or the first error."""
         sent = [[[b"MULTI"], *commands, [b"EXEC"]] for commands in parts]
         replies = iter(await client.ask(*chain.from_iterable(sent)))
@@ -240,7 +240,7 @@ async def check_reachable(targets: Sequence[Address]) -> int:
     reasons = []
     for at in targets:
         try:
-            client = await PortClient.open(at, REPLY_TIMEOUT_S)
+            client = await RedisConnection.open(at, REPLY_TIMEOUT_S)
             with closing(client):
                 pong, now = await client.ask([b"PING"], [b"TIME"])
         except OSError as error:
