@@ -38,12 +38,12 @@ from cluster import CLIENTS, ENVIRONMENT
 from door_load import Measured
 
 from comitia.clients.admin import status_of
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused
 from comitia.clients.etcd import EtcdClient
+from comitia.clients.request_gate import RequestGate
 from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
-from comitia.torture.client_gate import RequestGate
-from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused
 
 JAR = Path("/usr/share/java/zookeeper.jar")
 MEMBERS = (0, 1, 2)

@@ -13,6 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.clients.redis import RedisClient
 from comitia.history import Register, check, operations
 from comitia.system.addresses import Address
 from comitia.torture.clients import (
@@ -24,7 +26,6 @@ from comitia.torture.clients import (
     WorkloadClient,
     WorkloadResults,
 )
-from comitia.torture.redis_client import IndeterminateOutcome, RedisClient, RequestRefused
 from comitia.torture.user_program import LoadBalancer
 
 

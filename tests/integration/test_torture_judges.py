@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from lock_servers import Etcd, ZooKeeper
 
+from comitia.clients.errors import IndeterminateOutcome
+from comitia.clients.request_gate import RequestGate
 from comitia.system.addresses import Address
 from comitia.torture import lock_history
 from comitia.torture.campaign import TorturePlan, TortureWorkload
-from comitia.torture.client_gate import RequestGate
 from comitia.torture.etcd.history_check import (
     EtcdHistory,
     KeyVersion,
@@ -23,7 +24,6 @@ from comitia.torture.etcd.history_check import (
     find_violations,
 )
 from comitia.torture.lock_history import HoldInterval
-from comitia.torture.redis_client import IndeterminateOutcome
 
 
 @pytest.mark.parametrize(

@@ -9,14 +9,10 @@ from collections.abc import Sequence
 from random import Random
 
 from comitia.clients.admin import credentials
+from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
+from comitia.clients.redis import RedisClient
 from comitia.history.recorder import Recorder
 from comitia.system.addresses import Address
-from comitia.torture.redis_client import (
-    REQUEST_TIMEOUT_S,
-    IndeterminateOutcome,
-    RedisClient,
-    RequestRefused,
-)
 
 
 class _Caller:

@@ -10,14 +10,14 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from random import Random
 from typing import Any, Final
 
-from comitia.system.addresses import Address
-from comitia.torture.client_gate import RequestGate
-from comitia.torture.redis_client import (
+from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
     IndeterminateOutcome,
     RequestRefused,
     UnexpectedReply,
 )
+from comitia.clients.request_gate import RequestGate
+from comitia.system.addresses import Address
 
 INDETERMINATE_CODES: Final = (1, 2, 4, 8, 14)
 """The codes of gRPC for cancelled, unknown, deadline exceeded, exhausted and unavailable."""

@@ -13,15 +13,15 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
-from comitia.system.addresses import Address
-from comitia.torture.client_gate import RequestGate
-from comitia.torture.lock_clients import expiry_error
-from comitia.torture.redis_client import (
+from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
     IndeterminateOutcome,
     RequestRefused,
     UnexpectedReply,
+    expiry_error,
 )
+from comitia.clients.request_gate import RequestGate
+from comitia.system.addresses import Address
 
 CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, PING, SET_WATCHES = (
     1, 2, 3, 4, 5, 8, 11, 101,

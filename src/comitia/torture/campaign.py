@@ -15,13 +15,15 @@ from typing import Any
 import msgspec
 
 from comitia.clients.admin import call
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.clients.redis import RedisClient
+from comitia.clients.request_gate import RequestGate
 from comitia.history import Register, check, operations, to_json_lines
 from comitia.ops.local_cluster import LocalCluster
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block
 from comitia.torture import lock_history
-from comitia.torture.client_gate import RequestGate
 from comitia.torture.clients import (
     ClientPool,
     CounterClient,
@@ -36,12 +38,6 @@ from comitia.torture.etcd import clients as etcd
 from comitia.torture.etcd import history_check
 from comitia.torture.faults import FAULTS, RECOVERY_TIMEOUT_S, FaultInjector, RecoveryTimeout
 from comitia.torture.partition_proxy import PartitionProxy
-from comitia.torture.redis_client import (
-    IndeterminateOutcome,
-    RedisClient,
-    RequestRefused,
-    UnexpectedReply,
-)
 from comitia.torture.user_program import ProgramRunner
 from comitia.torture.zookeeper import clients as zookeeper
 

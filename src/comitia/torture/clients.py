@@ -9,15 +9,11 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Generic, Protocol, TypeVar
 
+from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
 from comitia.kernel.cluster_time import FASTER_MS, LOOK_MS
 from comitia.torture.lock_history import HoldInterval
-from comitia.torture.redis_client import (
-    IndeterminateOutcome,
-    RedisClient,
-    RequestRefused,
-    UnexpectedReply,
-)
 
 KEYS = 4
 GENERATION_S = 20.0

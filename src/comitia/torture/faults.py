@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from random import Random
 
+from comitia.clients.request_gate import RequestGate
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.torture.client_gate import RequestGate
 from comitia.torture.partition_proxy import PartitionProxy
 
 RECOVERY_TIMEOUT_S = 90.0

@@ -7,9 +7,14 @@ import time
 from random import Random
 from typing import Protocol
 
+from comitia.clients.errors import (
+    IndeterminateOutcome,
+    RequestRefused,
+    SessionExpiredError,
+    UnexpectedReply,
+)
 from comitia.torture.clients import ConnectionAPI, WorkloadClient, WorkloadResults
 from comitia.torture.lock_history import HoldInterval
-from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
 
 TTL_S = 4
 """The time to live of a contender's session."""
@@ -18,10 +23,6 @@ MAX_HOLD_S = {LOCK: 0.3, ELECTION: 8.0}
 """A holder stays up to this long; a leader stays long enough to meet the next fault."""
 CRASH_PROBABILITY = {LOCK: 0.04, ELECTION: 0.3}
 """The share of holders that fall silent instead of giving their place up."""
-
-
-class SessionExpiredError(IndeterminateOutcome):
-    """The cluster says that the client's session is over."""
 
 
 class LockSessionAPI(ConnectionAPI, Protocol):
@@ -106,10 +107,3 @@ class LockObserver(WorkloadClient[LockSessionAPI]):
                 raise IndeterminateOutcome(
                     f"{name} is still held by {holder[0]}, which has vanished"
                 )
-
-
-def expiry_error(what: str, sure_s: float) -> IndeterminateOutcome:
-    """Return the error for a session that is over: it is a failure if the end came too early."""
-    if (early_s := sure_s - time.monotonic()) > 0:
-        return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")
-    return SessionExpiredError(f"{what} has ended")

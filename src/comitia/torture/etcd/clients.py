@@ -11,9 +11,16 @@ from itertools import groupby
 from random import Random
 from typing import Any
 
+from comitia.clients.errors import (
+    IndeterminateOutcome,
+    RequestRefused,
+    SessionExpiredError,
+    UnexpectedReply,
+    expiry_error,
+)
 from comitia.clients.etcd import EtcdClient, EtcdErrorReply
+from comitia.clients.request_gate import RequestGate
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import RequestGate
 from comitia.torture.clients import (
     ClientPool,
     LargeValueClient,
@@ -29,16 +36,7 @@ from comitia.torture.etcd.history_check import (
     RecordedTransaction,
     RecordedWatch,
 )
-from comitia.torture.lock_clients import (
-    ELECTION,
-    LOCK,
-    TTL_S,
-    LockContender,
-    LockObserver,
-    SessionExpiredError,
-    expiry_error,
-)
-from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
 
 KEYS = 8
 COMPACTED = "required revision has been compacted"

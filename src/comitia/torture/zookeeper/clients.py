@@ -8,19 +8,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import TypeVar
 
+from comitia.clients.errors import (
+    IndeterminateOutcome,
+    RequestRefused,
+    SessionExpiredError,
+    UnexpectedReply,
+)
+from comitia.clients.request_gate import RequestGate
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
 from comitia.system.addresses import Address
-from comitia.torture.client_gate import RequestGate
 from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
-from comitia.torture.lock_clients import (
-    ELECTION,
-    LOCK,
-    TTL_S,
-    LockContender,
-    LockObserver,
-    SessionExpiredError,
-)
-from comitia.torture.redis_client import IndeterminateOutcome, RequestRefused, UnexpectedReply
+from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-from comitia.torture.redis_client import IndeterminateOutcome
+from comitia.clients.errors import IndeterminateOutcome
 
 
 class RequestGate:

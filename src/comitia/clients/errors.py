@@ -1,0 +1,35 @@
+"""The errors of a request, by what they reveal about its outcome."""
+
+from __future__ import annotations
+
+import time
+
+REQUEST_TIMEOUT_S = 10.0
+"""By default, a request without a reply after this long has an indeterminate outcome."""
+
+
+class RequestRefused(Exception):
+    """The request was not executed, and never will be."""
+
+
+class IndeterminateOutcome(Exception):
+    """The request may have been executed, or may yet be executed, at most once."""
+
+
+class UnexpectedReply(IndeterminateOutcome):
+    """The server sent a reply that the caller did not allow for."""
+
+
+class SessionExpiredError(IndeterminateOutcome):
+    """The cluster reports that the client's session or lease has expired."""
+
+
+def expiry_error(what: str, valid_until_s: float) -> IndeterminateOutcome:
+    """Return the error to raise because the session or lease `what` has expired.
+
+    It is UnexpectedReply if the cluster had guaranteed it until later, and otherwise
+    SessionExpiredError.
+    """
+    if (early_s := valid_until_s - time.monotonic()) > 0:
+        return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")
+    return SessionExpiredError(f"{what} has ended")
