@@ -62,6 +62,30 @@ def test_a_folder_takes_no_result_of_a_module_that_nobody_could_foresee(project:
         campaigns.seeds(load, range(1), CALM, jobs=1, out=project / "out")
 
 
+SPACE = """
+from comitia.check import System, space_of
+
+def load():
+    return space_of(System([0], lambda n: [], {"Rule": lambda n: __import__("VARIANT_A".lower())}))
+"""
+
+
+def test_a_folder_takes_no_level_for_which_the_driver_has_run_such_a_module(project: Path) -> None:
+    (project.with_name("elsewhere") / "variant_a.py").touch()
+    (project / "chooser.py").write_text(SPACE)
+    with pytest.raises(CampaignError, match="write `import variant_a` in chooser"):
+        campaigns.search(import_module("chooser").load, project / "out", jobs=1)
+    assert not (project / "out" / "progress.json").exists()
+
+
+def test_a_compiled_module_of_the_user_counts(project: Path) -> None:
+    (project / "chooser.py").write_text("def later(): import variant_a")
+    (project / "variant_a.so").write_bytes(b"one build")
+    before = Bundle.of(["chooser"])
+    (project / "variant_a.so").write_bytes(b"another build")
+    assert Bundle.of(["chooser"]).digest != before.digest
+
+
 @pytest.mark.slow
 def test_a_worker_that_misses_a_data_file_says_that_it_does_not_travel(project: Path) -> None:
     (project / "chooser.py").write_text(LOAD.format("open(__file__ + '.json').close()"))

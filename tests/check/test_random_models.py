@@ -10,12 +10,16 @@ from typing import Any, ClassVar, NamedTuple
 import pytest
 
 from comitia.check import Limits, Report, World, breadth_first, depth_first, with_sleep_sets
+from comitia.check.ends import can_go_on
 from comitia.check.symmetry import NotSymmetric
 from comitia.kernel import Broken, Invariant, Message, Model, Network, Node, NodeId, Out, Symmetry
 
+OFF: dict[str, Any] = {"drop_stale": False, "symmetric": False, "subsume": False}
 LIMITS = Limits(states=1_500)
 FOUND = (592, 605, 661, 835)
 """Seeds that have shown a mistake."""
+RESTLESS = 1_000
+"""From this seed on, steps may change only dead attributes, and most models ask about deadlocks."""
 TWINS = frozenset({2, 3})
 
 
@@ -50,6 +54,7 @@ class Automaton(Node):
 
     stable: ClassVar = ("kept",)
     kept: int = 0
+    mood: int = 0
 
     def __init__(self, id: NodeId, seed: int, size: int) -> None:
         super().__init__(id)
@@ -60,7 +65,16 @@ class Automaton(Node):
         self.react("start", self.id, out)
 
     def on_timer(self, timer: str, out: Out) -> None:
-        self.react("timer", self.id, out)
+        if self.seed >= RESTLESS and Random(f"{self.seed} {self.state}").random() < 0.5:
+            self.fidget("timer")
+            out.set_timer("tick", after=(1, 2))
+        else:
+            self.react("timer", self.id, out)
+
+    def fidget(self, event: object) -> None:
+        """Change `mood` never, once or each time; no other attribute depends on it."""
+        kind = Random(f"{self.seed} {self.state} {event}").randrange(4)
+        self.mood = (self.mood, self.mood, 1, 1 - self.mood)[kind]
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
         assert isinstance(message, Token)
@@ -68,6 +82,8 @@ class Automaton(Node):
 
     def react(self, event: object, src: NodeId, out: Out) -> None:
         if not (options := rules(self.seed, self.id == 1, self.state, event)):
+            if self.seed >= RESTLESS:
+                self.fidget(event)
             return
         after, sends, timer = out.choose(options) if options[1:] else options[0]
         if after != self.state:
@@ -114,6 +130,9 @@ def drawn(seed: int) -> Model:
             {"leads_to": {"it": (condition(), condition())}},
         ]
     )
+    if seed >= RESTLESS:
+        size, bound = dice.choice((2, 2, 3)), dice.choice((2, 3))
+        question = dice.choice([{}, {}, {"sometimes": {"it": condition()}}, question])
     return Model(
         {id: partial(Automaton, id, seed, size) for id in range(1, size + 1)},
         within=lambda node: node.state <= bound,
@@ -127,22 +146,38 @@ def drawn(seed: int) -> Model:
     )
 
 
+def without_dead_values(model: Model) -> Model:
+    return replace(model, dead={Automaton: lambda node: {"former": 0, "mood": 0}})
+
+
 def verdict(report: Report) -> tuple[str, str]:
     return report.outcome, report.property
+
+
+def has_deadlock(model: Model) -> bool:
+    """Judge a model without `ends` by the searches of models with one, which take no shortcuts."""
+
+    def expected(up: Any) -> bool:
+        return any(it(up) for it in model.sometimes.values())
+
+    unharmed = replace(model, ends=expected, sometimes={}, crashes=0, stops=0)
+    stuck = breadth_first(World(unharmed, **OFF)).property == "Deadlock"
+    return stuck and bool(can_go_on(World(replace(model, ends=lambda up: True), **OFF), None))
 
 
 def compare(seed: int) -> tuple[str, str] | None:
     """Return the verdict that all searches give; None if the model is too large."""
     model = drawn(seed)
-    off = {"drop_stale": False, "symmetric": False, "subsume": False}
     whole = replace(model, ends=lambda up: True, promises=(), eventually={}, leads_to={})
-    if breadth_first(World(whole, **off), LIMITS).cut:
+    if breadth_first(World(whole, **OFF), LIMITS).cut:
         return None
-    full = verdict(breadth_first(World(model, **off)))
-    dead = replace(model, dead={Automaton: lambda node: {"former": 0}})
-    searches = {name: (breadth_first, model, off | {name: True}) for name in off}
+    full = verdict(breadth_first(World(model, **OFF)))
+    if not (model.ends or model.eventually or model.leads_to or full[1] == "sometimes it"):
+        assert (full[1] == "Deadlock") == has_deadlock(model), f"seed {seed}: the default"
+    dead = without_dead_values(model)
+    searches = {name: (breadth_first, model, OFF | {name: True}) for name in OFF}
     searches |= {
-        "dead": (breadth_first, dead, off),
+        "dead": (breadth_first, dead, OFF),
         "all": (breadth_first, dead, {}),
         "depth first": (depth_first, dead, {}),
         "sleep sets": (with_sleep_sets, model, {"symmetric": False}),
@@ -161,6 +196,12 @@ def test_no_reduction_changes_the_verdict_of_a_random_model() -> None:
     assert verdicts >= {"", "Deadlock", "sometimes it", "eventually it", "leads_to it"}
 
 
+@pytest.mark.slow
+def test_no_shortcut_changes_the_verdict_on_deadlocks_of_a_random_model() -> None:
+    seeds = (*range(RESTLESS, RESTLESS + 40), 1_077, 1_088, 1_124, 1_164, 1_177, 1_210, 1_213)
+    assert {found[1] for found in map(compare, seeds) if found} >= {"", "Deadlock"}
+
+
 @pytest.mark.campaign
 def test_no_reduction_changes_the_verdict_of_hundreds_of_random_models() -> None:
-    assert sum(compare(seed) is not None for seed in range(80, 1_000)) > 700
+    assert sum(compare(seed) is not None for seed in range(80, 1_400)) > 1_000

@@ -96,7 +96,7 @@ class Bundle:
         for name in sorted({module.partition(".")[0] for module in modules} - known.keys()):
             if known and not all(map(_is_installed, _files(name).values())):
                 raise CampaignError(
-                    f"a task has loaded {name}, whose changes the campaign would not notice: "
+                    f"the campaign has loaded {name}, and would not notice changes to it: "
                     f"write `import {name}` in {self.modules[0] if self.modules else 'your module'}"
                 )
 
@@ -165,7 +165,9 @@ def _files(name: str) -> dict[str, Path]:
         if place.is_relative_to(sysconfig.get_path("stdlib")) and not _is_installed(place):
             continue
         for path in (place, *place.rglob("*")):
-            if path.suffix in (".py", *_SPECIFICATIONS) and path.is_file():
+            # The compiled parts of an installed package differ from one platform to the next.
+            compiled = path.suffix == ".so" and not _is_installed(path)
+            if (compiled or path.suffix in (".py", *_SPECIFICATIONS)) and path.is_file():
                 inside = path.name if path == place else f"{name}/{path.relative_to(place)}"
                 files[inside] = path
     return files

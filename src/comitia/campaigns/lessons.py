@@ -177,7 +177,12 @@ class Teacher(Pupil):
         return self._teach("initial")
 
     def confirmed(self) -> Any:
-        return self._teach("confirmed")
+        confirmed = self._teach("confirmed")
+        self.publish()  # the next pass may take other steps, so no lesson spans two
+        return confirmed
+
+    def doubt_ends(self, all_end: bool) -> None:
+        self._teach("doubt_ends", all_end)
 
     def story(self, path: list[State], violation: Violation) -> Any:
         return self._teach("story", path, violation.property, violation.reason, violation.action)

@@ -231,6 +231,12 @@ class Level:
             rows.append(_read(self._file(part, "next"), self.width, start, stop))
         return rank, states_of(np.concatenate(rows)[np.concatenate(found).argsort()])
 
+    def every_state(self) -> Iterator[State]:
+        """Yield the states in any order, also those of a retired level."""
+        for path in self.seen(HEADS):
+            for rows in _blocks(path, self.width, HEADS):
+                yield from states_of(rows)
+
     def rank_of(self, key: int) -> int:
         """Return how many states have a smaller key."""
         return sum(int(self._keys(part).searchsorted(key)) for part in self._filled())

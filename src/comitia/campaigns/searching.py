@@ -14,10 +14,11 @@ notes where it is, and a later run continues from there.
 from __future__ import annotations
 
 import shutil
+import sys
 import time
 import uuid
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Executor
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -80,6 +81,7 @@ def search(
     All workers must see `folder` under the same name.  If it holds an earlier run of this search,
     the search continues after its last whole level.  See `seeds` for the other arguments.
     """
+    known = set(sys.modules)
     space = load()
     if asked := [*space.eventually, *space.leads_to]:
         raise CampaignError(
@@ -95,7 +97,13 @@ def search(
     with claimed(folder, described) as path, ExitStack() as stack:
         stack.callback(shutil.rmtree, path / "work", ignore_errors=True)
         crew = stack.enter_context(hired(on, jobs, bundle))
-        report = OnDisk(space, load, path, crew, limits, on_progress).run()
+
+        def check_modules() -> None:
+            """The driver runs the model too, so the rule for tasks applies to it."""
+            bundle.must_cover(sys.modules.keys() - known)
+            known.update(sys.modules)
+
+        report = OnDisk(space, load, path, crew, check_modules, limits, on_progress).run()
         report.cautions += crew.notes()
         return report
 
@@ -109,12 +117,14 @@ class OnDisk(BreadthFirst):
         load: Callable[[], Space],
         folder: Path,
         crew: Crew,
+        check_modules: Callable[[], None],
         limits: Limits | None = None,
         on_progress: OnProgress | None = None,
     ) -> None:
         self._teacher = Teacher(space, folder / "lessons")
         super().__init__(cast(Space, self._teacher), limits, on_progress)
         self._load, self._folder, self._crew, self._width = load, folder, crew, width_of(space)
+        self._check_modules = check_modules
         self._progress = folder / "progress.json"
         self._resumes = self._progress.exists()
         self._levels: list[Level] = []
@@ -280,6 +290,7 @@ class OnDisk(BreadthFirst):
 
     def _enter(self, level: Level) -> None:
         """Add a whole level, note the progress, and remove the files that are now superfluous."""
+        self._check_modules()
         self._levels.append(level)
         self._count += level.size
         progress = {
@@ -352,8 +363,15 @@ class OnDisk(BreadthFirst):
         assert self._dead_end is not None
         return self._path(*self._dead_end, state)
 
+    def every_state(self) -> Iterator[State]:
+        for level in self._levels:
+            yield from level.every_state()
+
+    def goes_on(self, budget: int | None) -> bool | None:
+        return super().goes_on(min(budget or ENDS, ENDS))
+
     def deadlock(self, budget: int | None) -> Report | None:
-        report = super().deadlock(min(budget or ENDS, ENDS))
+        report = super().deadlock(budget)
         if report is None and budget is None and self._dead_end and not self._all_end:
             self.cut = "the end, but the model needs `ends` to say where a run may stop"
             return self.report(Outcome.CUT)

@@ -98,15 +98,13 @@ class Cast:
         self.envelopes: Numbers[Envelope] = Exact()
         self.scripts = Scripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
-        # Where any message may be late for ever, losing it adds nothing that an invariant could
-        # notice.
-        self._lossy = model.lossy and bool(model.network == Network.FIFO or asks_of_runs(model))
-        # An ignored message is gone.  Invariants cannot tell this from a message that is late, but
-        # a run that must end well can.
+        # Models that do not ask how their runs end start with the shortcuts of `ends.py`.
         judges_ends = asks_of_runs(model) or model.ends not in (None, anything)
-        # Other models need messages that lead beyond the bound only once a run seems to end.
         self._keeps_cuts, self._dropped_cut = judges_ends, False
-        self._uses_up = self.inbox.ordered or (judges_ends and model.network != Network.DUPLICATING)
+        self._only_late = not (judges_ends or self.inbox.ordered)
+        """Whether a message that is lost or ignored counts as late, and so stays in its box."""
+        self._ignored: set[type] = set()
+        """The classes of the ignored messages that have stayed for this reason."""
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
         self.places = [
             Place(id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec)
@@ -178,7 +176,7 @@ class Cast:
             # A step beyond the bound is still a step: fairness owes it, and the run has not ended.
             self._dropped_cut |= not (self._keeps_cuts or self.model.final)
             return self._keeps_cuts and not self.model.final
-        return step.local != local or bool(step.sent or step.ends or step.refused or step.error)
+        return bool(step.refused) or not step.is_silent(local)
 
     def _put(self, bundle: int, seat: int) -> int:
         """Return the change of the state when `bundle` is brought to `seat`."""
@@ -203,7 +201,7 @@ class Cast:
         place = self.places[index]
         events = place.events(seat, self.inbox)
         moves = [self._move(index, seat, event, box, rest) for event, box, rest in events]
-        if self._lossy:
+        if self.model.lossy and not self._only_late:
             now = place.seats.values[seat]
             for envelope, box in self.inbox.losses(now.box):
                 after = self.sit(index, now._replace(box=box))
@@ -217,6 +215,16 @@ class Cast:
         local = place.seats.values[seat].local
         events = place.events(seat, self.inbox)
         return [event for event, _, _ in events if not place.step(local, event).within]
+
+    def _may_fall_idle(self, index: int, seat: int) -> bool:
+        """Return whether all events of `seat` are messages that may have been lost or ignored."""
+        events = [move.event for move in self._moves[index][seat]]
+        events += () if self.model.final else self._find_cuts(index, seat)
+        return all(
+            kind == "deliver"
+            and (self.model.lossy or type(self.envelopes.values[what].message) in self._ignored)
+            for kind, what, *_ in events
+        )
 
     def _find_deaths(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
         """Return (crashes, stops)."""
@@ -268,11 +276,13 @@ class Cast:
         """Return None if `event` is no move in `local`."""
         place = self.places[index]
         step = place.step(local, event)
-        silent = step.local == local and not (step.sent or step.ends or step.error or step.choices)
-        if not step.within or (silent and self._leaves_no_trace(event, step)):
+        if not step.within or self._leaves_no_trace(place, local, event):
             return None
         own = tuple(e for to, e in step.sent if to == place.id)
-        sends, loud = self._sends(index, step, False), self._loud(index, local, event)
+        sends = self._sends(index, step, False)
+        # Invariants never hear of an ignored message, which the search may or may not deliver.
+        ignored = event.kind == "deliver" and step.is_silent(local)
+        loud = None if ignored else self._loud(index, local, event)
         return Effect(step, own, self._asked(step, place.id), sends, loud)
 
     @source
@@ -310,13 +320,23 @@ class Cast:
         sent = tuple((to, envelopes[number].message) for to, number in step.sent)
         return [("messages", place.id, received, sent)]
 
-    def _leaves_no_trace(self, event: Event, step: Step) -> bool:
-        """Return whether a step without effect leaves no trace: its event may as well be late."""
+    def _leaves_no_trace(self, place: Place, local: int, event: Event) -> bool:
+        """Return whether `event` has no effect, whatever the node chooses, and stays possible."""
+        if not place.step(local, event).is_silent(local):
+            return False
+        steps = [place.step(local, it) for it in place.variants(local, event._replace(chosen=()))]
+        steps = [step for step in steps if step.within or not self.model.final]
+        if not all(step.is_silent(local) for step in steps):
+            return False
         match event.kind:
+            case "deliver" if self.model.network == Network.DUPLICATING:
+                return True
             case "deliver":
-                return not self._uses_up
+                if self._only_late:
+                    self._ignored.add(type(self.envelopes.values[event.what].message))
+                return self._only_late
             case "request":
-                return bool(step.refused >> event.what & 1)
+                return all(step.refused >> event.what & 1 for step in steps)
             case kind:
                 return kind == "timer"
 

@@ -7,7 +7,8 @@ holds fixed values in their place, and it repeats every step of the twin on the 
 must say the same and lead to the same twin.
 
 Sound: by induction over the steps, all nodes that one twin represents can take the same steps and
-say the same for ever.  Invariants see the twin, so they may not look at dead attributes.
+say the same for ever.  Invariants see the twin, so they may not look at dead attributes.  Nor does
+the twin show whether steps that change only dead attributes come to an end, see `ends.py`.
 """
 
 from __future__ import annotations
@@ -38,12 +39,19 @@ class Twins:
         self._made: dict[int, list[Event]] = {}
         self._waiting: list[tuple[int, int, Event]] = []
 
-    def met(self, local: int, twin: int) -> None:
-        """Let `twin` represent `local` from this moment."""
-        known = self._stands_for.setdefault(twin, {})
-        if self._crashes < known.get(local, self._most + 1):
-            known[local] = self._crashes
-            self._waiting += [(local, twin, event) for event in self._made.get(twin, ())]
+    def met(self, local: int, twin: int, crashes: int = 0) -> bool:
+        """Let `twin` represent `local`, `crashes` after this moment; return whether that is new."""
+        known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
+        if crashes >= known.get(local, self._most + 1):
+            return False
+        known[local] = crashes
+        self._waiting += [(local, twin, event) for event in self._made.get(twin, ())]
+        return True
+
+    def pairs(self) -> list[tuple[int, int, int]]:
+        """Return the arguments of `met` for all that is known."""
+        known = self._stands_for.items()
+        return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: Event) -> None:
         """Take note that the search has given `event` to `twin`."""
@@ -61,7 +69,7 @@ class Twins:
 
     def compare(self, place: Place, twin: int, event: Event, known: Step, step: Step) -> None:
         """Raise NotDead when the twin's step differs from that of the state it represents."""
-        if step == known or (step.error and known.error):
+        if step._replace(real=known.real) == known or (step.error and known.error):
             return
         dead = sorted(_differences(place, twin, self._stands_for[twin]))
         raise NotDead(f"n{place.id} still reads one of {', '.join(dead)} on {event.kind}")

@@ -5,6 +5,16 @@ true counts as the goal of the model.  Any other end is a deadlock when other ru
 ever: philosophers who think and eat for ever must not starve, while a counter that counts to three
 may stop there.  If no run goes on for ever, the search cannot tell, so the report says that all
 runs end, and how to have the ends judged.
+
+A `World` takes three shortcuts that no invariant can notice, but an end can.  Most models never
+come near an unexpected end.  For the others, the search is repeated without the shortcut:
+
+- It drops a message that leads beyond the bound, though the run has not ended while that waits.
+- It leaves out a step that changes only dead attributes, though such steps may go on for ever.
+- It treats a message that is lost or ignored as late, though the receiver may wait for it in vain.
+
+The first two only add ends and shorten runs, so they matter once a run ends unexpectedly.  The last
+only hides ends, namely states in which nothing but such messages could still arrive.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ class Notes:
     tables: list[dict[int, Any]]
     puts: dict[int, dict[int, int]]
     dead_end: State | None
+    keeps_dead_values: bool
 
     def read(self, world: World) -> Iterator[None]:
         """Teach `world`, which has read all earlier notes; yield after each call."""
@@ -48,6 +49,8 @@ class Notes:
         for bundle, entries in self.puts.items():
             world.puts[bundle].update(entries)
         world.dead_end = self.dead_end
+        if self.keeps_dead_values:
+            world.keep_dead_values()
 
     def fit(self, world: World) -> bool:
         """Return whether `world` has numbered as many values as the writer of these notes."""
@@ -75,6 +78,7 @@ class Notebook:
             [self._new(table) for table in world.tables()],
             {bundle: new for bundle, table in world.puts.items() if (new := self._new(table))},
             world.dead_end,
+            world.keeps_dead_values,
         )
 
     def _new(self, table: dict[int, Any]) -> dict[int, Any]:

@@ -78,6 +78,12 @@ class Step(NamedTuple):
     within: bool
     error: str
     choices: tuple[Choice, ...] = ()
+    real: int | None = None
+    """The local state with its dead values, unless the step has failed or stopped the node."""
+
+    def is_silent(self, before: int) -> bool:
+        """Return whether the step neither changes the local state `before` nor has an output."""
+        return self.local == before and not (self.sent or self.ends or self.error)
 
 
 class Place:
@@ -105,8 +111,14 @@ class Place:
         self.read_clock = False
         self._steps: dict[tuple[int, Event], Step] = {}
         self._names: dict[tuple[str, ...], tuple[str, list[str]]] = {}
-        self._dead = dead
-        self._twins = Twins(crashes)
+        self._dead, self._crashes = dead, crashes
+        self.twins = Twins(crashes)
+        self.idle: set[str] = set()
+        """The kinds of events that have changed only dead attributes in some step."""
+
+    def keep_dead_values(self) -> None:
+        """From now on, tell apart nodes that differ only in dead attributes."""
+        self._dead, self._steps, self.twins, self.idle = {}, {}, Twins(self._crashes), set()
 
     def face(self, node: Node) -> int:
         """Return the number of `node`, which must not take any step from then on."""
@@ -161,12 +173,31 @@ class Place:
         """Return the outcome of `event` in `local`."""
         found = self._steps.get((local, event))
         if found is None:
-            found = self._steps[local, event] = self._make_step(local, event)
-            self._twins.made(local, event)
-            for other, twin, told in self._twins.unproven():
-                known, step = self._steps[twin, told], self._make_step(other, told)
-                self._twins.compare(self, twin, told, known, step)
+            found = self._learn(local, event)
+            self.compare_twins()
         return found
+
+    def _learn(self, local: int, event: Event) -> Step:
+        step = self._steps[local, event] = self._make_step(local, event)
+        self.twins.made(local, event)
+        self._note_idle(local, local, event, step)
+        return step
+
+    def _note_idle(self, local: int, twin: int, event: Event, step: Step) -> None:
+        if step.real != local and step.is_silent(twin):
+            self.idle.add(event.kind)
+
+    def compare_twins(self) -> None:
+        """Raise NotDead unless the twins take their steps like the states that they represent."""
+        for local, twin, event in self.twins.unproven():
+            step = self._make_step(local, event)
+            self.twins.compare(self, twin, event, self._steps[twin, event], step)
+            self._note_idle(local, twin, event, step)
+            if self._crashes and event.kind not in ("crash", "stop"):
+                # With its dead values, a node may have more to write than its twin.
+                for written in self._halfway(local, step):
+                    if (twin, crash := Event("crash", event, written)) not in self._steps:
+                        self._learn(twin, crash)
 
     def outcome(self, local: int, event: Event) -> Step:
         """Return the outcome of `event` in `local`, without comparing it with those of twins."""
@@ -205,7 +236,7 @@ class Place:
         for name in node.stable:
             setattr(node, name, getattr(before, name))
         if crash.written:
-            after = self._node(self.outcome(local, crash.what).local)
+            after = self._after(self.outcome(local, crash.what))
             for group in node.apart[: crash.written]:
                 for name in group:
                     setattr(node, name, getattr(after, name))
@@ -214,11 +245,18 @@ class Place:
     def _node(self, local: int) -> Node:
         return self.nodes[self.locals.values[local].face]
 
+    def _after(self, step: Step) -> Node:
+        """Return the node as `step` has left it: the disk gets dead values, too."""
+        return self._node(step.local if step.real is None else step.real)
+
     def halfway(self, local: int, event: Event) -> list[int]:
         """Return how many groups of `Node.apart` may be on disk when a crash within the step leaves
         a state there that differs from those before and after it.
         """
-        before, after = self._node(local), self._node(self.step(local, event).local)
+        return self._halfway(local, self.step(local, event))
+
+    def _halfway(self, local: int, step: Step) -> list[int]:
+        before, after = self._node(local), self._after(step)
         changed = {n for n in before.stable if getattr(before, n) != getattr(after, n)}
         found, written = [], set[str]()
         for count, group in enumerate(before.apart, 1):
@@ -253,8 +291,9 @@ class Place:
         for request in out.refused:
             number = self.scripts.number(request)
             refused |= 0 if number is None else 1 << number
+        real = Local(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
         return Step(
-            self._settle(node, out),
+            self._settle(node, real),
             tuple((to, self.envelopes.number(envelope)) for to, envelope in out.sent),
             tuple((to, self.envelopes.number(envelope)) for to, envelope in out.early),
             tuple(out.ends),
@@ -262,6 +301,7 @@ class Place:
             bool(error) or ask("within", self._within, node),
             error,
             tuple(out.choices),
+            self.locals.number(real),
         )
 
     def _must_be_values(self, node: Node, out: Recorder) -> None:
@@ -273,9 +313,8 @@ class Place:
             if said := changeable(tuple(what)):
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
-    def _settle(self, node: Node, out: Recorder) -> int:
-        """Return the number of the local state after a step, without its dead values."""
-        local = Local(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
+    def _settle(self, node: Node, local: Local) -> int:
+        """Return the number of `local`, the state of `node`, without its dead values."""
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
         if dead is None:
@@ -285,7 +324,7 @@ class Place:
             setattr(rest, name, value)
         settled = self.locals.number(local._replace(face=self.face(rest)))
         if settled != number:
-            self._twins.met(number, settled)
+            self.twins.met(number, settled)
         return settled
 
     def _tell(self, node: Node, out: Recorder, event: Event) -> None:

@@ -45,6 +45,7 @@ def play(world: World, openings: list[Opening], lines: Iterable[Line]) -> list[O
         after: dict[State, Opening] = {}
         for starts, told, state in openings:
             fitting = [step for step in world.steps(state) if _fits(world, *step[:2], line)]
+            fitting = [it for it in fitting if not _is_silent(world, state, *it[:2])] or fitting
             if len({move.event._replace(chosen=()) for _, move, _ in fitting}) > 1:
                 raise _impossible(world, state, number, line, "several ways")
             for index, move, to in fitting:
@@ -55,6 +56,14 @@ def play(world: World, openings: list[Opening], lines: Iterable[Line]) -> list[O
             raise _impossible(world, openings[0].state, number, line, "no way")
         openings = list(after.values())
     return openings
+
+
+def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
+    """Return whether the node ignores the event: a line means another one if it can."""
+    place = world.places[index]
+    local = place.seats.values[world.seats(state)[index]].local
+    step = place.step(local, move.event)
+    return step.is_silent(local) and not step.choices
 
 
 def _impossible(world: World, state: State, number: int, line: Line, how: str) -> NoSuchStep:

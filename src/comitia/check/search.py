@@ -5,7 +5,8 @@ from __future__ import annotations
 import gc
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from typing import Any
 
 from comitia.check.ends import ALL_END, DEADLOCK, can_go_on
 from comitia.check.fair import fair_escape
@@ -56,7 +57,7 @@ class Search(ABC):
                 self.generated = self.depth = 0
                 self.passes += 1
                 self.unseen = dict(self.space.sometimes)
-                self._all_end, self._way = False, None
+                self._all_end, self._way, self.cut = False, None, ""
         except KeyboardInterrupt:
             self.cut = "interrupted"
             return self.report(Outcome.CUT)
@@ -106,6 +107,22 @@ class Search(ABC):
         """Return all states that were seen, if this search keeps them."""
         return ()
 
+    def every_state(self) -> Iterable[State]:
+        """Return all states that were seen, wherever this search keeps them."""
+        return self.reached()
+
+    def goes_on(self, budget: int | None) -> bool | None:
+        """Return whether some run never ends; None if `budget` states do not show it."""
+        return can_go_on(self.space, budget)
+
+    def _doubt_ends(self) -> None:
+        """Have the pass repeated if a `World` may have hidden a deadlock, see `ends.py`."""
+        world: Any = self.space
+        if self._all_end or not hasattr(world, "may_hide_an_end"):
+            return
+        if world.may_hide_an_end(self.every_state()):
+            world.doubt_ends(self.goes_on(None) is False)
+
     def verdict(self) -> Report:
         """Return the report of a search that has found nothing wrong on its way."""
         report = self.end()
@@ -115,6 +132,7 @@ class Search(ABC):
             return deadlock
         if self.cut or self.space.doubtful():  # a pass that must be repeated may lack states
             return report
+        self._doubt_ends()
         space = self.space
         asked = [(f"eventually {name}", None, must) for name, must in space.eventually.items()]
         asked += [(f"leads_to {name}", *pair) for name, pair in space.leads_to.items()]
@@ -129,7 +147,7 @@ class Search(ABC):
         end = self.space.dead_end
         if end is None or self._all_end:
             return None
-        goes_on = can_go_on(self.space, budget)
+        goes_on = self.goes_on(budget)
         self._all_end = goes_on is False
         if not goes_on:
             return None

@@ -127,7 +127,8 @@ class SleepSets(BreadthFirst):
             for other, bundle in move.sends
             for envelope in self.space.brings(bundle)
         )
-        loud, dear = move.loud is not None, kind in ("crash", "stop")
+        # A stop wakes no invariant, but they see one node fewer after it.
+        loud, dear = move.loud is not None or kind == "stop", kind in ("crash", "stop")
         return self._actions.number(Action(index, move.event, loud, dear, takes, sends))
 
     def _independent(self, one: int, other: int) -> bool:

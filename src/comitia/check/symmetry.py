@@ -78,6 +78,18 @@ class Places:
             images = tuple(rename[local] for local in locals)
             yield targets[index], images, tuple(self._envelopes[change][e] for e in envelopes)
 
+    def compare_twins(self) -> None:
+        """Raise NotDead if a dead value is read once its node has changed places with another."""
+        places, news = self._cast.places, True
+        while news:
+            news = False
+            for index, place in enumerate(places):
+                for local, twin, crashes in place.twins.pairs():
+                    for other, (image, its_twin), _ in self.mirror(index, (local, twin), ()):
+                        news |= places[other].twins.met(image, its_twin, crashes)
+            for place in places:
+                place.compare_twins()
+
     def representative(self, state: State) -> State:
         """Return the smallest of all states that an exchange makes of `state`."""
         return min((state, *self.images(state)))

@@ -8,11 +8,12 @@ then a few additions.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import product
 from typing import Any
 
-from comitia.check.cast import CRASH, STOP, Cast, Move
+from comitia.check.cast import CRASH, STOP, Cast, Memo, Move
 from comitia.check.ends import asks_of_runs, is_expected
 from comitia.check.observers import FORGET
 from comitia.check.packing import MASK, Learning, Numbers, Unlearnt
@@ -21,7 +22,7 @@ from comitia.check.prologue import NoSuchStep, Opening, Told, play
 from comitia.check.space import State, Violation, WrongModel, ask
 from comitia.check.story import Story, tell
 from comitia.check.symmetry import NotSymmetric, Places, refute
-from comitia.kernel import Codec, Fate, Invariant, Model, Node, NodeId
+from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 
 
 class World(Cast):
@@ -29,6 +30,8 @@ class World(Cast):
 
     _places: Places | None = None
     _start_alike = True
+    _hid_an_end = False
+    keeps_dead_values = False
     tried: tuple[Event, ...] = ()
     """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
 
@@ -72,16 +75,60 @@ class World(Cast):
         return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
 
     def _end_is_doubtful(self) -> bool:
-        """Return whether a dropped message might have led from the dead end beyond the bound."""
-        return self.dead_end is not None and self._dropped_cut
+        """Return whether a shortcut of `ends.py` may have changed the verdict on deadlocks."""
+        return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
+
+    def _lacks_steps(self) -> bool:
+        """Return whether the pass has left out steps by which a run might go on for ever."""
+        return self._dropped_cut or self._idles()
+
+    def _idles(self) -> bool:
+        """Return whether an event that can repeat itself has changed only dead attributes."""
+        repeats = {"timer", "request"}
+        if self.model.network == Network.DUPLICATING:
+            repeats.add("deliver")
+        return any(place.idle & repeats for place in self.places)
+
+    def may_hide_an_end(self, states: Iterable[State]) -> bool:
+        """Return whether one of `states`, all those of a pass, would be an unexpected end without
+        its messages that may have been lost or ignored.
+        """
+        if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
+            return False
+        idle = [
+            (Memo(partial(self._may_fall_idle, index)), shift)
+            for index, shift in enumerate(self._shifts)
+        ]
+        return any(
+            not all(is_expected(self.model, it) for it in self._images(self.nodes(state)))
+            for state in states
+            if all(seats[state >> shift & MASK] for seats, shift in idle) and self._unharmed(state)
+        )
+
+    def doubt_ends(self, all_end: bool) -> None:
+        """Reject a pass that may hide an end, unless all runs end: then no end is a deadlock."""
+        self._hid_an_end = not all_end or self._lacks_steps()
 
     def confirmed(self) -> bool:
+        if self._places is not None:
+            self._places.compare_twins()
         wrong = self.stale is not None and self.stale.next_pass()
         if self._end_is_doubtful():
             wrong, self._keeps_cuts, self._dropped_cut = True, True, False
+            if self._hid_an_end:
+                self._only_late = self._hid_an_end = False
+            if self._idles():
+                self.keep_dead_values()
+            self._effects = [{} for _ in self.ids]
         self.dead_end = None
         self.forget_seats()
         return not wrong
+
+    def keep_dead_values(self) -> None:
+        """Ignore the model's `dead` from now on."""
+        self.keeps_dead_values = True
+        for place in self.places:
+            place.keep_dead_values()
 
     def forget_seats(self) -> None:
         super().forget_seats()
@@ -225,16 +272,27 @@ class World(Cast):
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
         )
         # A crashed node may have forgotten its obligations: only the `ends` of a model covers that.
-        whole = state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
-        if cut or not (whole or self.model.ends):
+        if cut or not (self._unharmed(state) or self.model.ends):
             return
         images = self._images(self.nodes(state))
         if self.model.ends and len({ask("ends", self.model.ends, it) for it in images}) > 1:
             raise NotSymmetric("`ends` tells apart the nodes of its `symmetry`")
-        if not all(is_expected(self.model, it) for it in images) and self.dead_end is None:
+        try:
+            if not all(is_expected(self.model, it) for it in images):
+                self._note_dead_end(state)
+        except Violation:
+            self._note_dead_end(state)  # `confirmed` asks whether the run really ends here
+            raise
+
+    def _note_dead_end(self, state: State) -> None:
+        if self.dead_end is None:
             if not Learning.allowed:
                 raise Unlearnt
             self.dead_end = state
+
+    def _unharmed(self, state: State) -> bool:
+        """Return whether no node has crashed or stopped on the way to `state`."""
+        return state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
 
     def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
         """Return the nodes of a state, and of the others that it represents by symmetry."""

@@ -50,7 +50,8 @@ class Invariant:
     def on_messages(self, node: NodeId, received: Addressed | None, sent: Sent) -> None:
         """In this step `node` handles the message `received`, if any, and sends those in `sent`.
 
-        Only the model checker calls this, before `on_step`.
+        Only the model checker calls this, before `on_step`, and not for a message that changes
+        nothing and causes no output.
         """
 
     def on_request(self, node: NodeId, request: Request) -> None:
