@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import subprocess
+import sys
 import tracemalloc
 from enum import StrEnum
 from functools import partial
 from itertools import count, pairwise
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -158,28 +162,35 @@ def cube(size):
     return space_of(System([(0, 0, 0, 0)], following))
 
 
-@slow
-def test_memory_does_not_grow_with_the_number_of_states(divided, tmp_path, monkeypatch):
-    """In memory, the second search takes a hundred bytes more for each further state."""
-    monkeypatch.setattr(levels, "BLOCK", 256)
-    monkeypatch.setattr(searching, "SMALLEST", 256)
-    monkeypatch.setattr(searching, "PIECE", 256)
-    monkeypatch.setattr(searching, "ARRIVED", 1024)
-    campaigns.search(partial(cube, 3), tmp_path / "imports", on=Inline(), jobs=1)
-
-    def peak(size: int, folder: str) -> int:
+def print_peaks(*sizes):
+    """Print the most memory that the search of each cube takes; this needs a process of its own."""
+    searching.ALONE, searching.ARRIVED = 5, 512
+    levels.BLOCK = searching.SMALLEST = searching.PIECE = 128
+    os.fsync = lambda descriptor: None
+    # pathlib interns each file name, so Python renews its table of all interned strings now and
+    # then: two megabytes, at a moment that depends on all that the process has done before.
+    sys.intern = lambda text: text
+    for size in sizes:
         tracemalloc.start()
-        report = campaigns.search(partial(cube, size), tmp_path / folder, on=Inline(), jobs=1)
-        _, most = tracemalloc.get_traced_memory()
-        tracemalloc.stop()
+        # The usual bundle would hide the search: it takes more memory to parse all tests.
+        load, bundle = partial(cube, size), campaigns.Bundle()
+        report = campaigns.search(load, f"cube-{size}", on=Inline(), jobs=1, bundle=bundle)
         assert report.states == size**4
-        return most
+        print(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
 
-    # The figures include the whole process, in which a table of the interpreter may double once.
-    allowed = peak(7, "small") + 40 * (11**4 - 7**4)
-    assert peak(11, "large") < allowed or peak(11, "again") < allowed
-    stored = sum(path.stat().st_size for path in tmp_path.glob("large/pass-1/*/*"))
-    assert stored == 11**4 * (13 + 8)
+
+@slow
+def test_memory_does_not_grow_with_the_number_of_states(tmp_path):
+    """In memory, the larger search takes a hundred bytes more for each further state."""
+    code = f"from {__name__} import print_peaks; print_peaks(3, 6, 9)"  # the first one imports
+    root = str(Path(__file__).parents[1])
+    environment = {**os.environ, "PYTHONPATH": root, "PYTHONHASHSEED": "1"}
+    said = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=environment)
+    _, small, large = map(int, said.split())
+    assert large < small + 40 * (9**4 - 6**4)
+    stored = sum(path.stat().st_size for path in tmp_path.glob("cube-9/pass-1/*/*"))
+    assert stored == 9**4 * (13 + 8)
 
 
 _built = count()
@@ -212,6 +223,45 @@ class Greeter(Node):
 
     def on_message(self, src, message, out):
         self.heard += self.word
+
+
+class Echo(Greeter):
+    def on_message(self, src, message, out):
+        out.send(src, message)
+
+
+class Idler(Node):
+    """Changes its `mood` for ever, and may count as well."""
+
+    count = mood = 0
+
+    def on_start(self, out):
+        self.most = out.choose((0, 6))
+        out.set_timer("tick", (1, 2))
+
+    def on_timer(self, timer, out):
+        self.mood, self.count = 1 - self.mood, min(self.count + 1, self.most)
+        out.set_timer("tick", (1, 2))
+
+
+def echoes():
+    return World(Model({id: partial(Echo, id, 0) for id in (1, 2)}, lossy=True))
+
+
+def idlers():
+    nodes = {id: partial(Idler, id) for id in (1, 2)}
+    return World(Model(nodes, ends=lambda up: False, dead={Idler: lambda node: {"mood": 0}}))
+
+
+@pytest.mark.parametrize(("load", "broken"), [(echoes, "Deadlock"), (idlers, "")])
+def test_a_search_on_disk_gives_up_a_shortcut_that_changes_the_ends(
+    load, broken, divided, tmp_path
+):
+    expected = breadth_first(load())
+    assert (expected.property, expected.passes) == (broken, 2)
+    for _ in ("from the start", "from the last level"):
+        report = campaigns.search(load, tmp_path, on=Inline(), jobs=2, bundle=campaigns.Bundle())
+        assert facts(report) == facts(expected)
 
 
 def unsteady_world():
