@@ -1,8 +1,11 @@
 """The modules of the TLA+ community: one small expression for each rule."""
 
 import pytest
+from click.testing import CliRunner
 
+from comitia.cli import main
 from comitia.tla import ModelValue, SpecError, load
+from comitia.tla.errors import BeyondLimit
 
 TRUE = {
     "Functions": r"""
@@ -84,6 +87,7 @@ atoi("-17") = -17 /\\ zeroPadN(42, 5) = "00042"
     "Combinatorics": """
 choose(5, 2) = 10 /\\ factorial[4] = 24
 """,
+    "Quorum": "QuorumSystem(1..2) = {{{1, 2}}, {{1}, {1, 2}}, {{2}, {1, 2}}}",
     "Bitwise": "<<Not(0), Not(4), Not(10), 6 & 3, 6 ^^ 3>> = <<0, 3, 5, 2, 5>>",
     "Json": r'ToJson([b |-> {2, 1}, a |-> TRUE]) = "{\"a\":true,\"b\":[1,2]}"',
     "DyadicRationals": r"""
@@ -122,7 +126,7 @@ def test_values_are_written_as_JSON_and_read_again(write, tmp_path):
     body = f"""
 Wrote == ndJsonSerialize("{path}", <<[a |-> <<1, TRUE>>], {{"b"}}>>)
 Read == ndJsonDeserialize("{path}")
-Rows == CSVWrite("%1$s;%2$s", <<1, "x">>, "{path}.csv") /\\ CSVRecords("{path}.csv") = 1
+Rows == CSVWrite("%s;%2$s", <<1, "x">>, "{path}.csv") /\\ CSVRecords("{path}.csv") = 1
 Row == CSVRead(<<"n", "name">>, ";", "{path}.csv")
 Lost == JsonDeserialize("{path}.nowhere")
 """
@@ -142,10 +146,43 @@ def test_a_file_is_read_after_the_same_formula_has_written_it(write, tmp_path):
     assert load(write(body, head="EXTENDS Json\n")).value("V") is True
 
 
-def test_a_specification_runs_no_programs(write):
-    spec = load(write('V == IOExec(<<"ls">>)', head="EXTENDS IOUtils\n"))
-    with pytest.raises(SpecError, match="may not run programs"):
-        spec.value("V")
+def test_a_specification_runs_programs_only_if_it_is_allowed_to(write, tmp_path):
+    body = f'ASSUME IOExec(<<"touch", "{tmp_path}/ran">>).exitValue = 0'
+    words = ["check", str(write(body, head="EXTENDS IOUtils\n"))]
+    result = CliRunner().invoke(main, words)
+    assert (result.exit_code, "--allow-exec" in result.output) == (3, True)
+    assert not (tmp_path / "ran").exists()
+    assert CliRunner().invoke(main, [*words, "--allow-exec"]).exit_code == 0
+    assert (tmp_path / "ran").exists()
+    assert CliRunner().invoke(main, words).exit_code == 3
+
+
+def test_a_program_gets_arguments_and_variables_and_gives_its_output(write):
+    body = """
+Script == <<"sh", "-c", "echo $A %s; echo %2$s >&2; exit 4">>
+Ran == IOEnvExecTemplate([A |-> 1], Script, <<"b", "c">>)
+Lost == IOExec(<<"/no/such/program">>)"""
+    spec = load(write(body, head="EXTENDS IOUtils\n"), allow_exec=True)
+    assert spec.value("Ran") == {"exitValue": 4, "stdout": "1 b\n", "stderr": "c\n"}
+    with pytest.raises(SpecError, match="program: No such file"):
+        spec.value("Lost")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SVGElemToString(Circle(1, 2, 3, <<>>))",
+        "DotDiGraph([node |-> {1}, edge |-> {}], LAMBDA n : n, LAMBDA e : e)",
+    ],
+)
+def test_an_assumption_about_a_text_that_TLC_writes_otherwise_is_not_called_false(write, text):
+    with pytest.raises(BeyondLimit, match="may hold in TLC"):
+        load(write(f'ASSUME {text} = "as TLC writes it"', head="EXTENDS SVG, GraphViz\n"))
+
+
+def test_real_time_is_refused_as_a_limit(write):
+    with pytest.raises(BeyondLimit, match="RealTime ranges over all real numbers"):
+        load(write("", head="EXTENDS RealTime\n"))
 
 
 def test_a_definition_comes_before_one_of_a_module(write):

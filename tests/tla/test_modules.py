@@ -64,7 +64,7 @@ def test_a_missing_module_is_named_with_the_place(spec):
 CONFIG = """
 \\* a remark
 CONSTANTS (* a comment *)
-    N = 3   Names = {n1, "two", 3}
+    N = 3   Names = {n1, "two"}
     Size <- MySize
 CONSTANT Flag = TRUE
 CHECK_DEADLOCK FALSE
@@ -86,7 +86,7 @@ Small == x <= 4 /\\ Flag
 """,
         CONFIG,
     )
-    assert found.value("Names") == {ModelValue("n1"), "two", 3}
+    assert found.value("Names") == {ModelValue("n1"), "two"}
     report = found.check()
     assert (report.outcome, report.states, report.depth) == ("holds", 5, 5)
 

@@ -18,7 +18,7 @@ Init == x = 0
 Next == x' = (x + 1) % N
 Small == x < 3
 """
-CONFIG = 'CONSTANTS N = 3 Names = {a, "b", 3} INIT Init NEXT Next INVARIANT Small'
+CONFIG = 'CONSTANTS N = 3 Names = {a, "b"} INIT Init NEXT Next INVARIANT Small'
 HOLDS = """TLC2 Version 2.19 of 08 August 2024
 Model checking completed. No error has been found.
 {generated} states generated, {states} distinct states found, 0 states left on queue.

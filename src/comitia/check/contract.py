@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from immutables import Map
+
 from comitia.kernel import (
     Broken,
     DeliveriesAgree,
     Invariant,
-    Map,
     NodeId,
     Propose,
     Read,
@@ -56,14 +57,14 @@ class Refusal(Contract):
 
     def __init__(self, proposed: frozenset[bytes]) -> None:
         self.proposed = proposed
-        self.slots: frozenset[tuple[bytes, Slot]] = frozenset()  # values may have no order
+        self.slots: Map[bytes, Slot] = Map()
 
     def on_deliver(self, node: NodeId, slot: Slot, value: bytes) -> None:
         if value not in self.proposed:
             return
-        known = next((at for decided, at in self.slots if decided == value), None)
+        known = self.slots.get(value)
         if known is None:
-            self.slots |= {(value, slot)}
+            self.slots = self.slots.set(value, slot)
         elif known != slot:
             raise Broken(
                 f"n{node} delivers {value!r} at slot {slot}; it was asked for once, "
@@ -71,7 +72,7 @@ class Refusal(Contract):
             )
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
-        self.slots = frozenset((new.get(value, value), slot) for value, slot in self.slots)
+        self.slots = Map({new.get(value, value): slot for value, slot in self.slots.items()})
 
 
 def unsaid(promises: Sequence[Invariant], clients: Sequence[Script]) -> list[Invariant]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 if TYPE_CHECKING:
-    from comitia.tla import Spec
+    from comitia.tla import Spec, SpecError
     from comitia.tla.walk import Recording
 
 F = TypeVar("F", bound=Callable[..., None])
@@ -77,12 +77,25 @@ def recording(
     )
 
 
-def loaded(wanted: Recording) -> Spec:
-    """Return the specification, ready to use.  Raises UsageError."""
+class LimitReached(click.ClickException):
+    """The specification may be right, but the checker cannot evaluate it."""
+
+    exit_code = 3
+
+
+def refusal(error: SpecError) -> click.ClickException:
+    """Return the error with the exit status of a limit, or with that of a mistake."""
+    from comitia.tla.errors import BeyondLimit
+
+    return (LimitReached if isinstance(error, BeyondLimit) else click.UsageError)(str(error))
+
+
+def loaded(wanted: Recording, allow_exec: bool = False) -> Spec:
+    """Return the specification, ready to use.  Raises ClickException."""
     from comitia.tla import SpecError
 
     try:
         with redirect_stdout(sys.stderr):  # what the specification prints
-            return wanted.load()
+            return wanted.load(allow_exec=allow_exec)
     except SpecError as error:
-        raise click.UsageError(str(error)) from error
+        raise refusal(error) from error

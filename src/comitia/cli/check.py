@@ -21,7 +21,7 @@ from comitia.cli._allowed import free_memory, processors
 from comitia.cli._engines import PROCESSES, bundle_of, on_option, slots
 from comitia.cli._named import named, protocol_named, refined
 from comitia.cli._signals import stopping_like_ctrl_c
-from comitia.cli._specifications import loaded, recording, specification_options
+from comitia.cli._specifications import loaded, recording, refusal, specification_options
 from comitia.cli._traces import traces_folder
 
 if TYPE_CHECKING:
@@ -99,6 +99,11 @@ class Target:
     help="For a TLA+ specification: let TLC check it as well, and compare the results.",
 )
 @click.option(
+    "--allow-exec",
+    is_flag=True,
+    help="For a TLA+ specification: let it run programs with IOExec.",
+)
+@click.option(
     "--trace",
     type=click.Path(dir_okay=False),
     help="Write the counterexample to this file.  [default: one in a temporary folder]",
@@ -128,6 +133,7 @@ def command(
     properties: tuple[str, ...],
     refines: str | None,
     tlc: bool,
+    allow_exec: bool,
     trace: str | None,
     output: str,
 ) -> None:
@@ -166,11 +172,14 @@ def command(
         wanted = recording(protocol, config, constants, invariants, properties)
         if tlc and search == "walk":
             raise click.UsageError("--tlc compares whole searches, and not --search walk")
+        spec = loaded(wanted, allow_exec)
         _check_specification(
-            wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
+            spec, wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
         )
     if tlc:
         raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
+    if allow_exec:
+        raise click.UsageError(f"--allow-exec serves TLA+ specifications, and {protocol} is none")
     # A model of one's own may have bounds with these names.
     bounds = [("--config", config)] if config is not None else []
     bounds += [("--constant", value) for value in constants]
@@ -210,6 +219,7 @@ def command(
 
 
 def _check_specification(
+    spec: Spec,
     wanted: Recording,
     limits: Limits,
     jobs: int | None,
@@ -221,7 +231,6 @@ def _check_specification(
     """`seed`: that of random runs; None for a search of all states."""
     from comitia.tla import SpecError
 
-    spec = loaded(wanted)
     target = Target(spec.module.name, None, (), None, None, "")
     try:
         with redirect_stdout(sys.stderr), _Display(target.name) as display:
@@ -230,7 +239,7 @@ def _check_specification(
             else:
                 report = spec.simulate(limits, display.show, seed)
     except SpecError as error:
-        raise click.UsageError(str(error)) from error
+        raise refusal(error) from error
     other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
     if output == "json":
         told = [] if report.story is None else report.story.as_json()

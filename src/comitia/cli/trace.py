@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from comitia.cli._named import protocol_named
-from comitia.cli._specifications import loaded, recording
+from comitia.cli._specifications import loaded, recording, refusal
 from comitia.text import TextError, lines_in
 
 if TYPE_CHECKING:
@@ -84,7 +84,8 @@ def check(
     TRACE may also be the folder in which the nodes of a cluster have recorded their steps:
     see `comitia serve --trace`.
 
-    Exit status: 0 all steps are allowed; 1 one is not, or breaks an invariant; 2 wrong usage.
+    Exit status: 0 all steps are allowed; 1 one is not, or breaks an invariant; 2 wrong usage; 3 a
+    limit of the checker.
     """
     from comitia.tla import SpecError
     from comitia.tla.traces import follow, read_trace
@@ -111,7 +112,7 @@ def check(
         with click.open_file(trace, "rb") as file, redirect_stdout(sys.stderr):
             found = follow(spec, read_trace(lines_in(file)))
     except SpecError as error:
-        raise click.UsageError(str(error)) from error
+        raise refusal(error) from error
     except TextError as error:
         raise click.UsageError(
             f"{trace} is no text ({error}); for the steps of nodes, name their folder"

@@ -4,7 +4,6 @@ from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
 from comitia.kernel.invariant import Broken, Invariant, Promise
 from comitia.kernel.log import Log
-from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record, replace
 from comitia.kernel.model import Fate, Model, Network, Symmetry
 from comitia.kernel.node import Micros, Node, NodeId, Out, Slot, Timer
@@ -40,7 +39,6 @@ __all__ = [
     "Lies",
     "Log",
     "Look",
-    "Map",
     "Message",
     "Micros",
     "Model",

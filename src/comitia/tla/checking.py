@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cache
 from itertools import product
@@ -23,7 +23,7 @@ from comitia.check.ends import DEADLOCK
 from comitia.check.packing import BITS, Learning, Unlearnt
 from comitia.check.search import Search
 from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.expressions import FIRST
+from comitia.tla.expressions import ACTION
 from comitia.tla.lassos import Graph, lasso, stuttering
 from comitia.tla.packed import Packed, Questions
 from comitia.tla.pluscal.steps import PC
@@ -34,6 +34,7 @@ from comitia.tla.standard import Running, as_json, values_of
 from comitia.tla.steps import Named
 from comitia.tla.symmetry import representative
 from comitia.tla.tableau import TRUE, Test
+from comitia.tla.vacuity import weaknesses
 from comitia.tla.values import FAILS, EvalError, Function, show, true
 
 ERROR = "Error"
@@ -135,6 +136,9 @@ class SpecSpace(SystemSpace):
         ]
         self._between = [questions.allows(spec.named(name)) for name in config.action_constraints]
         self.bounded = bool(self._within or self._between)
+        self.unseen = {name: self._witness(name) for name in config.possible}
+        """The formulas of _POSSIBLE that were never true."""
+        self._weaknesses: list[str] = list(weaknesses(spec, first[0]))
         self._after = questions.steps()
         spec.actions.coverage.begin()
         self.symmetric = reduced and bool(config.symmetry) and not self.claims.of_runs
@@ -148,6 +152,26 @@ class SpecSpace(SystemSpace):
         if reduced and self.claims.of_runs and questions.impure:
             # Whole runs are judged after the search, when a state might have other successors.
             self.expand = cache(self.expand)  # type: ignore[method-assign]
+
+    def _witness(self, name: str) -> Callable[[Packed | None, Packed], bool]:
+        """Return the question whether a formula is true in a state, or of the step to it."""
+        formula = self.spec.named(name)
+        if self.claims.depends(formula) & ACTION:
+            allows = self.questions.allows(formula)
+            return lambda before, state: before is not None and allows(before, state)
+        holds = self.questions.holds(formula)
+        return lambda _, state: holds(state)
+
+    def _look_for_witnesses(self, before: Packed | None, states: list[Packed]) -> None:
+        for state, (name, test) in product(states, self.unseen.items()):
+            try:
+                is_new = name in self.unseen and test(before, state)
+            except FAILS as error:
+                raise Guilty(*self._why(name, error), state) from error
+            if is_new:
+                if not Learning.allowed:
+                    raise Unlearnt  # what a child process learns would be lost
+                del self.unseen[name]
 
     def _labelled(self, state: State) -> list[tuple[str, State]]:
         """The steps by the names of their actions, for a story."""
@@ -186,6 +210,7 @@ class SpecSpace(SystemSpace):
         found = [state for state in first if not self.bounded or self._counts(state)]
         if not found:
             raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
+        self._look_for_witnesses(None, found)
         return self._standing_for(found)
 
     def _standing_for(self, states: list[Packed]) -> list[Packed]:
@@ -221,6 +246,8 @@ class SpecSpace(SystemSpace):
         if self.bounded:
             self.excluded = 0
             found = [after for after in found if self._counts(after, state)]
+        if self.unseen:
+            self._look_for_witnesses(state, found)
         return self._standing_for(found) if self._least or self._tag else found
 
     def _advice(self, stuck: Packed) -> str:
@@ -256,18 +283,7 @@ class SpecSpace(SystemSpace):
     def cautions(self) -> list[str]:
         config = self.spec.config
         notes = [note for each in self.spec.algorithms for note in each.notes]
-        if not config.invariants and not config.properties:
-            sought = "errors and false assertions" if self._ends else "deadlocks"
-            notes.append(f"no invariant and no property was given: only {sought} were looked for")
-        watched = self.spec.behaviour.steps[0][1]
-        traits = self.spec.compiler.traits(watched.node, watched.scope) >> FIRST
-        if free := [name for at, name in enumerate(self.spec.variables) if not traits >> at & 1]:
-            notes.append(
-                f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
-                "any step that changes nothing else, and such steps were not checked"
-            )
-        if self.spec.unused:
-            notes.append(f"{self.spec.module.name} has no constant {', '.join(self.spec.unused)}")
+        notes += [*self._weaknesses, *self.spec.running.notes.values()]
         if config.symmetry and self.claims.of_runs:
             notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
         if self.view and self.claims.of_runs:
@@ -336,7 +352,7 @@ class Judging(Search):
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
     def judge(self) -> Report:
-        """Search, and evaluate POSTCONDITION."""
+        """Search, and then judge _POSSIBLE and POSTCONDITION."""
         spec = self.space.spec
         try:
             report: Report = spec.run(self.run)
@@ -344,8 +360,13 @@ class Judging(Search):
             report = self.report(Outcome.CUT)
         except BeyondLimit as error:
             report = self.report(Outcome.CUT, Violation(LIMIT, str(error)))
-        if spec.config.postcondition:
-            self.judge_end(report)
+        for name in self.space.unseen:
+            if report.outcome == Outcome.HOLDS:
+                report.outcome, report.property = Outcome.BROKEN, name
+                report.reason = "it must be possible, and is true of no state and no step"
+            else:
+                report.cautions.append(f"_POSSIBLE {name} was never true during the search")
+        judge_postconditions(spec, report)
         return report
 
     def refuted(self, graph: Graph, first: list[Packed]) -> Report | None:
@@ -373,14 +394,15 @@ class Judging(Search):
         report.never_taken = self.space.actions.coverage.never_taken()
         return report
 
-    def judge_end(self, report: Report) -> None:
-        """Evaluate POSTCONDITION, which may ask for the counts and for a counterexample."""
-        spec, name = self.space.spec, self.space.spec.config.postcondition
+
+def judge_postconditions(spec: Spec, report: Report) -> None:
+    """Evaluate each POSTCONDITION, which may ask for the counts and for a counterexample."""
+    for name in spec.config.postconditions:
         if report.outcome == Outcome.CUT:
             note = f"POSTCONDITION {name} was not evaluated, because the search did not end"
             report.cautions.append(note)
-            return
-        self.running.found = tuple(
+            continue
+        spec.running.found = tuple(
             (label, Function(zip(spec.variables, spec.state(state), strict=True)))
             for label, state in report.story or ()
         )
@@ -451,14 +473,17 @@ class SpecSearch(Judging, ParallelBreadthFirst):
 def without_states(spec: Spec) -> Report:
     """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
     config, name = spec.config, spec.module.name
-    if config.properties or not (config.invariants or spec.has_assumptions):
+    if config.properties or config.possible or not (config.invariants or spec.has_assumptions):
         raise SpecError(f"there is nothing to check: {name} has no variables", spec.module.place)
     for invariant, holds in spec.invariants.items():
         if not spec.run(true, spec.run(holds, ())):
             return Report(Outcome.BROKEN, property=invariant, reason="it is false")
     lacks = "no SPECIFICATION is configured" if spec.variables else f"{name} has no variables"
     checked = "assumptions and invariants" if config.invariants else "assumptions"
-    return Report(Outcome.HOLDS, cautions=[f"{lacks}: only the {checked} were checked"])
+    notes = [f"{lacks}: only the {checked} were checked", *spec.running.notes.values()]
+    report = Report(Outcome.HOLDS, cautions=notes)
+    judge_postconditions(spec, report)
+    return report
 
 
 def check(
@@ -468,9 +493,9 @@ def check(
     jobs: int | None = 1,
 ) -> Report:
     """Explore every state of `spec`, and judge its invariants and properties."""
-    if not spec.variables or not spec.behaviour.initial:
-        return without_states(spec)
-    with spec.running:
+    with spec.searching():
+        if not spec.variables or not spec.behaviour.initial:
+            return without_states(spec)
         space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.
         return SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs).judge()

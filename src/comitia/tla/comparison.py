@@ -1,9 +1,9 @@
 """Equality and membership, which TLA+ defines only for some values.
 
 Nobody knows whether 1 equals "1", so a formula that asks has no value.  Values that Python finds
-equal are equal.  Others must *differ*: a model value differs from everything else, and two
-functions or sets differ if some part of them does.  So the work is done only for the answer "no",
-and mostly by looking up the shapes of the two values.
+equal are equal.  Others must *differ*: a model value without a type differs from everything else,
+and two functions or sets differ if some part of them does.  So the work is done only for the answer
+"no", and mostly by looking up the shapes of the two values.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def same(one: Any, other: Any) -> bool:
     if one == other:
         return True
     if not differ(one, other):
-        _undefined(f"{show(one)} and {show(other)} cannot be compared")
+        _undefined(f"{show(one)} and {show(other)} cannot be compared", one, other)
     return False
 
 
@@ -52,7 +52,7 @@ def member(item: Any, whole: Any) -> bool:
     elif item in v.as_set(whole):
         return True
     if not is_outside(item, whole):
-        _undefined(f"{show(item)} cannot be compared with the elements of {show(whole)}")
+        _undefined(f"{show(item)} cannot be compared with the elements of {show(whole)}", item)
     return False
 
 
@@ -89,16 +89,22 @@ def differ(one: Any, other: Any) -> bool:
     if kind is ModelValue or another is ModelValue:
         return True
     if kind is not another:
-        return {kind, another} == {tuple, Function} or (v.is_set(one) and v.is_set(other))
+        if {kind, another} == {tuple, Function}:
+            return _domains_differ(one, other)
+        return v.is_set(one) and v.is_set(other)
     if kind is tuple:
         return len(one) != len(other) or any(map(_unequal, one, other))
     if kind is Function:
         if one.keys() != other.keys():
-            return True
+            return _domains_differ(one, other)
         return any(map(_unequal, one.values(), map(other.__getitem__, one)))
     if kind is frozenset and one and other and _clash(_shapes[one], _shapes[other]):
         return _exceeds(one, other) or _exceeds(other, one)
     return True
+
+
+def _domains_differ(one: Any, other: Any) -> bool:
+    return len(one) != len(other) or differ(v.domain(one), v.domain(other))
 
 
 def _unequal(one: Any, other: Any) -> bool:
@@ -141,7 +147,12 @@ def is_outside(item: Any, whole: Any) -> bool:
     return True
 
 
-def _undefined(text: str) -> NoReturn:
+def _undefined(text: str, *compared: Any) -> NoReturn:
+    for value in compared:
+        if isinstance(value, ModelValue):
+            raise EvalError(
+                f"{text}: its name gives the model value {value} the type {value.name[0]}"
+            )
     raise EvalError(f"{text}: TLA+ does not say whether values of different kinds are equal")
 
 
@@ -186,9 +197,13 @@ _shapes = _Shapes()
 def _clash(one: Shape, other: Shape) -> bool:
     """May two values of these shapes be such that TLA+ cannot compare them?"""
     kinds = {one.kind, other.kind}
-    if len(kinds) > 1:  # functions on different domains differ
-        return ModelValue not in kinds and not kinds <= {tuple, list, Function}
+    if kinds == {tuple, Function}:
+        return len(one.parts) == len(other.parts)
+    if len(kinds) > 1:
+        return ModelValue not in kinds and kinds != {tuple, list}
     if one.kind is frozenset or one.kind is list:
         return any(_clash(a, b) for a in one.parts for b in other.parts)
     mine, its = dict(one.parts), dict(other.parts)
-    return mine.keys() == its.keys() and any(_clash(mine[key], its[key]) for key in mine)
+    if mine.keys() != its.keys():
+        return len(mine) == len(its) and _clash(_shapes[frozenset(mine)], _shapes[frozenset(its)])
+    return any(_clash(mine[key], its[key]) for key in mine)

@@ -6,15 +6,17 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-from comitia.tla.errors import Place, SpecError
+from comitia.tla.comparison import distinct
+from comitia.tla.errors import BeyondLimit, Place, SpecError
 from comitia.tla.tokens import SAME
-from comitia.tla.values import FALSE, TRUE, Function, ModelValue, show
+from comitia.tla.values import FALSE, TRUE, EvalError, Function, ModelValue, show
 
 LISTS = {
     "INVARIANT": "invariants", "INVARIANTS": "invariants", "PROPERTY": "properties",
     "PROPERTIES": "properties", "CONSTRAINT": "constraints", "CONSTRAINTS": "constraints",
     "ACTION_CONSTRAINT": "action_constraints", "ACTION_CONSTRAINTS": "action_constraints",
-    "SYMMETRY": "symmetry",
+    "SYMMETRY": "symmetry", "POSTCONDITION": "postconditions", "POSTCONDITIONS": "postconditions",
+    "_POSSIBLE": "possible",
 }  # fmt: skip
 ONE = {
     "INVARIANT": "invariants",
@@ -22,13 +24,18 @@ ONE = {
     "CONSTRAINT": "constraints",
     "ACTION_CONSTRAINT": "action_constraints",
     "SYMMETRY": "symmetry",
+    "POSTCONDITION": "postconditions",
+    "_POSSIBLE": "possible",
 }
 """One keyword for each list."""
 SINGLE = {
     "SPECIFICATION": "specification", "INIT": "init", "NEXT": "next", "VIEW": "view",
-    "ALIAS": "alias", "POSTCONDITION": "postcondition", "CHECK_DEADLOCK": "check_deadlock",
+    "ALIAS": "alias", "CHECK_DEADLOCK": "check_deadlock",
 }  # fmt: skip
 CONSTANTS = ("CONSTANT", "CONSTANTS")
+EXPERIMENTAL = ("_PERIODIC", "_RL_REWARD")
+"""Statements that steer the search of TLC."""
+KEYWORDS = frozenset([*LISTS, *SINGLE, *CONSTANTS, *EXPERIMENTAL])
 WORD = re.compile(
     r"""\s+|\\\*[^\n]*|(?P<comment>\(\*)
     |(?P<word>"(?:\\.|[^"\\])*"|<-|-?[0-9]+(?![A-Za-z0-9_])|[A-Za-z0-9_!]+|[={},\[\]])
@@ -57,7 +64,9 @@ class Config:
     symmetry: list[str] = field(default_factory=list)
     view: str = ""
     alias: str = ""
-    postcondition: str = ""
+    postconditions: list[str] = field(default_factory=list)
+    possible: list[str] = field(default_factory=list)
+    """Formulas of which each must be true in some state, or of some step."""
     check_deadlock: str = "TRUE"
 
     def text(self) -> str:
@@ -144,6 +153,9 @@ class _Reader:
                     getattr(config, LISTS[word]).append(self.take())
             elif word in SINGLE:
                 self.single(config, word)
+            elif word in EXPERIMENTAL:
+                place = self.words[self.at - 1][1]
+                raise BeyondLimit(f"Comitia does not support {word}: remove it", place)
             else:
                 self.at -= 1
                 raise self.fail("expected INVARIANT, CONSTANT or another keyword")
@@ -160,11 +172,12 @@ class _Reader:
         setattr(config, SINGLE[word], self.take())
 
     def keyword(self) -> bool:
-        word, after = self.peek(), self.peek(1)
-        return (word in LISTS or word in SINGLE or word in CONSTANTS) and after not in ("=", "<-")
+        return self.peek() in KEYWORDS and self.peek(1) not in ("=", "<-")
 
     def constant(self, config: Config) -> None:
+        place = self.words[self.at][1]
         name, mark = self.take(), self.take()
+        former = config.values.get(name), config.replaced.get(name)
         if mark == "<-" and re.fullmatch(r'TRUE|FALSE|-?[0-9]+|".*', self.peek()):
             mark = "="
         if mark == "=" and self.peek() == "[":
@@ -184,6 +197,8 @@ class _Reader:
         else:
             self.at -= 1
             raise self.fail(f"expected = or <- after {name}")
+        if former not in ((None, None), (config.values.get(name), config.replaced.get(name))):
+            raise SpecError(f"{name} is given twice: keep one", place)
 
     def value(self) -> Any:
         word = self.take()
@@ -196,7 +211,10 @@ class _Reader:
                 if self.peek() == ",":
                     self.take()
             self.take()
-            return frozenset(items)
+            try:
+                return distinct(frozenset(items))
+            except EvalError as error:
+                raise SpecError(str(error), self.words[self.at - 1][1]) from error
         if word in ("TRUE", "FALSE"):
             return TRUE if word == "TRUE" else FALSE
         if word.startswith('"'):

@@ -1204,7 +1204,7 @@ class Compiler:
         found = call("becomes" if assigns else "same", one, other)
         if self.is_number(one) and self.is_number(other):
             found = ast.Compare(one, [ast.Eq()], [other])
-        elif _callee(one) == "at" and isinstance(self.known(other), v.ModelValue):
+        elif _callee(one) == "at" and type(self.known(other)) is v.ModelValue:
             found = ast.Compare(one, [ast.Is()], [other])
         return ast.UnaryOp(ast.Not(), found) if node.name == "#" else found
 

@@ -6,12 +6,14 @@ import json
 import math
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from html import escape
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 from comitia.text import TextError, text_in
+from comitia.tla.notes import Topic, note
 from comitia.tla.standard import (
     IMPURE,
     READS,
@@ -75,10 +77,24 @@ def lines_of(path: Any) -> list[str]:
     return [line for line in read_text(path).splitlines() if line.strip()]
 
 
-def formatted(template: str, values: Any) -> str:
-    """Return `template` with `%1$s` replaced by the first value, and so on."""
-    texts = list(map(show, sequence(values)))
-    return re.sub(r"%(\d+)\$s", lambda found: texts[int(found[1]) - 1], template)
+def formatted(template: str, texts: Sequence[str]) -> str:
+    """Return `template` with the first text for `%1$s` and the next one for `%s`, as in Java."""
+    following = count(1)
+
+    def filled(found: re.Match[str]) -> str:
+        if found[0] in ("%%", "%n"):
+            return "%" if found[0] == "%%" else "\n"
+        if found[2] != "s":
+            return beyond(f"Comitia knows only %s, %1$s, %n and %% in {show(template)}")
+        place = int(found[1] or next(following))
+        return texts[place - 1] if 0 < place <= len(texts) else no_value(f"{found[0]} has no value")
+
+    return re.sub(r"%(?:(\d+)\$)?(.?)", filled, template)
+
+
+def write_line(template: str, values: Any, path: Any) -> bool:
+    line = formatted(template, list(map(show, sequence(values))))
+    return write_text(path, f"{line}\n", add=True)
 
 
 def write_record(record: Any, delimiter: str, head: Any, path: Any) -> bool:
@@ -112,7 +128,7 @@ def number_in(text: Any) -> int:
 
 
 def no_program(*_: Any) -> Any:
-    return beyond("a specification may not run programs")
+    return beyond("a specification may not run programs, unless comitia check has --allow-exec")
 
 
 def svg(name: str, *places_: str) -> Rule:
@@ -147,8 +163,13 @@ def svg_text(drawn: Any) -> str:
     return f"<{drawn['name']}{attributes}>{inside}</{drawn['name']}>"
 
 
-def on_ring(x: int, y: int, radius: int, place: int, count: int) -> Function:
-    angle = 2 * math.pi * place / count
+def svg_string(drawn: Any) -> str:
+    note(Topic.TEXT, lambda: "SVGElemToString sorts attributes by their names, and TLC does not")
+    return svg_text(drawn)
+
+
+def on_ring(x: int, y: int, radius: int, place: int, places: int) -> Function:
+    angle = 2 * math.pi * place / places
     return Function(x=int(x + radius * math.cos(angle)), y=int(y + radius * math.sin(angle)))
 
 
@@ -178,13 +199,7 @@ JSON = table(
     ("ndJsonDeserialize", lambda path: tuple(map(from_json, lines_of(path))), 1, "", READS),
 )
 CSV = table(
-    (
-        "CSVWrite",
-        lambda form, values, path: write_text(path, formatted(form, values) + "\n", add=True),
-        3,
-        "",
-        IMPURE,
-    ),
+    ("CSVWrite", write_line, 3, "", IMPURE),
     ("CSVWriteRecord", write_record, 4, "", IMPURE),
     ("CSVRead", read_records, 3, "", IMPURE),
     ("CSVRecords", lambda path: len(lines_of(path)) if Path(path).exists() else 0, 1, "", IMPURE),
@@ -211,7 +226,7 @@ SVG = table(
     ("Group", lambda children, attributes: element("g", attributes, children, ""), 2),
     ("Svg", lambda children, attributes: element("svg", attributes, children, ""), 2),
     ("SVGDoc", drawing, 6),
-    ("SVGElemToString", svg_text, 1),
+    ("SVGElemToString", svg_string, 1),
     ("NodeOfRingNetwork", on_ring, 5),
     ("NodesOfDirectedMultiGraph", lambda *_: beyond("Comitia lays out no graphs"), 3),
     ("PointOnLine", on_line, 3),

@@ -7,6 +7,7 @@ from itertools import combinations, product
 from typing import Any
 
 from comitia.kernel.components import components
+from comitia.tla.notes import Topic, note
 from comitia.tla.standard import (
     table,
 )
@@ -239,6 +240,7 @@ def union_of(one: Any, other: Any) -> Function:
 
 def dot(graph: Any, node_label: Rule, edge_label: Rule) -> str:
     """Return a directed graph in the language of Graphviz."""
+    note(Topic.TEXT, lambda: "DotDiGraph numbers the nodes, and TLC names them by fingerprints")
     numbers = {node: number for number, node in enumerate(ordered(graph["node"]))}
     parts = [f"{number}[label={show(node_label(node))}];" for node, number in numbers.items()]
     parts += [

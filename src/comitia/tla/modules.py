@@ -70,7 +70,12 @@ EMPTY = frozenset(
         "FunctionTheorems",
         "SequencesExtTheorems",
         "FiniteSetsExtTheorems",
+        "FoldsTheorems",
+        "GraphTheorems",
+        "QuorumTheorems",
         "Toolbox",
     ]
 )
 """Modules for provers, of which nothing is needed to check a specification."""
+OF_REAL_NUMBERS = frozenset(["RealTime", "DifferentialEquations"])
+"""Modules that no checker can evaluate."""

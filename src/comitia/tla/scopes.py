@@ -10,8 +10,8 @@ from typing import Any, TypeAlias
 
 from comitia.text import TextError, text_in
 from comitia.tla import syntax as s
-from comitia.tla.errors import Place, SpecError
-from comitia.tla.modules import EMPTY, INCLUDED, MODULES
+from comitia.tla.errors import BeyondLimit, Place, SpecError
+from comitia.tla.modules import EMPTY, INCLUDED, MODULES, OF_REAL_NUMBERS
 from comitia.tla.pluscal import DEFAULT, read_module
 from comitia.tla.standard import Builtin
 from comitia.tla.values import ModelValue
@@ -167,6 +167,12 @@ class Library:
             return read(path)
         if name in EMPTY:
             return None
+        if name in OF_REAL_NUMBERS:
+            raise BeyondLimit(
+                f"the module {name} ranges over all real numbers, which a checker cannot "
+                "enumerate: count time in whole ticks, with a variable of your own",
+                place,
+            )
         where = ", ".join(map(str, self.folders))
         raise SpecError(f"there is no module {name}: {name}.tla is not in {where}", place)
 

@@ -98,6 +98,19 @@ class Semantics:
         """Return the level of an expression at the end of the module.  Raises SpecError."""
         return self._level(node, self._root)
 
+    def arity(self, name: str, module: str = "") -> int | None:
+        """Return how many arguments a name takes in a module, by default the root; None if it has
+        no meaning there."""
+        read = (context for (each, _), context in self._read.items() if each.name == module)
+        context = next(read, None) if module else self._root
+        names = _built_in(MODULES.get(module, {}), ()) if context is None else context.names
+        symbols: Mapping[str, Symbol] = names
+        *path, last = name.split("!")
+        for step in path:
+            members = symbols[step].members if step in symbols else None
+            symbols = members.symbols if members else {}
+        return len(symbols[last].arities) if last in symbols else None
+
     # Modules.
 
     def _module(

@@ -28,6 +28,9 @@ class Simulation(Judging):
     def count(self) -> int:
         return self.generated
 
+    def _counts(self) -> dict[str, int]:
+        return super()._counts() | {"traces": self._runs}
+
     def one_pass(self) -> Report:
         path: list[Packed] = []
         try:
@@ -76,8 +79,8 @@ def simulate(spec: Spec, limits: Limits, on_progress: OnProgress | None, seed: i
     """Judge random runs of `spec` until a property is broken or a limit is reached."""
     if limits.states is None and limits.seconds is None:
         raise ValueError("random runs never end: give a limit of states or of seconds")
-    if not spec.variables or not spec.behaviour.initial:
-        return without_states(spec)
-    with spec.running:
+    with spec.searching(mode="simulate", depth=limits.depth or DEPTH, seed=str(seed)):
+        if not spec.variables or not spec.behaviour.initial:
+            return without_states(spec)
         space = spec.run(SpecSpace, spec, False)
         return Simulation(space, limits, on_progress, seed).judge()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -20,7 +21,10 @@ from comitia.tla.actions import Actions
 from comitia.tla.config import Config, read_config
 from comitia.tla.errors import BeyondLimit, SpecError
 from comitia.tla.expressions import ACTION, IMPURE, NOW, STATE, TEMPORAL, THEN, Around, Compiler
+from comitia.tla.modules import MODULES
+from comitia.tla.notes import Topic
 from comitia.tla.parser import parse
+from comitia.tla.programs import ALLOWED
 from comitia.tla.scopes import (
     Assembly,
     ByName,
@@ -34,7 +38,7 @@ from comitia.tla.scopes import (
     source_in,
 )
 from comitia.tla.semantics import Level, Semantics
-from comitia.tla.standard import Running
+from comitia.tla.standard import NoSearchYet, Running
 from comitia.tla.steps import Named, Step, by_variables
 from comitia.tla.values import (
     FAILS,
@@ -77,7 +81,9 @@ class Behaviour:
 class Spec:
     """One specification with one configuration."""
 
-    def __init__(self, module: s.Module, config: Config, library: Library) -> None:
+    def __init__(
+        self, module: s.Module, config: Config, library: Library, allow_exec: bool = False
+    ) -> None:
         self.module, self.config = module, config
         self.folders, self._library = library.folders, library
         if module.algorithm is not None:
@@ -89,10 +95,13 @@ class Spec:
         self.variables, self.scope = assembly.variables, assembly.scope
         self.compiler = Compiler()
         self.compiler.inner = assembly.inner
+        if allow_exec:
+            self.compiler.replaced.update(ALLOWED)
         self.unused: list[str] = []
         """The constants of the configuration that the specification does not know."""
         for name in sorted({*config.replaced, *constants} - assembly.unknown.keys()):
             self._replace(name)
+        self._replace_in_modules()
         missing = [n for n in assembly.unknown if isinstance(self.scope.get(n), Unknown)]
         if missing:
             raise SpecError(
@@ -100,29 +109,36 @@ class Spec:
                 "the configuration",
                 module.place,
             )
+        self._check_replacements(assembly.unknown)
         self.actions = Actions(self.compiler, self.variables)
         self.running = Running()
         """The values that TLCGet returns."""
+        self._postponed: list[ByName] = []
+        """The assumptions that ask for the settings of the search."""
+        self.has_assumptions = bool(assembly.assumptions)
         with self.running:
             self._check_assumptions(assembly.assumptions)
-        self.has_assumptions = bool(assembly.assumptions)
-        self.behaviour = self._behaviour()
-        self._check_levels()
-        self.invariants = {n: self.predicate(n) for n in config.invariants}
+            self.behaviour = self._behaviour()
+            self._check_levels()
+            self.invariants = {n: self.predicate(n) for n in config.invariants}
         if config.alias:
             self.named(config.alias)
-        if config.postcondition:
-            self.predicate(config.postcondition)
+        for name in config.postconditions:
+            self.predicate(name)
         self._alias: Callable[[State, State], Any] | None = None
         self._first: Callable[[], list[State]] | None = None
         self._named: Named | None = None
         self._allows: list[Callable[[State, State], Any]] | None = None
 
     @property
+    def modules(self) -> list[s.Module]:
+        """All modules that were read."""
+        return [each for each in (self.module, *self._library.known.values()) if each]
+
+    @property
     def algorithms(self) -> list[s.Algorithm]:
         """The algorithms in PlusCal of all modules that were read."""
-        modules = [self.module, *self._library.known.values()]
-        return [each.algorithm for each in modules if each and each.algorithm]
+        return [each.algorithm for each in self.modules if each.algorithm]
 
     # Names in the configuration.
 
@@ -151,6 +167,40 @@ class Spec:
             kept = found.scope.within({name: Operator(copy(former.definition), former.scope)})
             scope = scope.within({other.name: Operator(found.definition, kept)})
         self.compiler.replaced[key] = ByName(other, scope)
+
+    def _replace_in_modules(self) -> None:
+        """Check each `Name <- [Module] Other`, and follow it if the module is built in."""
+        for module, found in self.config.overrides.items():
+            for name, other in found.items():
+                if self._semantics.arity(name, module) is None:
+                    text = f"{name} of the configuration is not defined in a module {module}"
+                    raise SpecError(text, self.module.place)
+                if isinstance(other, str):
+                    self._check_arity(name, other, module)
+                if name in MODULES.get(module, {}) and self._library.known.get(module) is None:
+                    self.compiler.replaced[MODULES[module][name]] = (
+                        self.named(other) if isinstance(other, str) else Value(other)
+                    )
+
+    def _check_replacements(self, declared: Mapping[str, int]) -> None:
+        """Refuse `Name <- Other` if the two are of different sorts.  `declared` has the constants,
+        with the numbers of their arguments."""
+        for name, other in self.config.replaced.items():
+            self._check_arity(name, other)
+            node = self._name(other)
+            varies = STATE | ACTION | TEMPORAL
+            if declared.get(name) == 0 and self.compiler.traits(node, self.scope) & varies:
+                raise SpecError(
+                    f"{other} cannot replace the constant {name}: it depends on a variable",
+                    node.place,
+                )
+
+    def _check_arity(self, name: str, other: str, module: str = "") -> None:
+        place = self._name(other).place
+        takes, given = self._semantics.arity(name, module), self._semantics.arity(other)
+        if None not in (takes, given) and takes != given:
+            text = f"{other} cannot replace {name}: they take {given} and {takes} arguments"
+            raise SpecError(text, place)
 
     def _name(self, name: str) -> s.Apply:
         """Return `Op` or `I!Op` as an expression.  Raises SpecError."""
@@ -182,7 +232,8 @@ class Spec:
             ("ACTION_CONSTRAINT", config.action_constraints, Level.ACTION),
             ("VIEW", [config.view], Level.STATE),
             ("SYMMETRY", config.symmetry, Level.CONSTANT),
-            ("POSTCONDITION", [config.postcondition], Level.CONSTANT),
+            ("POSTCONDITION", config.postconditions, Level.CONSTANT),
+            ("_POSSIBLE", config.possible, Level.ACTION),
             ("PROPERTY", config.properties, Level.TEMPORAL),
         ):
             for name in filter(None, names):
@@ -212,13 +263,37 @@ class Spec:
         return function
 
     def _check_assumptions(self, assumptions: list[ByName]) -> None:
-        for assumption in assumptions:
-            try:
-                holds = true(self.predicate(assumption)(()))
-            except FAILS as error:
-                self.explain(error)
-            if not holds:
-                raise SpecError("this assumption is false", assumption.node.place)
+        try:
+            for assumption in assumptions:
+                try:
+                    self._check_assumption(assumption)
+                except NoSearchYet:
+                    self._postponed.append(assumption)
+        finally:
+            self.running.settings = self._settings()
+
+    def _check_assumption(self, assumption: ByName) -> None:
+        if self.run(lambda: true(self.predicate(assumption)(()))):
+            return
+        place = assumption.node.place
+        if unlike := self.running.notes.get(Topic.TEXT):
+            raise BeyondLimit(
+                f"this assumption is false here, and may hold in TLC: {unlike}", place
+            )
+        raise SpecError("this assumption is false", place)
+
+    def _settings(self, **own: Any) -> Function:
+        deadlock = plain(self.config.check_deadlock == "TRUE")
+        return Function({"mode": "bfs", "worker": 1, "deadlock": deadlock} | own)
+
+    @contextmanager
+    def searching(self, **settings: Any) -> Iterator[None]:
+        """Let TLCGet speak of a search with these settings; check the assumptions about them."""
+        self.running.settings = self._settings(**settings)
+        with self.running:
+            for assumption in self._postponed:
+                self._check_assumption(assumption)
+            yield
 
     def alias(self, before: State, after: State, level: int) -> Function:
         """Return what the configuration's ALIAS shows of a state, given the next one of the run."""
@@ -471,11 +546,14 @@ def load(
     constants: Mapping[str, Any] | None = None,
     invariants: Iterable[str] = (),
     properties: Iterable[str] = (),
+    *,
+    allow_exec: bool = False,
 ) -> Spec:
     """Read a specification with its configuration: by default the .cfg file beside it, if any.
 
     `constants` come before those of the configuration; `invariants` and `properties`, names of
-    definitions, are added to its own.  Raises SpecError, with the file, the line and the column.
+    definitions, are added to its own.  `allow_exec` lets it run programs with IOExec.  Raises
+    SpecError, with the file, the line and the column.
     """
     path = Path(path)
     if not isinstance(config, Config):
@@ -494,7 +572,7 @@ def load(
     config.properties += [name for name in properties if name not in config.properties]
     module = read(path)
     try:
-        return Spec(module, config, Library([path.parent]))
+        return Spec(module, config, Library([path.parent]), allow_exec)
     except RecursionError:
         text = "an expression is nested too deeply, or the configuration replaces names in a circle"
         raise BeyondLimit(text, module.place) from None
@@ -502,7 +580,7 @@ def load(
         if module.algorithm is None or not module.algorithm.notes:
             raise
         text = "\nnote: ".join([error.text, *module.algorithm.notes])
-        raise SpecError(text, error.place) from error
+        raise type(error)(text, error.place) from error
 
 
 def constant(text: str) -> Any:
@@ -510,7 +588,9 @@ def constant(text: str) -> Any:
     constant expression."""
     try:
         return read_config(f"CONSTANT x = {text}", "").values["x"]
-    except SpecError:
+    except SpecError as unread:
+        if isinstance(unread.__cause__, EvalError):
+            raise SpecError(f"{text} is no value: {unread.text}") from unread
         whole = f"---- MODULE Constant ----\nEXTENDS Integers, Sequences, TLC\nx == {text}\n===="
         try:
             return Spec(parse(whole, "Constant"), Config(), Library([])).value("x")

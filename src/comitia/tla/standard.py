@@ -12,13 +12,14 @@ from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
-from comitia.tla.comparison import distinct, same, subset
+from comitia.tla.comparison import distinct, member, same, subset
+from comitia.tla.notes import Notes, Topic, note
 from comitia.tla.sets import is_large
 from comitia.tla.values import (
     INT,
     MISUSE,
     NAT,
-    TRUE,
+    REAL,
     EvalError,
     Function,
     Functions,
@@ -202,6 +203,10 @@ def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]
     return tuple(found)
 
 
+class NoSearchYet(Exception):
+    """An assumption asks for the settings of the search while the specification is loaded."""
+
+
 class Running:
     """The answers of TLCGet: counts of the present search, and the values that TLCSet stored."""
 
@@ -209,6 +214,9 @@ class Running:
 
     def __init__(self) -> None:
         self.registers: dict[Any, Any] = {}
+        self.notes = Notes()
+        self.settings: Function | None = None
+        """The answer of `TLCGet("config")`."""
         self.level = 0
         """The length of the run to the state in question; 0 for the initial predicate."""
         self.dice = random.Random(1)
@@ -220,15 +228,16 @@ class Running:
 
     def __enter__(self) -> Running:
         """Let TLCGet speak of this search."""
-        Running.now = self
+        Running.now, Notes.now = self, self.notes
         return self
 
     def __exit__(self, *_: object) -> None:
         self.level = self.seed = 0
+        Notes.now = None
 
     def statistics(self) -> dict[str, Any]:
         counts = {"generated": 0, "distinct": 0, "queue": 0, "diameter": 1, "duration": 0}
-        return counts | {"level": self.level} | dict(self.counts())
+        return counts | {"level": self.level, "traces": 0} | dict(self.counts())
 
 
 Running.now = Running()
@@ -244,9 +253,16 @@ def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
         now.level -= ahead
 
 
+def _dice() -> random.Random:
+    note(
+        Topic.RANDOM, lambda: "the specification chooses at random: other choices were not checked"
+    )
+    return Running.now.dice
+
+
 def some(values: Any) -> Any:
     """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
-    dice = Running.now.dice
+    dice = _dice()
     match values if is_large(values) else None:
         case range():
             return dice.randrange(values.start, values.stop)
@@ -265,7 +281,7 @@ def some_subset(count: Any, values: Any) -> frozenset[Any]:
     """`RandomSubset(count, values)`"""
     is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
     if not (is_product and is_large(values)) or 2 * number(count) > size(values):
-        return frozenset(Running.now.dice.sample(ordered(values), min(count, size(values))))
+        return frozenset(_dice().sample(ordered(values), min(count, size(values))))
     found: set[Any] = set()
     while len(found) < count:
         found.add(some(values))
@@ -281,9 +297,6 @@ def written(value: Any) -> str:
     return show(value if type(value) is range else plain(value))
 
 
-CONFIGURATION = Function(mode="bfs", worker=1, deadlock=TRUE)
-
-
 def got(name: Any) -> Any:
     now = Running.now
     if name in now.registers:
@@ -293,12 +306,15 @@ def got(name: Any) -> Any:
     if name == "-Dtlc2.tool.impl.Tool.cdot":  # it makes TLC evaluate A \cdot B
         return "true"
     if name == "config":
-        return CONFIGURATION
+        if now.settings is None:
+            raise NoSearchYet
+        return now.settings
     if name == "stats":
-        return Function(now.statistics(), traces=0, behavior=Function(id=0))
+        counts = now.statistics()
+        return Function(counts, behavior=Function(id=counts["traces"]))
     if type(name) is str and name in (known := now.statistics()):
         return known[name]
-    if name in ("spec", "action", "revision", "all"):
+    if name in ("spec", "action", "revision", "all", "all:named"):
         return beyond(f"Comitia cannot evaluate TLCGet({show(name)})")
     return no_value(f"TLCGet({show(name)}): nothing was set")
 
@@ -455,7 +471,7 @@ BAGS = table(
     ("IsABag", is_bag, 1),
     ("BagToSet", domain, 1),
     ("SetToBag", lambda values: function(dict.fromkeys(elements(values), 1)), 1),
-    ("BagIn", lambda item, bag: plain(item) in as_dict(bag), 2),
+    ("BagIn", lambda item, bag: member(plain(item), domain(plain(bag))), 2),
     ("EmptyBag", constant(()), 0),
     ("\\oplus", bag_sum, 2),
     ("\\ominus", lambda one, other: bag_sum(one, other, -1), 2),
@@ -477,7 +493,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
     "Integers": INTEGERS,
     "Reals": INTEGERS
     | table(
-        ("Real", constant(INT), 0),
+        ("Real", constant(REAL), 0),
         ("/", unsupported("fractions"), 2),
         ("Infinity", unsupported("Infinity"), 0),
     ),
@@ -504,9 +520,7 @@ STANDARD: dict[str, dict[str, Builtin]] = {
         (
             "RandomSetOfSubsets",
             lambda n, average, values: frozenset(
-                frozenset(
-                    i for i in ordered(values) if Running.now.dice.random() * size(values) < average
-                )
+                frozenset(i for i in ordered(values) if _dice().random() * size(values) < average)
                 for _ in range(n)
             ),
             3,

@@ -65,7 +65,7 @@ def permutations(spec: Spec) -> Iterator[Mapping[Any, Any]]:
             if not (
                 isinstance(turn, Function)
                 and {*turn} == {*turn.values()}
-                and all(type(value) is ModelValue for value in turn)
+                and all(isinstance(value, ModelValue) for value in turn)
             ):
                 raise SpecError(
                     f"SYMMETRY wants permutations of model values, and {name} has {show(turn)}"
@@ -93,7 +93,7 @@ def replaced(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
     kind = type(value)
     if kind is int or kind is str or kind is Truth:
         return value
-    if kind is ModelValue:
+    if isinstance(value, ModelValue):
         return turn.get(value, value)
     found = known.get(value)
     if found is None:

@@ -265,6 +265,8 @@ class Algorithm(NamedTuple):
     """The properties that its options ask to be checked."""
     current: bool
     """Does the file hold the translation, so that other tools would check the same?"""
+    processes: tuple[str, ...] = ()
+    """The names of its processes, in the order in which ProcSet lists their identifiers."""
 
 
 @dataclass(slots=True, eq=False)

@@ -159,7 +159,8 @@ def _line(found: Any, number: int, unit: str) -> Line:
 
 def follow(spec: Spec, lines: Iterable[Line]) -> Followed:
     """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
-    return Follower(spec).follow(lines)
+    with spec.searching():
+        return Follower(spec).follow(lines)
 
 
 class Reading(NamedTuple):
@@ -209,7 +210,8 @@ class Follower:
                     found.reasons = spec.run(self._why, reading, state, begins)
                     break
             except SpecError as error:
-                raise SpecError(f"{error.text} ({line.place} of the trace)", error.place) from error
+                text = f"{error.text} ({line.place} of the trace)"
+                raise type(error)(text, error.place) from error
             if len(after) > MOST:
                 raise SpecError(
                     f"{line.place}: {len(after):,} states are possible; record more variables"
@@ -224,6 +226,7 @@ class Follower:
             raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
         found.unknown = list(unknown)
         found.notes = [note for algorithm in spec.algorithms for note in algorithm.notes]
+        found.notes += spec.running.notes.values()
         if found.holds:
             self._add_limits(found, possible)
         return found

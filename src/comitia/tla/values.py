@@ -12,10 +12,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from itertools import combinations, product, repeat
 from operator import contains
 from typing import Any, ClassVar, NoReturn
+
+from comitia.tla.notes import Topic, note
 
 MOST = 20_000_000
 """A larger set is not written out."""
@@ -51,7 +53,12 @@ TRUE, FALSE = Truth(b"TRUE"), Truth()
 
 
 class ModelValue:
-    """A value of the configuration that equals nothing but itself."""
+    """A value of the configuration that equals nothing but itself.
+
+    As in TLC, a name such as `n_1` gives it the type `n`.  Each type is a subclass, so its values
+    are a kind of their own, like numbers: they can be compared only with each other, and with
+    model values that have no type.
+    """
 
     __slots__ = ("name",)
     name: str
@@ -61,7 +68,8 @@ class ModelValue:
         """There is one object for each name, so that Python compares and hashes it quickly."""
         found = cls._known.get(name)
         if found is None:
-            found = cls._known[name] = super().__new__(cls)
+            kind = _typed(name[0]) if name[1:2] == "_" and name[2:] else ModelValue
+            found = cls._known[name] = object.__new__(kind)
             found.name = name
         return found
 
@@ -78,6 +86,11 @@ class ModelValue:
 
     def __lt__(self, other: ModelValue) -> bool:
         return self.name < other.name
+
+
+@cache
+def _typed(letter: str) -> type[ModelValue]:
+    return type(f"ModelValue_{letter}", (ModelValue,), {"__slots__": ()})
 
 
 class Function(dict[Any, Any]):
@@ -196,6 +209,8 @@ class Infinite(Described):
 
 NAT = Infinite("Nat", lambda value: type(value) is int and value >= 0, int)
 INT = Infinite("Int", lambda value: type(value) is int, int)
+REAL = Infinite("Real", INT.has, int)
+"""Comitia has no other numbers than whole ones."""
 STRING = Infinite("STRING", lambda value: type(value) is str, str)
 BOOLEAN = frozenset((FALSE, TRUE))
 
@@ -535,7 +550,7 @@ def included(value: Any, whole: Any) -> bool:
         return value <= whole
     if value is whole or (isinstance(value, Infinite) and value == whole):
         return True
-    if value is NAT and whole is INT:
+    if (value is NAT or value is INT) and (whole is INT or whole is REAL):
         return True
     if type(whole) is Union and type(value) is frozenset and value <= whole.found:
         return True
@@ -582,7 +597,9 @@ def rank(value: Any) -> tuple[Any, ...]:
         return RANKS[kind], value.name if kind is ModelValue else value
     if kind is tuple:
         return 4, len(value), tuple(map(rank, value))
-    return _rank_of_function(value) if kind is Function else _rank_of_set(value)
+    if kind is Function:
+        return _rank_of_function(value)
+    return (RANKS[ModelValue], value.name) if isinstance(value, ModelValue) else _rank_of_set(value)
 
 
 @lru_cache(maxsize=1 << 12)
@@ -631,16 +648,31 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
         return _changed_when_asked(what, path, new)
     if type(what) is tuple:
         if type(key) is not int or not 0 < key <= len(what):
-            return what
+            return _unchanged(what, key)
         old = what[key - 1]
         item = changed(old, path[1:], new) if len(path) > 1 else plain(new(old))
         return (*what[: key - 1], item, *what[key:])
     if type(what) is not Function:
         return no_value(f"{show(what)} is no function, and cannot be changed by EXCEPT")
     if key not in what:
-        return what
+        return _unchanged(what, key)
     old = what[key]
     return what.with_item(key, changed(old, path[1:], new) if len(path) > 1 else plain(new(old)))
+
+
+def _unchanged(what: Any, key: Any) -> Any:
+    """Return a function whose domain lacks the `key` of an EXCEPT, which is mostly a slip."""
+    kinds = {type(key), *map(type, domain(what))} - {ModelValue}
+    if type(key) is not ModelValue and len(kinds) > 1 and kinds != {tuple, Function}:
+        return no_value(f"{show(key)} cannot be compared with the domain of this EXCEPT")
+    note(
+        Topic.EXCEPT,
+        lambda: (
+            f"an EXCEPT changed nothing, because {show(key):.60} is outside the domain "
+            f"{show(domain(what)):.100}"
+        ),
+    )
+    return what
 
 
 def _changed_when_asked(what: Computed, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:

@@ -80,12 +80,13 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
     again: int | None = None
     """The run goes on for ever, from the step that leads to this state."""
 
-    def load(self, constants: Mapping[str, str] | None = None) -> Spec:
+    def load(self, constants: Mapping[str, str] | None = None, allow_exec: bool = False) -> Spec:
         """Return the specification; `constants` come before those that were recorded."""
         values = {
             name: constant(text) for name, text in {**self.constants, **(constants or {})}.items()
         }
-        return load(self.specification, self.config, values, self.invariants, self.properties)
+        checked = self.invariants, self.properties
+        return load(self.specification, self.config, values, *checked, allow_exec=allow_exec)
 
     def of(self, spec: Spec, report: Report) -> Recording:
         """Return the same with the run of `report`, for readers in any folder."""

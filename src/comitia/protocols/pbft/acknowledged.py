@@ -24,7 +24,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from comitia.kernel import Map, NodeId, Out, received, replace
+from immutables import Map
+
+from comitia.kernel import NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
     Batch,
     Digest,

@@ -27,7 +27,9 @@ clients' commands.
 
 from __future__ import annotations
 
-from comitia.kernel import Map, NodeId, Out, replace
+from immutables import Map
+
+from comitia.kernel import NodeId, Out, replace
 from comitia.protocols.pbft.messages import (
     Batch,
     CatchUp,

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from comitia.kernel import Broken, DeliveriesAgree, Invariant, Map, NodeId, ReadsAreCurrent
+from immutables import Map
+
+from comitia.kernel import Broken, DeliveriesAgree, Invariant, NodeId, ReadsAreCurrent
 from comitia.protocols.pbft.messages import Digest, Executed
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Map, NodeId, Out, Table, Transfer, fired, received
+from immutables import Map
+
+from comitia.kernel import NodeId, Out, Table, Transfer, fired, received
 from comitia.protocols.pbft.messages import (
     Batch,
     NewView,

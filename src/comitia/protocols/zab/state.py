@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
+from immutables import Map
+
 from comitia.kernel import (
     Log,
-    Map,
     Micros,
     NodeId,
     Read,

@@ -43,7 +43,9 @@ def read_module(text: str, file: str) -> s.Module:
         notes.insert(0, _stale_note(file, stale))
     properties = ["Termination"] * (translated.options.termination)
     current = translated.is_stored and not stale
-    module.algorithm = s.Algorithm(translated.translation.places, notes, properties, current)
+    made = translated.translation
+    processes = tuple(each.name for each in made.algorithm.processes)
+    module.algorithm = s.Algorithm(made.places, notes, properties, current, processes)
     return module
 
 

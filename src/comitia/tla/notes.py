@@ -1,0 +1,33 @@
+"""Notes about what the evaluation of a specification has met, for the report of a search."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import ClassVar
+
+from comitia.check.packing import Learning, Unlearnt
+
+
+class Topic(Enum):
+    """A report has at most one note about each."""
+
+    EXCEPT = auto()
+    RANDOM = auto()
+    TEXT = auto()
+    """An operator has made a string that TLC writes in another way."""
+
+
+class Notes(dict[Topic, str]):
+    """The notes about one specification."""
+
+    now: ClassVar[Notes | None] = None
+    """Those of the specification that is being loaded or searched."""
+
+
+def note(topic: Topic, text: Callable[[], str]) -> None:
+    """Keep `text` if it is the first about its topic."""
+    if Notes.now is not None and topic not in Notes.now:
+        if not Learning.allowed:
+            raise Unlearnt  # what a child process learns would be lost
+        Notes.now[topic] = text()

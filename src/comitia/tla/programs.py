@@ -1,0 +1,55 @@
+"""The operators of IOUtils that run programs.  They are refused unless the user allows them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from typing import Any
+
+from comitia.tla.files import IO_UTILS, formatted
+from comitia.tla.standard import IMPURE, as_dict, sequence, table, text_of
+from comitia.tla.values import EvalError, Function
+
+
+def run(variables: Any, command: Any) -> Function:
+    """`IOEnvExec(variables, command)`: the program gets its arguments without a shell."""
+    words = list(map(text_of, sequence(command)))
+    if not words:
+        raise EvalError("the command names no program")
+    added = {text_of(name): text_of(value) for name, value in as_dict(variables).items()}
+    try:
+        done = subprocess.run(
+            words,
+            env=os.environ | added,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+        )
+    except OSError as error:
+        raise EvalError(f"{words[0]}: {error.strerror}") from error
+    return Function(exitValue=done.returncode, stdout=done.stdout, stderr=done.stderr)
+
+
+def run_template(variables: Any, template: Any, values: Any) -> Function:
+    texts = list(map(text_of, sequence(values)))
+    return run(variables, tuple(formatted(word, texts) for word in sequence(template)))
+
+
+ALLOWED = {
+    IO_UTILS[name]: operator
+    for name, operator in table(
+        ("IOExec", lambda command: run((), command), 1, "", IMPURE),
+        ("IOEnvExec", run, 2, "", IMPURE),
+        (
+            "IOExecTemplate",
+            lambda template, values: run_template((), template, values),
+            2,
+            "",
+            IMPURE,
+        ),
+        ("IOEnvExecTemplate", run_template, 3, "", IMPURE),
+    ).items()
+}
+"""The operators that take the place of those that refuse."""

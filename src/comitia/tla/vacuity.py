@@ -1,0 +1,63 @@
+"""Notes about a model that checks less than its author may think."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from comitia.tla import syntax as s
+from comitia.tla.expressions import ACTION, FIRST, IMPURE, STATE, TEMPORAL
+from comitia.tla.scopes import ByName, Operator
+from comitia.tla.spec import Spec, State
+from comitia.tla.values import ordered, plain, show
+
+
+def weaknesses(spec: Spec, first: State) -> Iterator[str]:
+    """Yield the notes about `spec`, of which `first` is an initial state."""
+    config = spec.config
+    yield from _shared_identifiers(spec, first)
+    if not (config.invariants or config.properties or config.possible):
+        ends = config.check_deadlock == "FALSE"
+        sought = "errors and false assertions" if ends else "deadlocks"
+        yield f"no invariant and no property was given: only {sought} were looked for"
+    for name in (*config.invariants, *config.properties):
+        formula = spec.named(name)
+        traits = spec.compiler.traits(formula.node, formula.scope)
+        if not traits & (STATE | ACTION | TEMPORAL | IMPURE):
+            yield f"{name} mentions no variable, so it says nothing about the runs"
+        elif name not in config.invariants and not traits & TEMPORAL:
+            yield f"PROPERTY {name} speaks only of initial states: for all, name it in INVARIANT"
+    watched = spec.behaviour.steps[0][1]
+    traits = spec.compiler.traits(watched.node, watched.scope) >> FIRST
+    if free := [name for at, name in enumerate(spec.variables) if not traits >> at & 1]:
+        yield (
+            f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
+            "any step that changes nothing else, and such steps were not checked"
+        )
+    if spec.unused:
+        yield f"{spec.module.name} has no constant {', '.join(spec.unused)}"
+
+
+def _shared_identifiers(spec: Spec, first: State) -> Iterator[str]:
+    """Processes of PlusCal with the same identifier have one `pc`, so only the first runs."""
+    everybody = spec.scope.get("ProcSet")
+    if not isinstance(everybody, Operator):
+        return
+    for module in spec.modules:
+        algorithm, rest = module.algorithm, everybody.definition.body
+        if not (algorithm and algorithm.processes[1:] and everybody.definition in module.units):
+            continue
+        parts: list[s.Node] = []
+        for _ in algorithm.processes[1:]:  # ProcSet is the union of one set for each
+            assert isinstance(rest, s.Apply)
+            rest, last = rest.arguments
+            parts.insert(0, last)
+        assert isinstance(rest, s.Node)
+        sets = [plain(spec.predicate(ByName(n, everybody.scope))(first)) for n in (rest, *parts)]
+        named = zip(algorithm.processes, sets, strict=True)
+        for (one, its), (other, theirs) in combinations(named, 2):
+            if shared := its & theirs:
+                yield (
+                    f"the processes {one} and {other} share the identifier "
+                    f"{show(ordered(shared)[0])}, so {other} does not run under it"
+                )

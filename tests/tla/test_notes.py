@@ -1,0 +1,49 @@
+"""A result says so if the model checks less than it seems to."""
+
+import pytest
+
+CYCLE = "VARIABLE x\nInit == x = 0\nNext == x' = (x + 1) % 3\n"
+
+
+@pytest.mark.parametrize(
+    ("formula", "statement", "note"),
+    [
+        ("1 < 2", "INVARIANT", "F mentions no variable"),
+        ("x = 0", "PROPERTY", "PROPERTY F speaks only of initial states"),
+        ("[[count |-> x] EXCEPT !.cuont = 7].count < 7", "INVARIANT", '"cuont" is outside'),
+        ("[<<x>> EXCEPT ![2] = 7][1] < 7", "INVARIANT", "an EXCEPT changed nothing, because 2"),
+        ("x < RandomElement(3..4)", "INVARIANT", "chooses at random"),
+    ],
+)
+def test_a_formula_that_holds_for_a_doubtful_reason_gets_a_note(spec, formula, statement, note):
+    report = spec(f"{CYCLE}F == {formula}", f"{statement} F").check()
+    assert report.outcome == "holds"
+    assert [note in each for each in report.cautions] == [True]
+
+
+def test_processes_with_the_same_identifier_get_a_note(spec):
+    body = """CONSTANT Id
+(* --algorithm A
+process P \\in {1} \\cup {2} begin A: skip; end process;
+process Q = 3 begin B: skip; end process;
+process R = Id begin C: assert self # 2; end process;
+end algorithm; *)
+Inv == pc[1] # "C"
+"""
+    assert spec(body, "CONSTANT Id = 4 INVARIANT Inv").check().cautions == []
+    assert spec(body, "CONSTANT Id = 2 INVARIANT Inv").check().cautions == [
+        "the processes P and R share the identifier 2, so R does not run under it"
+    ]
+
+
+@pytest.mark.slow
+def test_what_a_child_process_meets_is_reported(spec):
+    body = """VARIABLES a, b, c
+Init == a \\in 1..30 /\\ b \\in 1..30 /\\ c \\in 1..30
+Next == UNCHANGED <<a, b, c>>
+Rare == a' = 29 /\\ b = 17 /\\ c = 23
+Slip == a = 28 /\\ b = 17 /\\ c = 23 => [<<a>> EXCEPT ![2] = 0][1] = a
+Steps == [][a' # a]_(Slip)"""
+    report = spec(body, "_POSSIBLE Rare PROPERTY Steps").check(jobs=2)
+    assert report.outcome == "holds"
+    assert ["EXCEPT changed nothing" in each for each in report.cautions] == [True]
