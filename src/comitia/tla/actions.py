@@ -39,7 +39,7 @@ from comitia.tla.expressions import (
     tuple_,
 )
 from comitia.tla.scopes import Barred, ByName, Local, Operator, Scope, Value, Variable
-from comitia.tla.values import EvalError, beyond, ordered
+from comitia.tla.values import EvalError, beyond
 
 
 class Known(Enum):
@@ -422,7 +422,7 @@ class Actions:
         last = [*here.then(slots), ast.Return(const(False))]
         steps = [ast.If(ast.UnaryOp(ast.Not(), name(rest)), last, []), unpack, *body, *here.ends()]
         parameters = [rest, *(slots[i].python for i in changing)]
-        items = call("combinations_of", *(loop.iter for loop in loops))
+        items = call("combinations_of", *(compiler.ordered(loop.iter) for loop in loops))
         begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
         return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
 
@@ -780,8 +780,8 @@ def _whole(values: Values) -> ast.expr:
 
 
 def combinations_of(*sets: Any) -> tuple[Any, ...]:
-    """Return every choice of one element of each set."""
-    return tuple(product(*map(ordered, sets)))
+    """Return every choice of one element of each set, which is in its order."""
+    return tuple(product(*sets))
 
 
 def ways_of_each(ways: Iterable[int]) -> int:

@@ -58,7 +58,12 @@ def member(item: Any, whole: Any) -> bool:
 
 def subset(part: Any, whole: Any) -> bool:
     """`part \\subseteq whole`.  Raises EvalError where TLA+ does not say."""
-    if v.included(part, v.as_set(whole)):
+    if type(part) is frozenset and type(whole) is frozenset:
+        if part <= whole:
+            return True
+        if not _clash(_shapes[part], _shapes[whole]):
+            return False
+    elif v.included(part, v.as_set(whole)):
         return True
     if not _exceeds(part, whole):
         _undefined(f"the elements of {show(part)} and {show(whole)} cannot be compared")

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise, zip_longest
 from typing import Any
 
-from comitia.tla import comparison, sets
+from comitia.tla import caches, comparison, sets
 from comitia.tla import syntax as s
 from comitia.tla import values as v
 from comitia.tla.errors import Place, SpecError
@@ -147,7 +147,6 @@ RUNTIME = {
     "changed": v.changed,
     "function": v.function,
     "Function": v.Function,
-    "ordered": v.ordered,
     "elements": v.elements,
     "no_value": v.no_value,
     "beyond": v.beyond,
@@ -243,6 +242,7 @@ class Compiler:
 
     def __init__(self) -> None:
         self.globals: dict[str, Any] = dict(RUNTIME)
+        self.globals |= {"record": caches.records(), "ordered": caches.orders()}
         self.places: list[Place] = []
         self._fresh = 0
         self._functions: dict[tuple[Operator, tuple[Passing, ...]], str] = {}
@@ -677,7 +677,11 @@ class Compiler:
                 return python not in self._held
             case ast.Constant() | ast.Subscript() | ast.BinOp() | ast.Call(func=ast.Name(id="at")):
                 return True
-        if self.is_number(found) or _callee(found) in (*WRITTEN, "tuple", "Function"):
+            case ast.Call(func=ast.Name(id="changed")):
+                return self._is_plain(found.args[0])
+            case ast.Call(func=ast.Name(id="union")):
+                return all(map(self._is_plain, found.args))
+        if self.is_number(found) or _callee(found) in (*WRITTEN, "tuple", "Function", "record"):
             return True
         return isinstance(found, ast.Tuple) or type(self.known(found)) in v.PLAIN
 
@@ -940,6 +944,10 @@ class Compiler:
             if self.is_truth(body):
                 self._truths.add(key)
             code = self.globals[made]
+            only_state = traits % (1 << FIRST) == STATE
+            if only_state and not definition.parameters and _is_costly(body):
+                used = [traits >> at & 1 for at in range(FIRST, traits.bit_length())]
+                code = caches.definition(code, used)
             self.globals[key] = Lazy(code) if meaning in self._drawn_once else code
         return self._functions[meaning, passing]
 
@@ -1075,9 +1083,11 @@ class Compiler:
 
     def record(self, node: s.RecordOf, around: Around) -> ast.expr:
         read = self.expression if node.of_sets else self.plain
-        keys = [const(key) for key, _ in node.fields]
-        whole = ast.Dict([*keys], [read(value, around) for _, value in node.fields])
-        return call("Records" if node.of_sets else "Function", whole)
+        keys = tuple(key for key, _ in node.fields)
+        items = [read(value, around) for _, value in node.fields]
+        if node.of_sets:
+            return call("Records", ast.Dict([*map(const, keys)], items))
+        return call("record", const(keys), *items)
 
     def tuple_of(self, node: s.TupleOf, around: Around) -> ast.expr:
         return tuple_([self.plain(item, around) for item in node.items])
@@ -1281,6 +1291,13 @@ def _by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
     return call(function(names, item), *map(name, names))
 
 
+def _is_costly(found: ast.expr) -> bool:
+    """Does this code loop, hand a function to an operator that may, or describe a set?"""
+    return _callee(found) in DESCRIBED or any(
+        isinstance(part, ast.comprehension | ast.Lambda) for part in ast.walk(found)
+    )
+
+
 def _is_at_hand(found: ast.expr) -> bool:
     """Does this code only read a value that is there already?"""
     return isinstance(found, ast.Name | ast.Constant | ast.Subscript)
@@ -1369,6 +1386,8 @@ CORE_FUNCTIONS = {
 }  # fmt: skip
 WRITTEN = ("frozenset", "distinct")
 """Functions of the generated code that return a set that is written out."""
+DESCRIBED = ("Subsets", "Functions", "Records", "Tuples")
+"""Those that return a set that is not."""
 TRUTHS = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
 """Functions of the generated code that say TRUE or FALSE."""
 CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {

@@ -29,7 +29,7 @@ def held(value: Any) -> Any:
 
 def union(one: Any, other: Any) -> Any:
     if type(one) is frozenset and type(other) is frozenset:
-        return one | other
+        return one if other <= one else one | other  # the same object is found again quickly
     if is_large(one) or is_large(other):
         return union_of([one, other])
     return v.plain(one) | v.plain(other)

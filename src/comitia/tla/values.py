@@ -104,19 +104,26 @@ class Function(dict[Any, Any]):
     def __hash__(self) -> int:  # type: ignore[override]
         return self._hash
 
+    def hashed(self) -> Function:
+        """Compute the hash now, which is quicker than to find it missing later."""
+        self._hash = sum(map(hash, self.items()))
+        return self
+
     def with_item(self, key: Any, item: Any) -> Function:
         """Return the function that has another value at `key`, which is in its domain."""
+        old = self[key]
+        if item is old:
+            return self
         copy = Function(self)
         copy[key] = item
         # The exact sum: Python shortens it in different ways, depending on its size.
-        copy._hash = self._hash - hash((key, self[key])) + hash((key, item))
+        copy._hash = self._hash - hash((key, old)) + hash((key, item))
         return copy
 
     def __getattr__(self, name: str) -> Any:
         """Fields of a record read as attributes, for Python's readers."""
         if name == "_hash":  # it is computed when it is first needed
-            self._hash = sum(map(hash, self.items()))
-            return self._hash
+            return self.hashed()._hash
         try:
             return self[name]
         except KeyError:
@@ -305,7 +312,7 @@ class Records(Described):
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
         for chosen in product(*map(ordered, self.fields.values())):
-            yield Function(zip(self.fields, chosen, strict=True))
+            yield Function(zip(self.fields, chosen, strict=True)).hashed()
 
     def __repr__(self) -> str:
         return f"[{', '.join(f'{name}: {show(kind)}' for name, kind in self.fields.items())}]"
@@ -617,8 +624,9 @@ def apply(what: Any, argument: Any) -> Any:
     """`what[argument]`"""
     kind = type(what)
     if kind is Function:
-        if argument in what:
-            return what[argument]
+        found = dict.get(what, argument)  # quicker than `what.get`, which passes `__getattr__`
+        if found is not None:
+            return found
     elif kind is tuple:
         if type(argument) is int and 0 < argument <= len(what):
             return what[argument - 1]
