@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","torture"]' || '[""]') }}
+        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","hdfs","torture"]' || '[""]') }}
     steps:
       - uses: actions/checkout@v4
         with:

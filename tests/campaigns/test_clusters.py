@@ -1,6 +1,6 @@
 """The three kinds of campaigns on real Dask and Spark clusters, each with two workers on loopback.
 
-`.ci/run` runs these tests every second day, except the long ones named `test_full_...`.
+`.ci/nightly engines` runs these tests, except the long ones named `test_full_...`.
 """
 
 from __future__ import annotations
