@@ -89,6 +89,13 @@ def test_a_log_that_keeps_it_holds() -> None:
     assert breadth_first(World(log(Leader))).outcome == Outcome.HOLDS
 
 
+def test_proposed_values_need_no_order() -> None:
+    values: list[Any] = [b"x", 7]
+    clients = tuple(((1, Propose(value)),) for value in values)
+    model = Model({id: partial(Leader, id) for id in (1, 2)}, clients)
+    assert breadth_first(World(model)).outcome == Outcome.HOLDS
+
+
 class Once(Node):
     """Delivers what its client proposes, and tells nobody."""
 

@@ -6,11 +6,10 @@ from functools import partial
 from typing import Any
 
 import pytest
-from immutables import Map
 
 from comitia.check import World, breadth_first
 from comitia.check.packing import Exact, alike
-from comitia.kernel import Log, Model, Node, Out, Record, Table
+from comitia.kernel import Log, Map, Model, Node, Out, Record, Table
 
 
 class Half(Node):
@@ -53,6 +52,8 @@ class Pair(Record):
         lambda x: Log([5, x]),
         lambda x: Table({2: x}),
         lambda x: Map({x: 2}),
+        lambda x: Map({2: x}),
+        lambda x: Map({**dict.fromkeys(range(99)), 50: x}),
     ],
 )
 def test_equal_values_are_told_apart_wherever_they_are(make: Any) -> None:

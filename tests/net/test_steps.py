@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import pickle
+import sys
 from dataclasses import replace
 
 import pytest
 
 from comitia import protocols
-from comitia.kernel import Log, Node, Table
+from comitia.kernel import Log, Map, Node, Table
 from comitia.net.steps import Recorder, Recording, TraceError
 from comitia.quorums import ReadWrite
 from comitia.quorums.expression import choose, members_of
@@ -57,6 +58,7 @@ def test_a_reader_finds_the_node_as_it_was_after_each_step(tmp_path):
         ("pages", lambda pages: Log("wxyz", first=7)),
         ("index", lambda index: index.set("a", 1).set("b", 2)),
         ("index", lambda index: index.delete("a").set("b", 3)),
+        ("system", lambda _: Map({1: Map({2: "a"})})),
         ("system", lambda _: ReadWrite(choose(2, members_of((1, 2, 3, 4))))),
     ]:
         setattr(node, name, change(getattr(node, name)))
@@ -92,6 +94,22 @@ def test_half_a_record_ends_a_file(tmp_path):
     (path,) = tmp_path.iterdir()
     os.truncate(path, path.stat().st_size - 5)
     assert ["".join(each.pages) for each in read(tmp_path)] == ["a"]
+
+
+def test_the_maps_in_a_file_of_version_0_2_are_read_without_their_library(tmp_path, monkeypatch):
+    node, recorder = started(tmp_path)
+    node.system = Map({1: True})
+    write(node, recorder, "a")
+    (path,) = tmp_path.iterdir()
+    with path.open("rb") as file:
+        records = []
+        while file.peek(1):
+            records.append(pickle.dumps(pickle.load(file), protocol=3))  # noqa: S301
+    now = b"".join(records)  # protocol 3 has no frames, so a name may change its length
+    assert b"comitia.kernel.map\n" in now
+    path.write_bytes(now.replace(b"comitia.kernel.map\n", b"immutables._map\n"))
+    monkeypatch.delitem(sys.modules, "immutables._map", raising=False)
+    assert [each.system for each in read(tmp_path)] == [Map({1: True})]
 
 
 def test_a_file_cannot_run_code(tmp_path):

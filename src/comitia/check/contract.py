@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from immutables import Map
-
 from comitia.kernel import (
     Broken,
     DeliveriesAgree,
     Invariant,
+    Map,
     NodeId,
     Propose,
     Read,
@@ -57,14 +56,14 @@ class Refusal(Contract):
 
     def __init__(self, proposed: frozenset[bytes]) -> None:
         self.proposed = proposed
-        self.slots: Map[bytes, Slot] = Map()
+        self.slots: frozenset[tuple[bytes, Slot]] = frozenset()  # values may have no order
 
     def on_deliver(self, node: NodeId, slot: Slot, value: bytes) -> None:
         if value not in self.proposed:
             return
-        known = self.slots.get(value)
+        known = next((at for decided, at in self.slots if decided == value), None)
         if known is None:
-            self.slots = self.slots.set(value, slot)
+            self.slots |= {(value, slot)}
         elif known != slot:
             raise Broken(
                 f"n{node} delivers {value!r} at slot {slot}; it was asked for once, "
@@ -72,7 +71,7 @@ class Refusal(Contract):
             )
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
-        self.slots = Map({new.get(value, value): slot for value, slot in self.slots.items()})
+        self.slots = frozenset((new.get(value, value), slot) for value, slot in self.slots)
 
 
 def unsaid(promises: Sequence[Invariant], clients: Sequence[Script]) -> list[Invariant]:

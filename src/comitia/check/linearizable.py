@@ -20,10 +20,8 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Any, ClassVar
 
-from immutables import Map
-
 from comitia.history import UNKNOWN, AppendLog, Model, Operation, check
-from comitia.kernel import Broken, Invariant, NodeId, Propose, Record, Request, Slot
+from comitia.kernel import Broken, Invariant, Map, NodeId, Propose, Record, Request, Slot
 from comitia.kernel import Read as ReadUpTo
 
 

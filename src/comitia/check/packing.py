@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Generic, NamedTuple, TypeVar, cast
 
 import msgspec
 
-from comitia.kernel import Log, Table
+from comitia.kernel import Log, Map, Table
 
 T = TypeVar("T", bound=Hashable)
 Method = TypeVar("Method", bound=Callable[..., Any])
@@ -135,7 +135,9 @@ def alike(one: Any, other: Any) -> bool:
         return True
     if kind is float:
         return str(one) == str(other)  # 0.0 and -0.0 are equal
-    if issubclass(kind, tuple | Log):
+    if kind is Map:  # equal maps have the same order
+        return _all_alike(one, other) and _all_alike(one.values(), other.values())
+    if issubclass(kind, (tuple, Log)):
         return _all_alike(one, other)
     if issubclass(kind, msgspec.Struct):
         return _all_alike(msgspec.structs.astuple(one), msgspec.structs.astuple(other))

@@ -4,6 +4,7 @@ from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
 from comitia.kernel.invariant import Broken, Invariant, Promise
 from comitia.kernel.log import Log
+from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record, replace
 from comitia.kernel.model import Fate, Model, Network, Symmetry
 from comitia.kernel.node import Micros, Node, NodeId, Out, Slot, Timer
@@ -39,6 +40,7 @@ __all__ = [
     "Lies",
     "Log",
     "Look",
+    "Map",
     "Message",
     "Micros",
     "Model",

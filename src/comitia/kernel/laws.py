@@ -37,6 +37,8 @@ INSTEAD: Mapping[type, str] = {
 }
 """For each mutable type that people reach for first, the immutable value that replaces it."""
 
+_ATOMS = frozenset({int, bool, str, bytes, type(None)})
+
 MOST_OPTIONS = (1 << 32) - 1
 """The simulator draws 32 bits for a choice."""
 
@@ -132,6 +134,8 @@ def must_be_options(options: Any) -> None:
 
 def seal(value: Any) -> Any:
     """Return a seal of `value`, which stays equal as long as `value` is not changed in place."""
+    if type(value) in _ATOMS:
+        return value
     # Logs and tables cache their hash, which would hide a change in place: hash their items.
     if isinstance(value, Log):
         return hash((value.first, *value))

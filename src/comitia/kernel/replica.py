@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final, cast
 
-from immutables import Map
 from msgspec.structs import force_setattr
 
 from comitia.kernel.invariant import Broken, Invariant
+from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record
 from comitia.kernel.node import Node, NodeId, Out, Slot
 from comitia.kernel.request import Compact, Propose, Read, Reconfigure, Request, Transfer

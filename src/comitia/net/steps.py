@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from comitia.errors import Error
-from comitia.kernel import Log, Node, NodeId, Protocol, Record, Table
+from comitia.kernel import Log, Map, Node, NodeId, Protocol, Record, Table
 from comitia.kernel.attributes import attributes_of
 
 Attributes = dict[str, Any]
@@ -275,10 +275,12 @@ class _Values(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         found = getattr(sys.modules.get(module), name, None)
+        if found is None and (module, name) == ("immutables._map", "Map"):
+            return Map  # the built-in protocols of 0.2 held these
         if (module, name) == ("msgspec._core", "_rebuild") or (
             isinstance(found, type)
             and (
-                issubclass(found, Record | Enum | Log | Table)
+                issubclass(found, Record | Enum | Log | Map | Table)
                 or found.__module__.startswith(("comitia.quorums.", "immutables."))
             )
         ):

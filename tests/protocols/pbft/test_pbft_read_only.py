@@ -8,10 +8,9 @@ from typing import Any, ClassVar
 
 import pytest
 from hand_world import HandWorld
-from immutables import Map
 from mutants_by_rule import dies_by
 
-from comitia.kernel import Broken, Invariant, NodeId, Reconfigure
+from comitia.kernel import Broken, Invariant, Map, NodeId, Reconfigure
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, read_only
 from comitia.protocols.pbft.messages import Commit, ReadOnly
 from comitia.sim.faults import parse_faults

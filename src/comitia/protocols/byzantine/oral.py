@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from immutables import Map
-
-from comitia.kernel import Message, NodeId, Out
+from comitia.kernel import Map, Message, NodeId, Out
 from comitia.protocols.byzantine.general import General
 from comitia.protocols.byzantine.messages import ATTACK, RETREAT, Oral
 

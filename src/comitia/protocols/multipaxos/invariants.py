@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar
 
-from immutables import Map
-
 from comitia.kernel import (
     ZERO,
     Ballot,
@@ -18,6 +16,7 @@ from comitia.kernel import (
     DeliveriesAgree,
     Invariant,
     Log,
+    Map,
     Node,
     NodeId,
     Propose,

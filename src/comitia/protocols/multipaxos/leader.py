@@ -9,9 +9,18 @@ restart uses it again.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import BYTES_A_MS, ZERO, NodeId, Out, Propose, Slot, fired, received, replace
+from comitia.kernel import (
+    BYTES_A_MS,
+    ZERO,
+    Map,
+    NodeId,
+    Out,
+    Propose,
+    Slot,
+    fired,
+    received,
+    replace,
+)
 from comitia.protocols.multipaxos.messages import (
     NO_OP,
     Command,

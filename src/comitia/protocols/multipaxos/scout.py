@@ -12,9 +12,7 @@ configuration once that one has promised, too.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import ZERO, Ballot, NodeId, Out, fired, received
+from comitia.kernel import ZERO, Ballot, Map, NodeId, Out, fired, received
 from comitia.protocols.multipaxos.messages import Configuration, P1a, P1b, Preempted
 from comitia.protocols.multipaxos.section import Section
 

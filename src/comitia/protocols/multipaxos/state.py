@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from immutables import Map
-
 from comitia.kernel import (
     ZERO,
     Ballot,
     Log,
+    Map,
     Micros,
     NodeId,
     Read,

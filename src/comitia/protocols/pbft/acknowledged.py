@@ -24,9 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, received, replace
+from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import (
     Batch,
     Digest,

@@ -27,9 +27,7 @@ clients' commands.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, replace
+from comitia.kernel import Map, NodeId, Out, replace
 from comitia.protocols.pbft.messages import (
     Batch,
     CatchUp,

@@ -6,9 +6,7 @@ digest of all batches replaces one of the state; it also covers the table of exe
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, received, replace
+from comitia.kernel import Map, NodeId, Out, received, replace
 from comitia.protocols.pbft.messages import Checkpoint, Committed, Stable, digest
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import WISH, above, execute

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from immutables import Map
-
-from comitia.kernel import Broken, DeliveriesAgree, Invariant, NodeId, ReadsAreCurrent
+from comitia.kernel import Broken, DeliveriesAgree, Invariant, Map, NodeId, ReadsAreCurrent
 from comitia.protocols.pbft.messages import Digest, Executed
 
 

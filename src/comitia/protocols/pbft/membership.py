@@ -19,9 +19,8 @@ what it has until its operator stops it.  Neither has a vote.
 from __future__ import annotations
 
 import msgspec
-from immutables import Map
 
-from comitia.kernel import NodeId, Out, Reconfigure, Table, fired, replace
+from comitia.kernel import Map, NodeId, Out, Reconfigure, Table, fired, replace
 from comitia.protocols.pbft.messages import (
     ClientRequest,
     Configuration,

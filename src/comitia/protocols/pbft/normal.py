@@ -10,9 +10,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from immutables import Map
-
-from comitia.kernel import Message, NodeId, Out, received
+from comitia.kernel import Map, Message, NodeId, Out, received
 from comitia.protocols.pbft.messages import (
     Batch,
     Commit,

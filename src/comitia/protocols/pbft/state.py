@@ -12,9 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, ClassVar, TypeVar
 
-from immutables import Map
-
-from comitia.kernel import Log, NodeId, Reconfigure, Replica, Slot, Table
+from comitia.kernel import Log, Map, NodeId, Reconfigure, Replica, Slot, Table
 from comitia.protocols.pbft.keys import Keys, signed, statement
 from comitia.protocols.pbft.messages import (
     SHOWN,

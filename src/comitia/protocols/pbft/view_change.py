@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, Table, Transfer, fired, received
+from comitia.kernel import Map, NodeId, Out, Table, Transfer, fired, received
 from comitia.protocols.pbft.messages import (
     Batch,
     NewView,

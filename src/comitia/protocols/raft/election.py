@@ -9,9 +9,7 @@ crashes forgets which leader it heard, and so waits a whole timeout again.  Leas
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, fired, received, replace
+from comitia.kernel import Map, NodeId, Out, fired, received, replace
 from comitia.protocols.raft.configuration import Tally
 from comitia.protocols.raft.messages import (
     Entry,

@@ -12,9 +12,7 @@ from dataclasses import replace as replaced
 from functools import partial
 from typing import Any
 
-from immutables import Map
-
-from comitia.kernel import Compact, Model, NodeId, Propose, Read, Reconfigure, replace
+from comitia.kernel import Compact, Map, Model, NodeId, Propose, Read, Reconfigure, replace
 from comitia.kernel.model import Line, Nodes
 from comitia.protocols.raft.messages import (
     AppendEntries,

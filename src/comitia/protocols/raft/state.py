@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from immutables import Map
-
 from comitia.kernel import (
     Log,
+    Map,
     Micros,
     NodeId,
     Read,

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from immutables import Map
-
 from comitia.kernel import (
     Broken,
     ConfigurationsAgree,
     DeliveriesAgree,
     Invariant,
     Log,
+    Map,
     NodeId,
     ReadsAreCurrent,
 )

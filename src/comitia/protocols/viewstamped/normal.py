@@ -8,9 +8,7 @@ instead of continuing its own, so it cannot give the same number to another op.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, Propose, fired, received
+from comitia.kernel import Map, NodeId, Out, Propose, fired, received
 from comitia.protocols.viewstamped.messages import (
     Commit,
     CommitOk,

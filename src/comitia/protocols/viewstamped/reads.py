@@ -9,9 +9,7 @@ the moment it *sent* that round.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import MAX_READS, NodeId, Out, Read, fired, received
+from comitia.kernel import MAX_READS, Map, NodeId, Out, Read, fired, received
 from comitia.protocols.viewstamped.messages import CommitOk, ReadReply, ReadRequest
 from comitia.protocols.viewstamped.section import Section
 

@@ -9,9 +9,7 @@ the view is on disk, and a replica recovers only into a view that is not older. 
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, received
+from comitia.kernel import Map, NodeId, Out, received
 from comitia.protocols.viewstamped.messages import Recovery, RecoveryResponse, View
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING

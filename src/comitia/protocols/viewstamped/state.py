@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from immutables import Map
-
-from comitia.kernel import BYTES_A_MS, Log, Micros, NodeId, Read, Reconfigure, Replica
+from comitia.kernel import BYTES_A_MS, Log, Map, Micros, NodeId, Read, Reconfigure, Replica
 from comitia.protocols.viewstamped.messages import (
     Checkpoint,
     DoViewChange,

@@ -6,9 +6,7 @@ ops fetches those first: they are the same in every log that it can choose.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, fired, received
+from comitia.kernel import Map, NodeId, Out, fired, received
 from comitia.protocols.viewstamped.messages import (
     AgreeToLeave,
     AskToLeave,

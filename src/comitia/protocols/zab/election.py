@@ -18,9 +18,7 @@ does every start, because a server forgets in a crash what it told its leader.  
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import NodeId, Out, fired, received
+from comitia.kernel import Map, NodeId, Out, fired, received
 from comitia.protocols.zab.messages import CEpoch, Notification, Vote
 from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import FOLLOWING, LEADING, LOOKING

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import ClassVar
 
-from immutables import Map
-
 from comitia.kernel import (
     Broken,
     ConfigurationsAgree,
     DeliveriesAgree,
     Invariant,
     Log,
+    Map,
     Node,
     NodeId,
     ReadsAreCurrent,

@@ -12,9 +12,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, ClassVar
 
-from immutables import Map
-
-from comitia.kernel import Model, NodeId, Out, Propose, Timer, replace
+from comitia.kernel import Map, Model, NodeId, Out, Propose, Timer, replace
 from comitia.kernel.model import Line, Nodes
 from comitia.protocols.zab.messages import (
     AckE,

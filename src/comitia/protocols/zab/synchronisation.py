@@ -13,9 +13,7 @@ and each way to split it has lost data: see `tests/protocols/zab`.
 
 from __future__ import annotations
 
-from immutables import Map
-
-from comitia.kernel import Log, Message, NodeId, Out, Slot, received, replace
+from comitia.kernel import Log, Map, Message, NodeId, Out, Slot, received, replace
 from comitia.protocols.zab.messages import (
     Ack,
     AckLd,
