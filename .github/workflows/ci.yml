@@ -59,5 +59,5 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install -e '.[test]'
+      - run: "pip install --only-binary :all: -e '.[test]'"
       - run: pytest -n auto
