@@ -12,10 +12,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from itertools import combinations, product, repeat
 from operator import contains
 from typing import Any, ClassVar, NoReturn
+
+from comitia.tla.notes import Topic, note
 
 MOST = 20_000_000
 """A larger set is not written out."""
@@ -51,7 +53,12 @@ TRUE, FALSE = Truth(b"TRUE"), Truth()
 
 
 class ModelValue:
-    """A value of the configuration that equals nothing but itself."""
+    """A value of the configuration that equals nothing but itself.
+
+    As in TLC, a name such as `n_1` gives it the type `n`.  Each type is a subclass, so its values
+    are a kind of their own, like numbers: they can be compared only with each other, and with
+    model values that have no type.
+    """
 
     __slots__ = ("name",)
     name: str
@@ -61,7 +68,8 @@ class ModelValue:
         """There is one object for each name, so that Python compares and hashes it quickly."""
         found = cls._known.get(name)
         if found is None:
-            found = cls._known[name] = super().__new__(cls)
+            kind = _typed(name[0]) if name[1:2] == "_" and name[2:] else ModelValue
+            found = cls._known[name] = object.__new__(kind)
             found.name = name
         return found
 
@@ -80,6 +88,11 @@ class ModelValue:
         return self.name < other.name
 
 
+@cache
+def _typed(letter: str) -> type[ModelValue]:
+    return type(f"ModelValue_{letter}", (ModelValue,), {"__slots__": ()})
+
+
 class Function(dict[Any, Any]):
     """A function whose domain is not 1..n; a record is one on text.  Nobody changes it."""
 
@@ -91,19 +104,26 @@ class Function(dict[Any, Any]):
     def __hash__(self) -> int:  # type: ignore[override]
         return self._hash
 
+    def hashed(self) -> Function:
+        """Compute the hash now, which is quicker than to find it missing later."""
+        self._hash = sum(map(hash, self.items()))
+        return self
+
     def with_item(self, key: Any, item: Any) -> Function:
         """Return the function that has another value at `key`, which is in its domain."""
+        old = self[key]
+        if item is old:
+            return self
         copy = Function(self)
         copy[key] = item
         # The exact sum: Python shortens it in different ways, depending on its size.
-        copy._hash = self._hash - hash((key, self[key])) + hash((key, item))
+        copy._hash = self._hash - hash((key, old)) + hash((key, item))
         return copy
 
     def __getattr__(self, name: str) -> Any:
         """Fields of a record read as attributes, for Python's readers."""
         if name == "_hash":  # it is computed when it is first needed
-            self._hash = sum(map(hash, self.items()))
-            return self._hash
+            return self.hashed()._hash
         try:
             return self[name]
         except KeyError:
@@ -196,6 +216,8 @@ class Infinite(Described):
 
 NAT = Infinite("Nat", lambda value: type(value) is int and value >= 0, int)
 INT = Infinite("Int", lambda value: type(value) is int, int)
+REAL = Infinite("Real", INT.has, int)
+"""Comitia has no other numbers than whole ones."""
 STRING = Infinite("STRING", lambda value: type(value) is str, str)
 BOOLEAN = frozenset((FALSE, TRUE))
 
@@ -290,7 +312,7 @@ class Records(Described):
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
         for chosen in product(*map(ordered, self.fields.values())):
-            yield Function(zip(self.fields, chosen, strict=True))
+            yield Function(zip(self.fields, chosen, strict=True)).hashed()
 
     def __repr__(self) -> str:
         return f"[{', '.join(f'{name}: {show(kind)}' for name, kind in self.fields.items())}]"
@@ -535,7 +557,7 @@ def included(value: Any, whole: Any) -> bool:
         return value <= whole
     if value is whole or (isinstance(value, Infinite) and value == whole):
         return True
-    if value is NAT and whole is INT:
+    if (value is NAT or value is INT) and (whole is INT or whole is REAL):
         return True
     if type(whole) is Union and type(value) is frozenset and value <= whole.found:
         return True
@@ -582,7 +604,9 @@ def rank(value: Any) -> tuple[Any, ...]:
         return RANKS[kind], value.name if kind is ModelValue else value
     if kind is tuple:
         return 4, len(value), tuple(map(rank, value))
-    return _rank_of_function(value) if kind is Function else _rank_of_set(value)
+    if kind is Function:
+        return _rank_of_function(value)
+    return (RANKS[ModelValue], value.name) if isinstance(value, ModelValue) else _rank_of_set(value)
 
 
 @lru_cache(maxsize=1 << 12)
@@ -600,8 +624,9 @@ def apply(what: Any, argument: Any) -> Any:
     """`what[argument]`"""
     kind = type(what)
     if kind is Function:
-        if argument in what:
-            return what[argument]
+        found = dict.get(what, argument)  # quicker than `what.get`, which passes `__getattr__`
+        if found is not None:
+            return found
     elif kind is tuple:
         if type(argument) is int and 0 < argument <= len(what):
             return what[argument - 1]
@@ -631,16 +656,31 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
         return _changed_when_asked(what, path, new)
     if type(what) is tuple:
         if type(key) is not int or not 0 < key <= len(what):
-            return what
+            return _unchanged(what, key)
         old = what[key - 1]
         item = changed(old, path[1:], new) if len(path) > 1 else plain(new(old))
         return (*what[: key - 1], item, *what[key:])
     if type(what) is not Function:
         return no_value(f"{show(what)} is no function, and cannot be changed by EXCEPT")
     if key not in what:
-        return what
+        return _unchanged(what, key)
     old = what[key]
     return what.with_item(key, changed(old, path[1:], new) if len(path) > 1 else plain(new(old)))
+
+
+def _unchanged(what: Any, key: Any) -> Any:
+    """Return a function whose domain lacks the `key` of an EXCEPT, which is mostly a slip."""
+    kinds = {type(key), *map(type, domain(what))} - {ModelValue}
+    if type(key) is not ModelValue and len(kinds) > 1 and kinds != {tuple, Function}:
+        return no_value(f"{show(key)} cannot be compared with the domain of this EXCEPT")
+    note(
+        Topic.EXCEPT,
+        lambda: (
+            f"an EXCEPT changed nothing, because {show(key):.60} is outside the domain "
+            f"{show(domain(what)):.100}"
+        ),
+    )
+    return what
 
 
 def _changed_when_asked(what: Computed, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
