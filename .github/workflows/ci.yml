@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","torture"]' || '[""]') }}
+        part: ${{ fromJSON(github.event_name == 'schedule' && '["searches","campaigns","pythons","dependencies","seeds","queues","engines","kubernetes","hdfs","torture"]' || '[""]') }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -59,5 +59,5 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: pip install -e '.[test]'
+      - run: "pip install --only-binary :all: -e '.[test]'"
       - run: pytest -n auto

@@ -21,6 +21,7 @@ from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, 
 from comitia.cli.support.object_names import load_object, protocol_named, with_refinement
 from comitia.cli.support.specification_options import (
     load_specification,
+    refusal,
     specification_options,
     specification_settings,
 )
@@ -103,6 +104,11 @@ class Target:
     help="For a TLA+ specification: let TLC check it as well, and compare the results.",
 )
 @click.option(
+    "--allow-exec",
+    is_flag=True,
+    help="For a TLA+ specification: let it run programs with IOExec.",
+)
+@click.option(
     "--trace",
     type=click.Path(dir_okay=False),
     help="Write the counterexample to this file.  [default: one in a temporary folder]",
@@ -132,6 +138,7 @@ def command(
     properties: tuple[str, ...],
     refines: str | None,
     tlc: bool,
+    allow_exec: bool,
     trace: str | None,
     output: str,
 ) -> None:
@@ -170,11 +177,14 @@ def command(
         wanted = specification_settings(protocol, config, constants, invariants, properties)
         if tlc and search == "walk":
             raise click.UsageError("--tlc compares whole searches, and not --search walk")
+        spec = load_specification(wanted, allow_exec)
         _check_specification(
-            wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
+            spec, wanted, limits, jobs, seed if search == "walk" else None, tlc, trace, output
         )
     if tlc:
         raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
+    if allow_exec:
+        raise click.UsageError(f"--allow-exec serves TLA+ specifications, and {protocol} is none")
     # A model of one's own may have bounds with these names.
     bounds = [("--config", config)] if config is not None else []
     bounds += [("--constant", value) for value in constants]
@@ -214,6 +224,7 @@ def command(
 
 
 def _check_specification(
+    spec: Spec,
     wanted: Recording,
     limits: Limits,
     jobs: int | None,
@@ -225,7 +236,6 @@ def _check_specification(
     """`seed`: that of random runs; None for a search of all states."""
     from comitia.tla import SpecError
 
-    spec = load_specification(wanted)
     target = Target(spec.module.name, None, (), None, None, "")
     try:
         with redirect_stdout(sys.stderr), _Display(target.name) as display:
@@ -234,7 +244,7 @@ def _check_specification(
             else:
                 report = spec.simulate(limits, display.show, seed)
     except SpecError as error:
-        raise click.UsageError(str(error)) from error
+        raise refusal(error) from error
     other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
     if output == "json":
         told = [] if report.story is None else report.story.as_json()
