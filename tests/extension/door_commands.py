@@ -9,7 +9,7 @@ from plain_commands import damaged
 from comitia.extension import native
 from comitia.machines.etcd.key_value import mod_of
 from comitia.machines.etcd.machine import encode
-from comitia.machines.etcd.mvcc_store import Store
+from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.transactions import MOD
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
@@ -54,7 +54,7 @@ def of_zookeeper(random: Random, machine: ZooKeeper) -> list[list[bytes]]:
     return _spoiled(random, batch)
 
 
-def update(random: Random, put: dict, store: Store) -> dict:
+def update(random: Random, put: dict, store: MvccStore) -> dict:
     """Return a transaction as Kubernetes sends it, or one that differs a little."""
     key, found = put["key"], store.live.get(put["key"])
     compare = {"target": MOD, "key": key, "mod_revision": mod_of(found) if found else 0}
@@ -76,7 +76,7 @@ def update(random: Random, put: dict, store: Store) -> dict:
     return {"compare": [compare], "success": [{"request_put": put}]} | failure
 
 
-def of_etcd(random: Random, store: Store, writing: bool) -> list[list[bytes]]:
+def of_etcd(random: Random, store: MvccStore, writing: bool) -> list[list[bytes]]:
     """Return a batch of reads, or of reads and writes, for `store` in its present state."""
     batch = []
     for _ in range(random.randrange(8)):

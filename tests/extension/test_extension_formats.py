@@ -15,8 +15,8 @@ from comitia.frontends.redis.permissions import plain
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK, Failure
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.wire.redis.encoder import ENCODERS, Encoded, bulk_command
-from comitia.wire.redis.parser import Requests
+from comitia.wire.redis.encoder import ENCODERS, EncodedReply, bulk_command
+from comitia.wire.redis.parser import RequestParser
 
 PLAIN = plain(LEVEL)
 GET, SET = [b"GET", b"k"], [b"SET", b"k", b"v"]
@@ -29,7 +29,7 @@ def test_damaged_requests_mean_what_they_mean_in_python(native) -> None:
         commands = [command(random, KNOWN + MISFITS) for _ in range(random.randint(1, 3))]
         data = damaged(random, b"".join(map(bulk_command, commands)))
         if (packed := native.parse(data, PLAIN)) is not None:
-            requests, taken = Requests(), taken + 1
+            requests, taken = RequestParser(), taken + 1
             assert list(packed) == requests.feed(data)
             assert not requests.pending and requests.error is None
             assert packed.writes == any(PLAIN[each[0]][0] for each in packed)
@@ -79,7 +79,17 @@ def test_other_commands_join_packed_ones_as_the_same_objects(native) -> None:
 def test_replies_are_encoded_alike(native, version: int) -> None:
     usual = [OK, None, b"", b"\r\n" * 500, 0, -1, 2**63 - 1, -(2**63), [], [b"v", None, 3]]
     assert native.join(usual, version) == b"".join(map(ENCODERS[version], usual))
-    for unusual in (True, 2**63, 1.5, "QUEUED", Failure("ERR"), Encoded(b"x"), [[1]], (1,), {}):
+    for unusual in (
+        True,
+        2**63,
+        1.5,
+        "QUEUED",
+        Failure("ERR"),
+        EncodedReply(b"x"),
+        [[1]],
+        (1,),
+        {},
+    ):
         assert native.join([OK, unusual], version) is None
 
 

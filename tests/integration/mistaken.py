@@ -12,14 +12,14 @@ from comitia.cli import main
 from comitia.frontends.etcd.watch_events import Index
 from comitia.frontends.zookeeper.connection import Client
 from comitia.machines.etcd import transactions
-from comitia.machines.zookeeper.tree import Tree
+from comitia.machines.zookeeper.tree import DataTree
 from comitia.protocols.raft.configuration import Configuration
 from comitia.service.lease_deadlines import LeaseDeadlines
 
-find, create = Index.find, Tree.create
+find, create = Index.find, DataTree.create
 
 
-def create_twice(tree: Tree, path: bytes, *more: Any) -> bytes:
+def create_twice(tree: DataTree, path: bytes, *more: Any) -> bytes:
     if path.endswith(b"/"):
         create(tree, path, *more)
     return create(tree, path, *more)
@@ -32,7 +32,7 @@ MISTAKES = {
         "_end",
         lambda self, ttl_ms: self._running_ms + ttl_ms // 50,
     ),
-    "writes-count-twice": (Tree, "create", create_twice),
+    "writes-count-twice": (DataTree, "create", create_twice),
     "watches-are-silent": (Client, "notify", lambda *_: None),
     "guards-always-hold": (transactions, "_compares", lambda *_: True),
     "watches-miss-a-key": (

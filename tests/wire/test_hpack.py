@@ -21,7 +21,7 @@ HEADERS = st.lists(st.tuples(NAMES, VALUES, st.booleans()), max_size=5)
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=60)
 @given(st.lists(st.tuples(HEADERS, st.booleans(), SIZES), max_size=5))
 def test_blocks_of_the_library_are_decoded_also_when_they_repeat(blocks):
-    encoder, decoder = oracle.Encoder(), hpack.Decoder()
+    encoder, decoder = oracle.Encoder(), hpack.HpackDecoder()
     for headers, huffman, size in blocks:
         if size is not None and size != encoder.header_table_size:
             encoder.header_table_size = size
@@ -32,10 +32,10 @@ def test_blocks_of_the_library_are_decoded_also_when_they_repeat(blocks):
 
 def test_every_byte_and_every_static_entry_is_decoded():
     block = oracle.Encoder().encode([(b"a", bytes(range(256)))], huffman=True)
-    assert hpack.Decoder().decode(block) == {b"a": bytes(range(256))}
+    assert hpack.HpackDecoder().decode(block) == {b"a": bytes(range(256))}
     for index in range(1, 62):
         block = bytes([0x80 | index])
-        assert hpack.Decoder().decode(block) == dict(oracle.Decoder().decode(block, raw=True))
+        assert hpack.HpackDecoder().decode(block) == dict(oracle.Decoder().decode(block, raw=True))
 
 
 @settings(suppress_health_check=[HealthCheck.too_slow], max_examples=60)
@@ -50,8 +50,8 @@ def test_the_library_decodes_our_blocks_and_its_table_stays_empty(headers):
 @given(st.binary(max_size=12))
 def test_any_bytes_mean_the_same_to_both_or_are_refused(block):
     try:
-        ours = hpack.Decoder().decode(block)
-    except hpack.Undecodable:
+        ours = hpack.HpackDecoder().decode(block)
+    except hpack.HpackError:
         return
     assert ours == dict(oracle.Decoder().decode(block, raw=True))
 
@@ -69,18 +69,18 @@ def test_any_bytes_mean_the_same_to_both_or_are_refused(block):
     ],
 )
 def test_a_malformed_block_is_refused(block):
-    with pytest.raises(hpack.Undecodable):
-        hpack.Decoder().decode(block)
+    with pytest.raises(hpack.HpackError):
+        hpack.HpackDecoder().decode(block)
 
 
 def test_a_short_block_cannot_stand_for_huge_headers():
     block = oracle.Encoder().encode([(b"a", b"x" * 4000)]) + b"\xbe" * 10_000
-    assert hpack.Decoder().decode(block) == {b"a": b"x" * 4000}
+    assert hpack.HpackDecoder().decode(block) == {b"a": b"x" * 4000}
 
 
 def test_headers_stay_right_while_a_new_timeout_in_each_request_pushes_them_out_of_the_table():
     """As Go's clients send them: indexes grow beyond one byte, and entries come anew."""
-    encoder, decoder = oracle.Encoder(), hpack.Decoder()
+    encoder, decoder = oracle.Encoder(), hpack.HpackDecoder()
     for n in range(200):
         headers = {b":path": b"/%d" % (n % 2), b"grpc-timeout": b"%du" % n, b"te": b"trailers"}
         assert decoder.decode(encoder.encode(headers)) == headers

@@ -12,12 +12,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.wire.http2 import connection, hpack
-from comitia.wire.http2.connection import PREFACE, Session, Stream, Violation, frame
+from comitia.wire.http2.connection import PREFACE, Http2Connection, Http2Error, Http2Stream, frame
 
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":authority", "x"), (":path", "/")]
 
 
-class Echo(Stream):
+class Echo(Http2Stream):
     """Answers with the body, twice."""
 
     def __init__(self, pair):
@@ -44,7 +44,10 @@ class Pair:
     """A client and a server, with bytes that arrive in pieces of `step`."""
 
     def __init__(self, step=1 << 20):
-        self.server, self.client = Session(lambda headers: Echo(self)), h2.connection.H2Connection()
+        self.server, self.client = (
+            Http2Connection(lambda headers: Echo(self)),
+            h2.connection.H2Connection(),
+        )
         self.step, self.reading = step, True
         self.bodies, self.events, self.resets = defaultdict(bytes), [], []
         self.client.initiate_connection()
@@ -186,7 +189,7 @@ def test_a_server_that_leaves_names_the_last_stream_and_refuses_later_ones():
     ids=range(13),
 )
 def test_a_breach_of_the_rules_ends_the_connection(data):
-    with pytest.raises(Violation):
+    with pytest.raises(Http2Error):
         Pair().server.feed(data)
 
 
@@ -204,13 +207,13 @@ FRAMES = st.builds(
 @given(st.lists(FRAMES, max_size=8))
 def test_any_frames_are_handled_or_are_a_violation(frames):
     pair = type("Pair", (), {"resets": []})()
-    pair.server = Session(lambda headers: Echo(pair))
+    pair.server = Http2Connection(lambda headers: Echo(pair))
     pair.server.feed(PREFACE + frame(connection.HEADERS, connection.END_HEADERS, 1, b"\x82"))
     try:
         for each in frames:
             pair.server.feed(each)
             pair.server.output()
-    except Violation as violation:
+    except Http2Error as violation:
         assert violation.code and str(violation)
     pair.server.close()
     assert (pair.server.streams, pair.server.queued, pair.server.stalled) == ({}, 0, 0)

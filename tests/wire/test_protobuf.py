@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from comitia.machines.varints import delimited
 from comitia.wire.etcd.messages import MESSAGES
-from comitia.wire.etcd.protobuf import Malformed
+from comitia.wire.etcd.protobuf import DecodeError as Malformed
 
 Described = descriptor_pb2.FieldDescriptorProto
 SAMPLES = {

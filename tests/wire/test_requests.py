@@ -16,10 +16,10 @@ from comitia.wire.redis.parser import (
     MANY,
     MAX_ANNOUNCED,
     MAX_BULK,
+    IncrementalParser,
+    OversizedCommand,
     ProtocolError,
-    Requests,
-    Strict,
-    TooLong,
+    RequestParser,
     split_inline,
 )
 
@@ -27,7 +27,7 @@ COMMANDS = st.lists(st.lists(st.binary(max_size=12), min_size=1, max_size=4), ma
 
 
 def fed(*pieces: bytes) -> tuple[list[list[bytes]], str | None]:
-    requests = Requests()
+    requests = RequestParser()
     commands = [command for piece in pieces for command in requests.feed(piece)]
     return commands, None if requests.error is None else str(requests.error)
 
@@ -44,7 +44,7 @@ def test_commands_survive_any_cuts(commands: list[list[bytes]], cuts: list[int])
     st.lists(st.binary(max_size=12) | st.sampled_from([b"*1\r\n$4\r\nPING\r\n", b"*2\r\n$1\r\na"]))
 )
 def test_the_quick_way_reads_what_the_strict_way_reads(pieces: list[bytes]) -> None:
-    strict, want, error = Strict(), [], None
+    strict, want, error = IncrementalParser(), [], None
     data = b"".join(pieces)
     position = 0
     try:
@@ -137,8 +137,8 @@ def test_a_command_that_is_too_long_is_thrown_away_and_the_next_is_read(
     data = bulk_command([b"PING"]) + bulk_command(command) + bulk_command([b"ECHO", b"x"])
     commands, error = fed(*(data[n : n + 200_000] for n in range(0, len(data), 200_000)))
     assert error is None
-    assert commands == [[b"PING"], TooLong([b""]), [b"ECHO", b"x"]]
-    assert type(commands[1]) is TooLong
+    assert commands == [[b"PING"], OversizedCommand([b""]), [b"ECHO", b"x"]]
+    assert type(commands[1]) is OversizedCommand
 
 
 def test_others_do_not_wait_while_many_arguments_are_read() -> None:

@@ -13,7 +13,7 @@ from comitia.clients.admin import credentials
 from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
-from comitia.wire.redis.outcomes import Said, said
+from comitia.wire.redis.outcomes import CommandOutcome, said
 
 
 class RedisConnection:
@@ -80,7 +80,7 @@ class RedisClient:
         if isinstance(reply, hiredis.ReplyError):
             if self._random.random() < 0.5:
                 self.hang_up()  # another node may know better
-            refused = said(str(reply)) is Said.NOT_EXECUTED
+            refused = said(str(reply)) is CommandOutcome.NOT_EXECUTED
             raise (RequestRefused if refused else IndeterminateOutcome)(str(reply))
         return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
 

@@ -8,7 +8,7 @@ from etcd_stage import Stage, until
 
 from comitia.machines.etcd import auto_compaction
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.etcd.requests import Policy
+from comitia.machines.etcd.requests import RetentionPolicy
 from comitia.node.config import ConfigError, load
 from comitia.service.machine_backend import MachineBackend
 
@@ -38,9 +38,9 @@ def kept(policy, minutes):
 @pytest.mark.parametrize(
     ("policy", "least", "most"),
     [
-        (Policy(age_ms=32 * MINUTE), 320, 360),
-        (Policy(revisions=7), 7, 47),
-        (Policy(size=200_000), 180, 220),
+        (RetentionPolicy(age_ms=32 * MINUTE), 320, 360),
+        (RetentionPolicy(revisions=7), 7, 47),
+        (RetentionPolicy(size=200_000), 180, 220),
     ],
 )
 def test_the_history_has_the_length_that_the_policy_asks_for(policy, least, most):
@@ -50,7 +50,7 @@ def test_the_history_has_the_length_that_the_policy_asks_for(policy, least, most
 
 def test_a_policy_without_a_measure_keeps_everything(monkeypatch):
     monkeypatch.setattr(auto_compaction, "KEPT_REVISIONS", 1)
-    assert kept(Policy(), 100)[-1] == 1000
+    assert kept(RetentionPolicy(), 100)[-1] == 1000
 
 
 def test_a_snapshot_without_a_policy_has_no_field_for_it():
@@ -89,7 +89,7 @@ def test_the_default_leaves_room_in_the_quota_once_all_members_know_policies(tmp
             stage.inside(door._compactor._look)
             client.put(b"a")
             assert door.machine.retention.policy is None
-        until(lambda: door.machine.retention.policy == Policy(size=1 << 18))
+        until(lambda: door.machine.retention.policy == RetentionPolicy(size=1 << 18))
         for _ in range(50):
             client.put(b"a", bytes(50_000))
         assert door.machine.store.compacted > 40
@@ -104,7 +104,11 @@ def test_members_with_different_settings_follow_the_leader_and_stay_equal(tmp_pa
         until(lambda: client.put(b"a") and all(each.store.compacted for each in machines))
         stage.stop(stage.leader())
         machines = [stage.door(id).machine for id in stage.members]
-        until(lambda: all(m.retention.policy == Policy(age_ms=stage.leader()) for m in machines))
+        until(
+            lambda: all(
+                m.retention.policy == RetentionPolicy(age_ms=stage.leader()) for m in machines
+            )
+        )
         until(lambda: stage.inside(lambda: len({each.digest() for each in machines})) == 1)
 
 

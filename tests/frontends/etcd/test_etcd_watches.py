@@ -14,7 +14,7 @@ from etcd_stage import PATIENCE_S, until
 from comitia.frontends.etcd import watch_events, watches
 from comitia.frontends.etcd.watch_events import Index, Watch, prefix_end
 from comitia.machines.etcd.machine import encode
-from comitia.machines.etcd.mvcc_store import Store, within
+from comitia.machines.etcd.mvcc_store import MvccStore, within
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -67,9 +67,9 @@ def test_a_key_is_not_compared_with_every_range(monkeypatch):
 
 
 def test_watches_that_resume_share_one_pass_over_the_history(stage, client, monkeypatch):
-    last, read, written_at = fill(stage, 300), [], Store.written_at
+    last, read, written_at = fill(stage, 300), [], MvccStore.written_at
     stream = client.watch(b"first")
-    monkeypatch.setattr(Store, "written_at", lambda *args: read.append(1) or written_at(*args))
+    monkeypatch.setattr(MvccStore, "written_at", lambda *args: read.append(1) or written_at(*args))
 
     def resume():
         (first,) = served(stage).current.all

@@ -14,7 +14,7 @@ from redis_peer import Peer
 from served_member import Stage
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.acl import User, categories_of, hashed, ruled
+from comitia.machines.redis.acl import AclUser, categories_of, hashed, ruled
 from comitia.machines.redis.command_spec import Command
 from comitia.system import login_throttle
 from comitia.system.login_throttle import DIFFERENT, WITHIN_S, TooManyAttempts
@@ -259,7 +259,7 @@ def test_every_command_needs_its_right(
 
 
 def test_a_user_without_keys_for_sasl_is_stored_as_earlier_versions_store_it() -> None:
-    user = ruled(User(b"bob"), [b"on", b"#" + hashed(b"x"), b"(+set ~a)"])
+    user = ruled(AclUser(b"bob"), [b"on", b"#" + hashed(b"x"), b"(+set ~a)"])
     assert (len(user.row()), len(user.row()[-1][0])) == (10, 10)
     machine, copy, seen = Redis(1), Redis(), []
     machine.apply([[b"USER", b"bob", b"#" + hashed(b"x"), b"$%b:key" % hashed(b"x")]])

@@ -13,7 +13,7 @@ from comitia.machines.etcd import key_index
 def test_an_order_has_the_same_ranges_as_a_set(seed, monkeypatch):
     monkeypatch.setattr(key_index, "RUN", 2)
     dice, every = Random(seed), [b"%02d" % n for n in range(60)]
-    ordered, plain = key_index.Order(), set()
+    ordered, plain = key_index.KeyIndex(), set()
     for _ in range(300):
         first, last = sorted(dice.choices(range(-20, 80), k=2))
         share, adding = dice.choice([0.2, 1]), dice.random() < 0.5

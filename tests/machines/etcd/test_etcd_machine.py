@@ -12,9 +12,9 @@ from etcd_requests import KEYS, Requests
 from comitia.kernel import DecodeError
 from comitia.machines.etcd import auto_compaction, key_value, mvcc_store, transactions
 from comitia.machines.etcd import machine as module
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, Rights
+from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, REQUIRED, WRITE, PermittedRanges
 from comitia.machines.reply import Failure, pack_replies
 from comitia.wire.etcd.messages import MESSAGES
 
@@ -307,8 +307,8 @@ def test_no_command_raises_whatever_it_carries():
 def test_grants_that_touch_each_other_cover_a_range_together(begin, end, allowed):
     grants = [(b"a", b"c", READ), (b"c", b"e", READWRITE), (b"e", b"", READ), (b"e", b"x", WRITE)]
     try:
-        Rights([*grants, (b"x", b"\0", READ)]).require(READ, begin, end)
-    except Refused:
+        PermittedRanges([*grants, (b"x", b"\0", READ)]).require(READ, begin, end)
+    except EtcdError:
         assert not allowed
     else:
         assert allowed

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.redis.key_listeners import News
+from comitia.machines.redis.key_listeners import BatchEvents
 from comitia.machines.redis.machine import Redis
 from comitia.machines.reply import Failure
 
@@ -36,7 +36,7 @@ def test_a_batch_does_what_its_commands_do_one_by_one(seed: int, heard: bool) ->
     if heard:
         for machine, places in zip((together, singly), touched, strict=True):
 
-            def hear(news: News, places: set[object] = places) -> None:
+            def hear(news: BatchEvents, places: set[object] = places) -> None:
                 places.update(news.touched)
 
             machine.listen(hear)

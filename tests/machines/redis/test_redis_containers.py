@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from comitia.kernel import DecodeError
 from comitia.machines.redis import Redis
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.redis.key_listeners import News
+from comitia.machines.redis.key_listeners import BatchEvents
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
@@ -146,7 +146,7 @@ def test_a_snapshot_shows_its_moment_whatever_is_changed_between_its_chunks(
         for change in changes:
             try:
                 change(machine)
-            except Refusal:  # the key holds a string by now
+            except CommandError:  # the key holds a string by now
                 continue
 
     machine, restored = Redis(LEVEL), Redis()
@@ -195,7 +195,7 @@ def test_a_change_of_a_container_touches_who_watches_it(machine: Redis) -> None:
 
 
 def test_listeners_hear_what_a_batch_did_once_it_is_over(machine: Redis) -> None:
-    heard: list[News] = []
+    heard: list[BatchEvents] = []
     before = machine.digest()
     machine.listen(heard.append)
     assert machine.digest() == before  # who listens is no part of the state

@@ -7,7 +7,7 @@ import pytest
 from comitia.machines.redis import DATA, Redis
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
 from comitia.machines.redis.command_spec import LEVEL, TOO_NEW
-from comitia.machines.redis.databases import TooOld
+from comitia.machines.redis.databases import UnsupportedLevel
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 
@@ -105,7 +105,9 @@ def test_no_command_builds_a_string_that_no_command_could_bring() -> None:
 
 
 def test_a_member_stops_that_does_not_know_what_is_used() -> None:
-    with pytest.raises(TooOld, match="start this member with the version that the others run"):
+    with pytest.raises(
+        UnsupportedLevel, match="start this member with the version that the others run"
+    ):
         call(Redis(), f"LEVEL {LEVEL + 1}")
 
 

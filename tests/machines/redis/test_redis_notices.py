@@ -12,7 +12,7 @@ from redis_peer import Peer
 
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.redis.key_listeners import Published
+from comitia.machines.redis.key_listeners import Publication
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPT = """
@@ -51,7 +51,7 @@ class Told:
         self.peer.call(b"FLUSHALL\r\n")
         self.peer.call(b"CONFIG SET notify-keyspace-events %b\r\n" % events.encode())
         self._ear.call(b"PSUBSCRIBE __key*\r\n")
-        self._heard: list[Published] = []
+        self._heard: list[Publication] = []
         self.machine = Redis(LEVEL)
         self.machine.subscribe(lambda published: self._heard.extend(published or ()))
         self.machine.apply([[b"NOTIFY", events.encode()]])
@@ -96,7 +96,7 @@ def test_whatever_is_drawn_at_random_is_told_alike(kind: str, peer: Callable[[],
 
 def test_nothing_is_gathered_where_nobody_subscribes() -> None:
     machine = Redis(LEVEL)
-    heard: list[Published] = []
+    heard: list[Publication] = []
     machine.apply([[b"NOTIFY", b"KEA"], [b"SET", b"k", b"1"]])
     machine.subscribe(lambda published: heard.extend(published or ()))
     machine.apply([[b"SET", b"k", b"2"]])

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from comitia.machines.redis import lazy_free
-from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.types import chunked_dict
 from comitia.machines.redis.types.container import PIECE
 from comitia.machines.redis.types.hashes import Hash
@@ -88,7 +88,7 @@ def test_pieces_are_small_and_make_an_equal_one() -> None:
 
 @pytest.mark.parametrize("count", [10, 3000])
 def test_every_element_is_picked_about_as_often_as_any_other(count: int) -> None:
-    fields, dice = hash_of(count), Dice()
+    fields, dice = hash_of(count), DeterministicRng()
     picks = Counter(fields.pick(dice)[0] for _ in range(20 * count))
     assert len(picks) == count
     assert max(picks.values()) < 60
@@ -99,7 +99,7 @@ def test_every_element_is_picked_about_as_often_as_any_other(count: int) -> None
 
 
 def test_positions_are_all_different() -> None:
-    dice = Dice()
+    dice = DeterministicRng()
     for size in (1, 5, 40):
         for count in range(size + 2):
             positions = dice.positions(count, size)

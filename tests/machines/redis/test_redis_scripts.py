@@ -505,9 +505,9 @@ def test_an_endless_script_ends_where_it_did_in_released_versions(machine: Redis
 
 def test_python_runs_during_a_long_script_and_with_it_the_watchdog(monkeypatch) -> None:
     looks: list[float] = []
-    kilobytes = engine.Engine._kilobytes
+    kilobytes = engine.LuaEngine._kilobytes
     monkeypatch.setattr(
-        engine.Engine, "_kilobytes", lambda *args: looks.append(kilobytes(*args)) or looks[-1]
+        engine.LuaEngine, "_kilobytes", lambda *args: looks.append(kilobytes(*args)) or looks[-1]
     )
     assert run(Redis(LEVEL), "local s = ('x'):rep(2^20) for i = 1, 1e6 do end return #s") == 1 << 20
     assert len(looks) >= 100 and 1024 < looks[-1] < 10 * 1024

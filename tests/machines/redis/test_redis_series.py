@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.machines.redis.types import chunked_list
-from comitia.machines.redis.types.chunked_list import Series
+from comitia.machines.redis.types.chunked_list import ChunkedList
 
 Change = tuple[str, int, int]
 
@@ -19,28 +19,28 @@ def short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chunked_list, "ROW", 4)
 
 
-def appended(made: Series[int], model: list[int], a: int, b: int) -> None:
+def appended(made: ChunkedList[int], model: list[int], a: int, b: int) -> None:
     made.append(range(a, a + b))
     model.extend(range(a, a + b))
 
 
-def prepended(made: Series[int], model: list[int], a: int, b: int) -> None:
+def prepended(made: ChunkedList[int], model: list[int], a: int, b: int) -> None:
     made.prepend(range(a, a + b))
     model[:0] = range(a, a + b)
 
 
-def inserted(made: Series[int], model: list[int], a: int, b: int) -> None:
+def inserted(made: ChunkedList[int], model: list[int], a: int, b: int) -> None:
     made.insert(a % (len(model) + 1), b)
     model.insert(a % (len(model) + 1), b)
 
 
-def replaced(made: Series[int], model: list[int], a: int, b: int) -> None:
+def replaced(made: ChunkedList[int], model: list[int], a: int, b: int) -> None:
     if model:
         made.replace(a % len(model), b)
         model[a % len(model)] = b
 
 
-def removed(made: Series[int], model: list[int], a: int, b: int) -> None:
+def removed(made: ChunkedList[int], model: list[int], a: int, b: int) -> None:
     start, stop = sorted((a % (len(model) + 1), b % (len(model) + 1)))
     made.remove(start, stop)
     del model[start:stop]
@@ -52,7 +52,7 @@ CHANGES = [appended, prepended, inserted, replaced, removed]
 @pytest.mark.slow
 @given(st.data())
 def test_all_that_was_copied_stays_as_it_was(data: st.DataObject) -> None:
-    both: list[tuple[Series[int], list[int]]] = [(Series(), [])]
+    both: list[tuple[ChunkedList[int], list[int]]] = [(ChunkedList(), [])]
     numbers = st.integers(0, 15)
     for _ in range(data.draw(st.integers(1, 20))):
         made, model = both[data.draw(numbers) % len(both)]

@@ -9,8 +9,15 @@ import pytest
 
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.redis.types.geohash import EAST, NORTH, Shape, cell, distance, place
-from comitia.machines.redis.types.hyperloglog import Dense, Sparse, estimate, filled, murmur, opened
+from comitia.machines.redis.types.geohash import EAST, NORTH, SearchShape, cell, distance, place
+from comitia.machines.redis.types.hyperloglog import (
+    DenseRegisters,
+    SparseRegisters,
+    estimate,
+    filled,
+    murmur,
+    opened,
+)
 from comitia.machines.reply import Failure
 
 
@@ -44,11 +51,11 @@ def test_a_sparse_sketch_becomes_a_dense_one_with_the_same_registers() -> None:
         if number == 500:
             ((before,),) = (machine.apply([[b"GET", b"both"]]),)
             assert isinstance(before, bytes)
-            assert isinstance(opened(before), Sparse)
+            assert isinstance(opened(before), SparseRegisters)
     (after,) = machine.apply([[b"GET", b"both"]])
     assert isinstance(after, bytes)
     sketch = opened(after)
-    assert isinstance(sketch, Dense)
+    assert isinstance(sketch, DenseRegisters)
     assert abs(estimate(sketch.registers()) - 3000) < 100
 
 
@@ -68,7 +75,7 @@ def test_a_search_finds_every_place_inside() -> None:
     scores = sorted((cell(*each), each) for each in places)
     for _ in range(200):
         center = (dice.uniform(-170, 170), dice.uniform(-60, 60))
-        shape = Shape(center, dice.choice([1e4, 1e5, 1e6]))
+        shape = SearchShape(center, dice.choice([1e4, 1e5, 1e6]))
         inside = {each for score, each in scores if distance(center, place(score)) <= shape.radius}
         found = {
             each
@@ -83,7 +90,7 @@ def test_a_search_finds_every_place_inside() -> None:
 def test_a_search_may_reach_around_the_world(far: float) -> None:
     dice = Random(3)
     places = [(dice.uniform(-EAST, EAST), dice.uniform(-NORTH, NORTH)) for _ in range(100)]
-    for shape in (Shape((15, 37), far), Shape((15, 37), far, (far, far))):
+    for shape in (SearchShape((15, 37), far), SearchShape((15, 37), far, (far, far))):
         ranges = [*shape.ranges()]
         for each in places:
             assert any(low <= cell(*each) < high for low, high in ranges)

@@ -7,11 +7,11 @@ from random import Random
 import pytest
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types import score_index
 from comitia.machines.redis.types.doubles import double
-from comitia.machines.redis.types.score_index import Order
+from comitia.machines.redis.types.score_index import ScoreIndex
 
 
 @pytest.fixture(autouse=True)
@@ -21,7 +21,7 @@ def _short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_entries_stay_in_order_in_a_copy_and_in_its_original() -> None:
     dice = Random(1)
-    pairs: list[tuple[Order, set[tuple[float, bytes]]]] = [(Order(), set())]
+    pairs: list[tuple[ScoreIndex, set[tuple[float, bytes]]]] = [(ScoreIndex(), set())]
     for step in range(3000):
         entries, want = dice.choice(pairs)
         entry = (float(dice.randrange(20)), b"%d" % dice.randrange(20))
@@ -49,7 +49,7 @@ def test_entries_stay_in_order_in_a_copy_and_in_its_original() -> None:
 
 
 def test_growing_scores_leave_full_rows() -> None:
-    entries = Order()
+    entries = ScoreIndex()
     for number in range(100):
         entries.add((number, b""))
     assert len(entries._rows) == 25
@@ -75,7 +75,7 @@ def test_numbers_that_are_scores(data: bytes, want: float) -> None:
     "data", b" 1|1 |1_0|nan||x|1e999|-1e999|1e-999|0x|0x1p99999|1\0".split(b"|")
 )
 def test_strings_that_are_no_scores(data: bytes) -> None:
-    with pytest.raises(Refusal, match="not a valid float"):
+    with pytest.raises(CommandError, match="not a valid float"):
         double(data)
 
 

@@ -11,8 +11,8 @@ from redis_peer import Peer
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types import stream_index
-from comitia.machines.redis.types.stream_index import HIGHEST, Timeline
-from comitia.machines.redis.types.streams import Group
+from comitia.machines.redis.types.stream_index import HIGHEST, StreamIndex
+from comitia.machines.redis.types.streams import ConsumerGroup
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
@@ -26,7 +26,7 @@ def test_values_stay_in_order_in_a_copy_and_in_its_original(
 ) -> None:
     monkeypatch.setattr(stream_index, "ROW", 4)
     dice = Random(1)
-    pairs: list[tuple[Timeline[int], dict[int, int]]] = [(Timeline(), {})]
+    pairs: list[tuple[StreamIndex[int], dict[int, int]]] = [(StreamIndex(), {})]
     for step in range(4000):
         values, want = dice.choice(pairs)
         id = dice.randrange(60)
@@ -113,7 +113,7 @@ def test_a_copy_has_consumers_of_its_own() -> None:
 
 @pytest.mark.parametrize("others", [0, 1, 2, 20])
 def test_a_consumer_leaves_with_all_it_has_and_nothing_else(others: int) -> None:
-    group = Group(0, 0)
+    group = ConsumerGroup(0, 0)
     names = [b"gone", *(b"%d" % number for number in range(others))]
     for name in names:
         group.see(name, 1)

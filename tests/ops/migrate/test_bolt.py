@@ -35,7 +35,7 @@ sized = st.builds(
     st.dictionaries(st.binary(min_size=1), st.dictionaries(sized, sized, max_size=40), max_size=3)
 )
 def test_buckets_are_read_as_they_were_written(buckets: dict[bytes, dict[bytes, bytes]]) -> None:
-    reader = bolt.Reader(database(buckets))
+    reader = bolt.BoltReader(database(buckets))
     for name, items in buckets.items():
         assert list(reader.items(name)) == sorted(items.items())
 
@@ -48,8 +48,8 @@ def test_random_damage_is_named_or_harmless() -> None:
         page = random.randrange(len(intact) // bolt.PAGE_BYTES)
         content[page * bolt.PAGE_BYTES + random.randrange(64)] = random.randrange(256)
         try:
-            list(bolt.Reader(bytes(content)).items(b"key"))
-        except bolt.Damaged:
+            list(bolt.BoltReader(bytes(content)).items(b"key"))
+        except bolt.CorruptBoltFile:
             refused += 1
     assert refused
 

@@ -22,7 +22,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.large_values import last_step, steps
 from comitia.machines.redis.rdb.encoding import checksum, opened, sealed
-from comitia.machines.redis.rdb.reader import Damaged, Entry, Saved
+from comitia.machines.redis.rdb.reader import CorruptRdb, RdbEntry, RdbFile
 from comitia.machines.redis.rdb.values import restored
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.redis import importer
@@ -174,10 +174,10 @@ def read(content: bytes) -> tuple[list[bytes], int | None]:
     """Return the keys that are found, and where it is damaged."""
     keys = []
     try:
-        for item in Saved(content):
-            if isinstance(item, Entry):
+        for item in RdbFile(content):
+            if isinstance(item, RdbEntry):
                 keys.append(item.key)
-    except Damaged as damaged:
+    except CorruptRdb as damaged:
         return keys, damaged.at
     return keys, None
 
@@ -375,8 +375,8 @@ def test_the_page_copies_all_keys_out_and_in_again(
 
 @pytest.mark.parametrize("file", FILES[:1], ids=lambda file: file.stem)
 def test_a_value_that_is_built_step_by_step_is_the_same(file: Path) -> None:
-    for item in Saved(file.read_bytes()):
-        if not isinstance(item, Entry) or not isinstance(item.value, Container):
+    for item in RdbFile(file.read_bytes()):
+        if not isinstance(item, RdbEntry) or not isinstance(item.value, Container):
             continue
         machine = Redis(LEVEL)
         now_ms = FAR_MS - 1

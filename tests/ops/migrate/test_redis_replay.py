@@ -13,8 +13,8 @@ import redis
 from slowness import wait
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.rdb.reader import Entry, Library
-from comitia.machines.redis.rdb.values import Foreign
+from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary
+from comitia.machines.redis.rdb.values import UnsupportedValue
 from comitia.machines.reply import Failure
 from comitia.ops.migrate.redis.aof_replay import AofReplay
 from comitia.ops.migrate.redis.comparison import _of_value
@@ -29,9 +29,9 @@ def contents(items) -> dict[str, object]:
     """Return all that a comparison looks at, by key."""
     found: dict[str, object] = {}
     for item in items:
-        if isinstance(item, Entry) and isinstance(item.value, Foreign):
+        if isinstance(item, RdbEntry) and isinstance(item.value, UnsupportedValue):
             found[item.key.decode()] = LEFT_OUT
-        elif isinstance(item, Entry):
+        elif isinstance(item, RdbEntry):
             probes = [(sorted(p.command), p.expected) for p in _of_value(b"", item.value)]
             unordered = getattr(item.value, "kind", "") in ("hash", "zset")
             value = dict(item.value.items()) if unordered else probes
@@ -106,8 +106,8 @@ def test_scripts_know_the_name_server_from_level_three_on() -> None:
     machine.apply([[b"LEVEL", b"3"]])
     assert machine.apply(commands) == [b"l", "PONG", "PONG"]
     replay = AofReplay(NOW_MS)
-    replay.keep(Library(library))
-    assert [*replay.items()] == [Library(library)]
+    replay.keep(RdbLibrary(library))
+    assert [*replay.items()] == [RdbLibrary(library)]
 
 
 WORKLOAD = """

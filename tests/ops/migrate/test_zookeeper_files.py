@@ -20,7 +20,7 @@ from zookeeper_clients import connected
 from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.machines.zookeeper.tree import CONTAINER
 from comitia.ops.migrate.zookeeper import data_directory
-from comitia.wire.zookeeper.data_files import Damaged, Database, transactions
+from comitia.wire.zookeeper.data_files import CorruptDataFile, RecoveredTree, transactions
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
 HOUR_MS = 3_600_000
@@ -209,7 +209,7 @@ def test_a_missing_log_is_noticed(files) -> None:
 
 
 def test_a_tree_that_differs_from_the_digest_of_the_server_is_reported(files, monkeypatch) -> None:
-    monkeypatch.setattr(Database, "_delete", lambda *_: None)
+    monkeypatch.setattr(RecoveredTree, "_delete", lambda *_: None)
     for snapshot in listed(files, "snapshot")[1:]:
         snapshot.unlink()
     data_directory.read(files, None, tally := MigrationReport("nodes"), lambda: None)
@@ -223,7 +223,7 @@ def test_a_damaged_log_is_refused_but_an_unfinished_last_record_is_not(files) ->
     sound = log.read_bytes()
     used, count = len(sound.rstrip(b"\0")), len([*transactions(sound)])
     for place in range(16, 200):
-        with pytest.raises(Damaged):
+        with pytest.raises(CorruptDataFile):
             [*transactions(sound[:place] + bytes([sound[place] ^ 0x40]) + sound[place + 1 :])]
     log.write_bytes(sound[: used - 9])
     with pytest.raises(MigrationError, match=f"{log.name} is damaged: it is cut off"):

@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 
 from comitia.frontends.etcd.call import Call
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
@@ -39,8 +39,9 @@ the name of its user.  On a connection that has used it, the token outlives that
 SERVICE = "etcd"
 MAX_LOGINS = 64
 """The most such tokens on one connection."""
-HASHED = Status(
-    Code.INVALID_ARGUMENT, "comitia: send the password itself; hashes of bcrypt are not understood"
+HASHED = GrpcStatus(
+    GrpcCode.INVALID_ARGUMENT,
+    "comitia: send the password itself; hashes of bcrypt are not understood",
 )
 
 
@@ -85,11 +86,11 @@ class Access:
             return CERTIFIED + client.certified
         return REQUIRED + token if guard.protected else token and TOKEN + token
 
-    def refusal(self, call: Call) -> Status | None:
+    def refusal(self, call: Call) -> GrpcStatus | None:
         """Return why this member's copy of the users refuses the credentials of `call`, if so."""
         try:
             self._services.machine.rights(call.credentials)
-        except Refused as refused:
+        except EtcdError as refused:
             return refused.status
         return None
 
@@ -138,13 +139,13 @@ class Access:
             key, end = permission.get("key", b""), permission.get("range_end", b"")
             if not key or (end not in (b"", EVERYTHING) and end <= key):
                 await self._services.ask(b"ISROOT", call.credentials, {}, False)
-                raise Refused(errors.INVALID_MANAGEMENT)
+                raise EtcdError(errors.INVALID_MANAGEMENT)
         return await self._services.ask(b"ROLEGRANTPERMISSION", call.credentials, request, True)
 
     async def _with_password(self, word: bytes, call: Call, request: Values) -> Any:
         await self._services.ask(b"ISROOT", call.credentials, {}, False)
         if request.get("hashedPassword"):
-            raise Refused(HASHED)
+            raise EtcdError(HASHED)
         change = {"name": request.get("name", "")}
         if not request.get("options", {}).get("no_password"):
             password = request.get("password", "").encode()
@@ -162,11 +163,11 @@ class Access:
             if name and self._user(call.client, KNOWS + shown.encode(), anew=True) is not None:
                 token = KNOWS + shown.encode()
         except TooManyAttempts as error:
-            raise Refused(Status(Code.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
+            raise EtcdError(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
         token = token or await self._token(name, password)
         if token is None:
             self._guesses.wrong(source, name.encode(), password)
-            raise Refused(errors.AUTH_FAILED)
+            raise EtcdError(errors.AUTH_FAILED)
         return self._services.machine.store.revision, delimited(2, token)
 
     async def _token(self, name: str, password: bytes) -> bytes | None:
@@ -175,11 +176,11 @@ class Access:
         await services.sync()
         users = services.machine.users
         if not (users.secret or services.backend.guard.protected):
-            raise Refused(errors.AUTH_NOT_ENABLED)
+            raise EtcdError(errors.AUTH_NOT_ENABLED)
         if not users.secret or name not in users.users:
             return None
         if not users.users[name].hashed:
-            raise Refused(errors.NO_PASSWORD_USER)
+            raise EtcdError(errors.NO_PASSWORD_USER)
         # If the password changes while it is hashed, this token is already invalid.
         token, hashed = users.token(name), users.users[name].hashed
         return token if compare_digest(await self._hash(password, hashed[:SALT]), hashed) else None

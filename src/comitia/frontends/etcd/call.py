@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.etcd import call_stats
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Code, Status
+from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, listed
 from comitia.machines.reply import Failure
 from comitia.machines.varints import varint
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
-from comitia.wire.etcd.messages import Method
+from comitia.wire.etcd.messages import RpcMethod
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
@@ -34,19 +34,19 @@ RENEWS = 2
 UNFINISHED_S, SLOWEST = 30.0, 16 << 10
 """A request may take this long to arrive, and a second more for each `SLOWEST` bytes."""
 
-EXCEEDED = Status(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
-UNFINISHED = Status(Code.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time")
-BAD_TIMEOUT = Status(Code.INTERNAL, "malformed grpc-timeout")
-NOT_SENT = Status(Code.UNAVAILABLE, "there is no connection available")
+EXCEEDED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "context deadline exceeded")
+UNFINISHED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time")
+BAD_TIMEOUT = GrpcStatus(GrpcCode.INTERNAL, "malformed grpc-timeout")
+NOT_SENT = GrpcStatus(GrpcCode.UNAVAILABLE, "there is no connection available")
 """The only error after which etcd's Go client repeats a write by itself."""
 _LASTING = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAPABLE}
 _UNITS_S = dict(zip(b"HMSmun", (3600, 60, 1, 1e-3, 1e-6, 1e-9), strict=True))
 
 
-def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> Status:
+def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> GrpcStatus:
     """Return the error for a command that failed or was given up."""
     if isinstance(outcome, Failure):
-        return Status.of(outcome)
+        return GrpcStatus.of(outcome)
     if isinstance(outcome, Unknown):
         return errors.TIMED_OUT
     return _LASTING.get(outcome.reason, NOT_SENT if writes else errors.NO_LEADER)
@@ -69,7 +69,7 @@ class Call:
     """A transport derives its own; all methods do nothing once the call is `over`."""
 
     client: Client
-    method: Method
+    method: RpcMethod
     request: Values
     """The request of a Range, whose later pages need it."""
     credentials = b""
@@ -113,7 +113,7 @@ class Call:
     def _write(self, data: bytes) -> None:
         raise NotImplementedError
 
-    def end(self, status: Status | None = None) -> None:
+    def end(self, status: GrpcStatus | None = None) -> None:
         """End the call, with an error or without."""
         raise NotImplementedError
 

@@ -8,19 +8,24 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
-from comitia.machines.etcd.errors import Code
-from comitia.wire.etcd.messages import METHODS, Method
+from comitia.machines.etcd.errors import GrpcCode
+from comitia.wire.etcd.messages import METHODS, RpcMethod
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.call import Call
 
 OK, CANCELED = 0, 1
 """The codes of a call without an error, and of one that its client gave up."""
-FAILURES = (Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL, Code.UNAVAILABLE)
+FAILURES = (
+    GrpcCode.DEADLINE_EXCEEDED,
+    GrpcCode.RESOURCE_EXHAUSTED,
+    GrpcCode.INTERNAL,
+    GrpcCode.UNAVAILABLE,
+)
 """The codes of calls that the cluster could not serve."""
 _WAITING = ("Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe")
 """For these methods, a deadline only says how long the client wanted to wait."""
-_NAMES = {OK: "OK", CANCELED: "Canceled"} | {c: c.name.title().replace("_", "") for c in Code}
+_NAMES = {OK: "OK", CANCELED: "Canceled"} | {c: c.name.title().replace("_", "") for c in GrpcCode}
 _USUAL = ("etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch")
 """The methods of other services appear once they are called: each line delays the member."""
 _LABELS = ["grpc_service", "grpc_method", "grpc_type"]
@@ -41,7 +46,7 @@ class Counts:
         for method in METHODS.values():
             for code, count in self.ended[method.path].items():
                 totals["requests"] += count
-                if code == Code.DEADLINE_EXCEEDED and method.name in _WAITING:
+                if code == GrpcCode.DEADLINE_EXCEEDED and method.name in _WAITING:
                     continue
                 if code not in (OK, CANCELED):
                     totals["failures" if code in FAILURES else "errors"] += count
@@ -65,7 +70,7 @@ class Counts:
         yield from (started, handled)
 
 
-def _labels(method: Method) -> list[str]:
+def _labels(method: RpcMethod) -> list[str]:
     _, service, name = method.path.decode().split("/")
     if method.many_requests:
         return [service, name, "bidi_stream"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from comitia.machines.etcd.machine import Etcd, encode
-from comitia.machines.etcd.requests import Policy
+from comitia.machines.etcd.requests import RetentionPolicy
 from comitia.machines.etcd.users import OPERATOR
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.periodic import Regularly
@@ -47,11 +47,11 @@ class Compactor:
     def _proposed(self, outcome: object) -> None:
         self._proposing = False  # after a failure, the next check tries again
 
-    def _policy(self) -> Policy:
+    def _policy(self) -> RetentionPolicy:
         if (given := self._backend.settings.etcd_retention()) is not None:
-            return Policy(*given)
+            return RetentionPolicy(*given)
         part = self._backend.quota.limit // QUOTA_PARTS
-        return Policy(size=min(part or HISTORY_BYTES, HISTORY_BYTES))
+        return RetentionPolicy(size=min(part or HISTORY_BYTES, HISTORY_BYTES))
 
     def _free(self) -> None:
         more = self._machine.store.free()

@@ -19,7 +19,7 @@ from comitia.frontends.etcd.reads import Reads, only_reads
 from comitia.frontends.etcd.request_limits import Limits
 from comitia.frontends.etcd.watches import Watches
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.varints import number, varint
@@ -173,10 +173,10 @@ class Services:
     async def _serve(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         try:
             response = await work()
-        except Refused as refusal:
+        except EtcdError as refusal:
             call.end(refusal.status)
         except Exception as error:
-            call.end(Status(Code.INTERNAL, f"comitia: {error!r}"))
+            call.end(GrpcStatus(GrpcCode.INTERNAL, f"comitia: {error!r}"))
             raise
         else:
             if response is not None:
@@ -191,7 +191,7 @@ class Services:
         act([command], len(command[2]), answers.put_nowait)
         (outcome,) = await answers.get()
         if not isinstance(outcome, tuple | list):
-            raise Refused(status_of(outcome, writes))
+            raise EtcdError(status_of(outcome, writes))
         return outcome
 
     async def sync(self) -> None:
@@ -199,7 +199,7 @@ class Services:
         answers: asyncio.Queue[object] = asyncio.Queue()
         self.backend.sync(answers.put_nowait)
         if type(await answers.get()) is FailedOutcomes:
-            raise Refused(errors.NO_LEADER)
+            raise EtcdError(errors.NO_LEADER)
 
     # -- responses --
 

@@ -10,13 +10,13 @@ from urllib.parse import quote
 
 from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.call import BAD_TIMEOUT, CONGESTED, Call, timeout_s
-from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, Code, Refused, Status
+from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.varints import number
 from comitia.wire.etcd.messages import HEALTH, METHODS
-from comitia.wire.etcd.protobuf import Malformed
+from comitia.wire.etcd.protobuf import DecodeError
 from comitia.wire.http2 import hpack
-from comitia.wire.http2.connection import FRAME, Session, Stream
+from comitia.wire.http2.connection import FRAME, Http2Connection, Http2Stream
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.connection import Client
@@ -35,21 +35,21 @@ _PREFIX = 5  # a byte that marks compression, and the length
 
 
 @lru_cache(64)
-def _trailers(status: Status) -> bytes:
+def _trailers(status: GrpcStatus) -> bytes:
     text = quote(status.text[:1000].encode(errors="replace"), _PRINTABLE)
     return hpack.encode((b"grpc-status", b"%d" % status.code), (b"grpc-message", text.encode()))
 
 
-def _undecodable(error: Malformed) -> Status:
-    return Status(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
+def _undecodable(error: DecodeError) -> GrpcStatus:
+    return GrpcStatus(GrpcCode.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
 
-def congested(session: Session, stream: Stream) -> bool:
+def congested(session: Http2Connection, stream: Http2Stream) -> bool:
     """Return whether `stream` should get no more data; streams that nobody reads stop no other."""
     return stream.queued > CONGESTED or session.queued - session.stalled > ALL_CONGESTED
 
 
-def accept(client: Client, session: Session, headers: dict[bytes, bytes]) -> Stream:
+def accept(client: Client, session: Http2Connection, headers: dict[bytes, bytes]) -> Http2Stream:
     """Return the stream for a request of gRPC."""
     path = headers.get(b":path", b"")
     if (method := _BY_PATH.get(path)) is not None:
@@ -58,7 +58,7 @@ def accept(client: Client, session: Session, headers: dict[bytes, bytes]) -> Str
         call = HealthCall()
     else:
         unknown = f"unknown method {path.decode('latin-1')}"
-        return Rejected(session, Status(Code.UNIMPLEMENTED, unknown))
+        return Rejected(session, GrpcStatus(GrpcCode.UNIMPLEMENTED, unknown))
     call.session, call.client, call.method = session, client, method
     if (timeout := headers.get(b"grpc-timeout")) is not None:
         if (within_s := timeout_s(timeout)) is None:
@@ -74,10 +74,10 @@ def accept(client: Client, session: Session, headers: dict[bytes, bytes]) -> Str
     return call
 
 
-class Rejected(Stream):
+class Rejected(Http2Stream):
     """A call whose headers decide that it fails."""
 
-    def __init__(self, session: Session, status: Status) -> None:
+    def __init__(self, session: Http2Connection, status: GrpcStatus) -> None:
         self._session, self._status = session, status
 
     def received(self, data: bytes, last: bool) -> None:
@@ -89,10 +89,10 @@ class Rejected(Stream):
         return inf
 
 
-class GrpcCall(Stream, Call):
+class GrpcCall(Http2Stream, Call):
     """A call by gRPC."""
 
-    session: Session
+    session: Http2Connection
     _begun = False  # the headers of the response have left
     _wanted = 0  # the bytes of the message whose prefix has been checked, with that prefix
 
@@ -117,7 +117,7 @@ class GrpcCall(Stream, Call):
         if self.over or not self._last:
             return
         if self._partial or not (self.asked or self.method.many_requests):
-            self.end(Status(Code.INTERNAL, "grpc: the request is cut off"))
+            self.end(GrpcStatus(GrpcCode.INTERNAL, "grpc: the request is cut off"))
         elif self.method.many_requests:
             self.client.services.completed(self)
 
@@ -126,7 +126,7 @@ class GrpcCall(Stream, Call):
         if (refusal := self.client.services.limits.too_large(self.method, size)) is not None:
             self.end(refusal)
         elif compressed:
-            self.end(Status(Code.UNIMPLEMENTED, "grpc: this server takes no compression"))
+            self.end(GrpcStatus(GrpcCode.UNIMPLEMENTED, "grpc: this server takes no compression"))
         elif self._may_decode(size):
             self._wanted = _PREFIX + size
         return self._wanted > 0
@@ -135,9 +135,9 @@ class GrpcCall(Stream, Call):
         self.asked = True
         try:
             request = self.client.services.limits.decode(self.method, message)
-        except Refused as refusal:
+        except EtcdError as refusal:
             self.end(refusal.status)
-        except Malformed as error:
+        except DecodeError as error:
             self.end(_undecodable(error))
         else:
             if len(self.session.streams) > 1:
@@ -182,7 +182,7 @@ class GrpcCall(Stream, Call):
             yield size.to_bytes(_PREFIX)
             yield from parts
 
-    def end(self, status: Status | None = None) -> None:
+    def end(self, status: GrpcStatus | None = None) -> None:
         if self.over:
             return
         trailers = OK if status is None else _trailers(status)
@@ -205,13 +205,13 @@ class HealthCall(GrpcCall):
         self.asked = True
         try:
             named = self.method.request.decode(message).get("service")
-        except Malformed as error:
+        except DecodeError as error:
             self.end(_undecodable(error))
             return
         if self.method.many_responses:
             self.last(lambda: None)  # until the member stops
             self.send(number(1, SERVICE_UNKNOWN if named else SERVING))
         elif named:
-            self.end(Status(Code.NOT_FOUND, "unknown service"))
+            self.end(GrpcStatus(GrpcCode.NOT_FOUND, "unknown service"))
         else:
             self.send(number(1, SERVING))

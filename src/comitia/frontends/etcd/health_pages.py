@@ -11,7 +11,7 @@ import msgspec
 
 from comitia.frontends.etcd.status_report import CLUSTER_VERSION, VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.node.admin.fault_tolerance import full_disk
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 
@@ -98,7 +98,7 @@ class Pages:
             return errors.NO_LEADER.text
         try:
             await self._services.sync()
-        except Refused as refused:
+        except EtcdError as refused:
             return refused.status.text
         return errors.NOT_CAPABLE.text if self._services.backend.outdated else None
 

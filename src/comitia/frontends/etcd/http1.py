@@ -11,7 +11,7 @@ import h11
 
 from comitia.frontends.etcd.call import CONGESTED
 from comitia.frontends.etcd.json_gateway import Exchange
-from comitia.machines.etcd.errors import Code, Status
+from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.service.connection import BUDGETED_BYTES
 
 if TYPE_CHECKING:
@@ -65,7 +65,9 @@ class Http1(Exchange):
             except h11.RemoteProtocolError as error:
                 self.close()
                 if http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-                    self.refuse(Status(Code.INVALID_ARGUMENT, f"no request of HTTP/1.1: {error}"))
+                    self.refuse(
+                        GrpcStatus(GrpcCode.INVALID_ARGUMENT, f"no request of HTTP/1.1: {error}")
+                    )
                 self.client.finish()
                 return
             if isinstance(event, h11.Request):

@@ -19,7 +19,7 @@ from comitia.frontends.etcd.json_gateway import Exchange
 from comitia.service.connection import BUDGETED_BYTES
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import hpack
-from comitia.wire.http2.connection import Session, Stream, Violation
+from comitia.wire.http2.connection import Http2Connection, Http2Error, Http2Stream
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.connection import Client
@@ -58,7 +58,7 @@ class Http2:
 
     def __init__(self, client: Client) -> None:
         self.client = client
-        self.session = Session(self._accept)
+        self.session = Http2Connection(self._accept)
         self._alone = 0  # the stream of a call that has arrived alone, until its reply comes
         self._writes = False  # whether it is a Put
         self._deadline_s = inf
@@ -78,7 +78,7 @@ class Http2:
     def backlog(self) -> int:
         return self.session.queued - self.session.stalled
 
-    def _accept(self, headers: dict[bytes, bytes]) -> Stream:
+    def _accept(self, headers: dict[bytes, bytes]) -> Http2Stream:
         kind = headers.get(b"content-type", b"")
         is_grpc = kind == CONTENT_TYPE or kind.startswith(_ALSO_GRPC)
         if is_grpc and headers.get(b":method") == b"POST":
@@ -95,7 +95,7 @@ class Http2:
                 if (headers := self.session.admit(id, block, len(body))) is not None:
                     return self._take_alone(id, headers, body)
             unwritten = self.session.feed(data)
-        except Violation as violation:
+        except Http2Error as violation:
             self.session.leave(violation.code, str(violation))
             self.session.close()
             client.finish()
@@ -198,10 +198,12 @@ class Http2:
         del self.session  # they refer to each other, and a member collects no old garbage
 
 
-class PlainStream(Stream, Exchange):
+class PlainStream(Http2Stream, Exchange):
     """A request that is no call of gRPC."""
 
-    def __init__(self, client: Client, session: Session, headers: dict[bytes, bytes]) -> None:
+    def __init__(
+        self, client: Client, session: Http2Connection, headers: dict[bytes, bytes]
+    ) -> None:
         self.client, self._session = client, session
         self._headers: dict[bytes, bytes] | None = headers  # until the request is routed
         self._over = False

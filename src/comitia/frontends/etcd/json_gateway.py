@@ -12,9 +12,9 @@ import msgspec
 
 from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE, Call, timeout_s
-from comitia.machines.etcd.errors import Code, Refused, Status
-from comitia.wire.etcd.messages import HEALTH, METHODS, Method
-from comitia.wire.etcd.protobuf import Malformed
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
+from comitia.wire.etcd.messages import HEALTH, METHODS, RpcMethod
+from comitia.wire.etcd.protobuf import DecodeError
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.connection import Client
@@ -29,22 +29,23 @@ _BY_PATH = {
 }
 _GRPC_PATHS = {*HEALTH, *(method.path for method in METHODS.values())}
 _HTTP = {
-    Code.INVALID_ARGUMENT: 400,
-    Code.OUT_OF_RANGE: 400,
-    Code.FAILED_PRECONDITION: 400,
-    Code.UNAUTHENTICATED: 401,
-    Code.PERMISSION_DENIED: 403,
-    Code.NOT_FOUND: 404,
-    Code.RESOURCE_EXHAUSTED: 429,
-    Code.UNKNOWN: 500,
-    Code.INTERNAL: 500,
-    Code.UNIMPLEMENTED: 501,
-    Code.UNAVAILABLE: 503,
-    Code.DEADLINE_EXCEEDED: 504,
+    GrpcCode.INVALID_ARGUMENT: 400,
+    GrpcCode.OUT_OF_RANGE: 400,
+    GrpcCode.FAILED_PRECONDITION: 400,
+    GrpcCode.UNAUTHENTICATED: 401,
+    GrpcCode.PERMISSION_DENIED: 403,
+    GrpcCode.NOT_FOUND: 404,
+    GrpcCode.RESOURCE_EXHAUSTED: 429,
+    GrpcCode.UNKNOWN: 500,
+    GrpcCode.INTERNAL: 500,
+    GrpcCode.UNIMPLEMENTED: 501,
+    GrpcCode.UNAVAILABLE: 503,
+    GrpcCode.DEADLINE_EXCEEDED: 504,
 }
-_FROM_A_PAGE = Status(Code.PERMISSION_DENIED, "comitia: web pages may not call this port")
-_NO_GRPC = Status(
-    Code.INVALID_ARGUMENT, "comitia: gRPC needs HTTP/2, POST and the content type application/grpc"
+_FROM_A_PAGE = GrpcStatus(GrpcCode.PERMISSION_DENIED, "comitia: web pages may not call this port")
+_NO_GRPC = GrpcStatus(
+    GrpcCode.INVALID_ARGUMENT,
+    "comitia: gRPC needs HTTP/2, POST and the content type application/grpc",
 )
 _SPACE = re.compile(r"\s*")
 _decode = json.JSONDecoder().raw_decode
@@ -87,7 +88,7 @@ class Exchange:
         elif path not in _BY_PATH:
             self.client.services.pages.serve(path, query, self.answer)
         elif verb != b"POST":
-            self.refuse(Status(Code.UNIMPLEMENTED, "Method Not Allowed"))
+            self.refuse(GrpcStatus(GrpcCode.UNIMPLEMENTED, "Method Not Allowed"))
         else:
             self.call = JsonCall(self, _BY_PATH[path])
             self.call.open(headers)
@@ -97,7 +98,7 @@ class Exchange:
         self.head(code, kind, len(body))
         self.body(b"" if self._bodiless else body, last=True)
 
-    def refuse(self, status: Status, code: int = 0) -> None:
+    def refuse(self, status: GrpcStatus, code: int = 0) -> None:
         """Send an error as the whole response."""
         error = {"error": status.text, "message": status.text, "code": int(status.code)}
         self.answer(code or _HTTP[status.code], _encode(error))
@@ -106,7 +107,7 @@ class Exchange:
 class JsonCall(Call):
     """A call whose requests and responses are JSON."""
 
-    def __init__(self, exchange: Exchange, method: Method) -> None:
+    def __init__(self, exchange: Exchange, method: RpcMethod) -> None:
         self._exchange, self.client, self.method = exchange, exchange.client, method
         self._begun = False  # the head of the response has left
         self._amid = False  # a part of a long response has left
@@ -119,7 +120,7 @@ class JsonCall(Call):
         if (timeout := headers.get(b"grpc-timeout")) is None:
             return
         if (within_s := timeout_s(timeout)) is None:
-            self.end(BAD_TIMEOUT._replace(code=Code.INVALID_ARGUMENT))
+            self.end(BAD_TIMEOUT._replace(code=GrpcCode.INVALID_ARGUMENT))
         else:
             self.deadline_s = self.client.last_s + within_s
             self.client.check_at(self.deadline_s)
@@ -127,7 +128,7 @@ class JsonCall(Call):
     def received(self, data: bytes, last: bool) -> None:
         """The client has sent a part of the body, which for a stream may hold many requests."""
         if len(self._partial or b"") + len(data) > (most := self.client.services.limits.json_bytes):
-            self.end(Status(Code.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
+            self.end(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
         elif not self.over:
             self._closing = self._closing or b"}" in data
             self._keep(data, last)
@@ -140,10 +141,10 @@ class JsonCall(Call):
             self._closing = False
             try:
                 self._requests(data.decode(errors="surrogateescape"))
-            except Refused as refusal:
+            except EtcdError as refusal:
                 self.end(refusal.status)
-            except Malformed as error:
-                self.end(Status(Code.INVALID_ARGUMENT, str(error)))
+            except DecodeError as error:
+                self.end(GrpcStatus(GrpcCode.INVALID_ARGUMENT, str(error)))
 
     def _requests(self, text: str) -> None:
         many, at = self.method.many_requests, 0
@@ -152,7 +153,7 @@ class JsonCall(Call):
                 given, at = _decode(text, at)
             except (ValueError, RecursionError) as error:
                 if self._last:
-                    raise Malformed(f"the body is no JSON: {error}") from None
+                    raise DecodeError(f"the body is no JSON: {error}") from None
                 break
             self._request(given)
             if self.over or not many:
@@ -197,7 +198,7 @@ class JsonCall(Call):
             self._exchange.head(200, JSON)
         self._exchange.body(data, last)
 
-    def end(self, status: Status | None = None) -> None:
+    def end(self, status: GrpcStatus | None = None) -> None:
         if self.over:
             return
         self.ended(call_stats.OK if status is None else status.code)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from comitia.frontends.etcd.call import Call, new_lease
 from comitia.frontends.etcd.watch_events import prefix_end
 from comitia.machines.etcd import errors, long_reads
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, is_deletion, key_of, mod_of, numbers_of
 from comitia.machines.etcd.range_query import ASCEND, DESCEND
 from comitia.machines.etcd.transactions import CREATE, MOD
@@ -30,10 +30,10 @@ SESSION_S = 60
 """The time to live of the lease for a contender that brings none."""
 BY_CREATION = 2
 
-EXPIRED = Status(Code.UNKNOWN, "mutex: session is expired")
-NOT_LEADER = Status(Code.UNKNOWN, "election: not leader")
-NO_LEADER = Status(Code.UNKNOWN, "election: no leader")
-NO_LEADER_KEY = Status(Code.UNKNOWN, '"leader" field must be provided')
+EXPIRED = GrpcStatus(GrpcCode.UNKNOWN, "mutex: session is expired")
+NOT_LEADER = GrpcStatus(GrpcCode.UNKNOWN, "election: not leader")
+NO_LEADER = GrpcStatus(GrpcCode.UNKNOWN, "election: no leader")
+NO_LEADER_KEY = GrpcStatus(GrpcCode.UNKNOWN, '"leader" field must be provided')
 
 
 class Locks:
@@ -104,7 +104,7 @@ class Locks:
 
         A repeated call, perhaps at another member, puts the key again, and so keeps it.
         """
-        with contextlib.suppress(Refused):  # then the key ends with its lease
+        with contextlib.suppress(EtcdError):  # then the key ends with its lease
             revision, created = await queueing
             if revision == created:
                 unchanged = {"target": MOD, "key": key, "mod_revision": revision}
@@ -123,7 +123,7 @@ class Locks:
                 return revision
             while self._exists(key, created) and self._exists(*before):
                 await self._services.watches.changed([key, before[0]])
-        raise Refused(EXPIRED)
+        raise EtcdError(EXPIRED)
 
     def _exists(self, key: bytes, created: int) -> bool:
         """Return whether this member's copy has the key that was created at this revision."""
@@ -150,7 +150,7 @@ class Locks:
         put = {"key": held["key"], "value": value, "lease": request["leader"].get("lease", 0)}
         revision, done = await self._if(call, held, {"request_put": put})
         if not done:
-            raise Refused(NOT_LEADER)
+            raise EtcdError(NOT_LEADER)
         return revision, b""
 
     async def _resign(self, call: Call, request: Values) -> tuple[int, bytes]:
@@ -161,7 +161,7 @@ class Locks:
     async def _leader(self, call: Call, request: Values) -> tuple[int, bytes]:
         revision, first = await self._first(call, request.get("name", b"") + b"/")
         if first is None:
-            raise Refused(NO_LEADER)
+            raise EtcdError(NO_LEADER)
         return revision, delimited(2, first)
 
     async def _observe(self, call: Call, request: Values) -> Any:
@@ -190,9 +190,9 @@ class Locks:
 def _held(request: Values) -> Values:
     """Return the comparison that holds while the client's key exists."""
     if "leader" not in request:
-        raise Refused(NO_LEADER_KEY)
+        raise EtcdError(NO_LEADER_KEY)
     leader = request["leader"]
     if not leader.get("key"):
-        raise Refused(errors.EMPTY_KEY)
+        raise EtcdError(errors.EMPTY_KEY)
     # No key has the revision -1, whereas a missing key has 0.
     return {"target": CREATE, "key": leader["key"], "create_revision": leader.get("rev") or -1}

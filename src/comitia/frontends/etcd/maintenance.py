@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from comitia.frontends.etcd.call import Call
 from comitia.frontends.etcd.status_report import VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors, long_reads
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import GET
 from comitia.machines.varints import delimited, number
 from comitia.node.admin import admin_requests
@@ -31,7 +31,9 @@ that time, so it is not asked without a pause.
 BLOB = 32 << 10
 """The bytes of a snapshot in each response, as in etcd."""
 
-MEMBERS = Status(Code.FAILED_PRECONDITION, "comitia: change the members with `comitia members`")
+MEMBERS = GrpcStatus(
+    GrpcCode.FAILED_PRECONDITION, "comitia: change the members with `comitia members`"
+)
 
 
 class Maintenance:
@@ -139,7 +141,7 @@ class Maintenance:
                     await call.free()
         except OSError as error:
             text = f"comitia: no snapshot could be written to {tempfile.gettempdir()}: {error}"
-            raise Refused(Status(Code.INTERNAL, text)) from None
+            raise EtcdError(GrpcStatus(GrpcCode.INTERNAL, text)) from None
         call.end()
 
     def _save(self, path: str) -> bytes:
@@ -154,15 +156,15 @@ class Maintenance:
         await self._as_root(call)
         host, target = self._host, request.get("targetID", 0)
         if host.view.leader != host.id:
-            raise Refused(errors.NOT_LEADER)
+            raise EtcdError(errors.NOT_LEADER)
         if target not in host.view.voters:
-            raise Refused(errors.BAD_TRANSFEREE)
+            raise EtcdError(errors.BAD_TRANSFEREE)
         for _ in range(ATTEMPTS):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(ATTEMPT_S):
                     await self._make_leader(target)
                 return self._response("MoveLeaderResponse", {})
-        raise Refused(errors.TIMED_OUT)
+        raise EtcdError(errors.TIMED_OUT)
 
     async def _make_leader(self, target: int) -> None:
         """Return once `target` leads; ask it again if this member has won the election instead."""
@@ -176,4 +178,4 @@ class Maintenance:
 
 
 async def _change_members(call: Call, request: Values) -> Any:
-    raise Refused(MEMBERS)
+    raise EtcdError(MEMBERS)

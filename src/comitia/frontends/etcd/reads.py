@@ -11,7 +11,7 @@ import msgspec
 
 from comitia.frontends.etcd.call import Call
 from comitia.machines.etcd import long_reads, requests
-from comitia.machines.etcd.errors import Status
+from comitia.machines.etcd.errors import GrpcStatus
 from comitia.machines.etcd.key_value import Record, listed
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import PAGE
@@ -65,7 +65,7 @@ class Reads:
         if not stale:
             call.client.submit(call, command, size, False)
         elif isinstance(reply := self._services.backend.glance(command), Failure):
-            call.end(Status.of(reply))
+            call.end(GrpcStatus.of(reply))
         else:
             self._services.respond(call, reply)
 
@@ -128,7 +128,7 @@ class Reads:
     async def _attached(self, call: Call, request: Values) -> None:
         async with call.client.lists:
             await self._services.sync()
-            wanted = msgspec.convert(request, requests.Lease)
+            wanted = msgspec.convert(request, requests.LeaseRequest)
             reply = await self.run(long_reads.time_to_live(self._machine, call.credentials, wanted))
         self._services.respond(call, reply)
 

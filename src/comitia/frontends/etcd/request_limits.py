@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import LONG
-from comitia.machines.etcd.mvcc_store import Store
+from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.transactions import MOST_OPERATIONS
 from comitia.node.config import Config
 from comitia.service.machine_backend import MachineBackend
-from comitia.wire.etcd.messages import METHODS, Method
-from comitia.wire.etcd.protobuf import ANY, TooMany, Values
+from comitia.wire.etcd.messages import METHODS, RpcMethod
+from comitia.wire.etcd.protobuf import ANY, TooManyElements, Values
 
 OVERHEAD = 512 << 10
 """As in etcd, a request that exceeds the limit by more than this gets gRPC's own error."""
@@ -29,15 +29,15 @@ class Limits:
         self.json_bytes = 2 * self._load_bytes
         """The most bytes of a request as JSON: base64 takes more room."""
 
-    def too_large(self, method: Method, size: int) -> Status | None:
+    def too_large(self, method: RpcMethod, size: int) -> GrpcStatus | None:
         """Return the error for a request of `size` bytes, if it is too large."""
         longest = self._load_bytes if method is _LOAD else self.request_bytes + OVERHEAD
         if size > longest:
             text = f"grpc: received message larger than max ({size} vs. {longest})"
-            return Status(Code.RESOURCE_EXHAUSTED, text)
+            return GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, text)
         return errors.TOO_LARGE if size > self.request_bytes and method is not _LOAD else None
 
-    def decode(self, method: Method, message: bytes) -> Values:
+    def decode(self, method: RpcMethod, message: bytes) -> Values:
         """Return the request in `message`.  Raises Malformed or Refused."""
         if len(message) > self.request_bytes:
             self._check_size(method, len(message))
@@ -45,31 +45,31 @@ class Limits:
             return method.request.decode(message)
         try:
             txn = method.request.decode(message, self.txn_ops)
-        except TooMany:
-            raise Refused(errors.TOO_MANY_OPERATIONS) from None
+        except TooManyElements:
+            raise EtcdError(errors.TOO_MANY_OPERATIONS) from None
         return txn if len(message) <= self._uncounted else self._counted(txn)
 
-    def from_json(self, method: Method, given: object) -> tuple[Values, int]:
+    def from_json(self, method: RpcMethod, given: object) -> tuple[Values, int]:
         """Return a request that came as JSON, and its size.  Raises Malformed or Refused."""
         try:
             request = method.request.from_json(given, self.txn_ops if method is _TXN else ANY)
-        except TooMany:
-            raise Refused(errors.TOO_MANY_OPERATIONS) from None
+        except TooManyElements:
+            raise EtcdError(errors.TOO_MANY_OPERATIONS) from None
         self._check_size(method, size := len(method.request.encode(request)))
         return self._counted(request) if method is _TXN else request, size
 
-    def _check_size(self, method: Method, size: int) -> None:
+    def _check_size(self, method: RpcMethod, size: int) -> None:
         if (refusal := self.too_large(method, size)) is not None:
-            raise Refused(refusal)
+            raise EtcdError(refusal)
 
     def _counted(self, txn: Values) -> Values:
         """Return `txn` as all members will accept it, whatever their settings.  Raises Refused."""
         count = _operations(txn)
         if count > self.txn_ops:
-            raise Refused(errors.TOO_MANY_OPERATIONS)
+            raise EtcdError(errors.TOO_MANY_OPERATIONS)
         if count > MOST_OPERATIONS:
             if self._backend.usable < 3:  # older members ignore `max_ops`
-                raise Refused(errors.NOT_CAPABLE)
+                raise EtcdError(errors.NOT_CAPABLE)
             txn["max_ops"] = self.txn_ops
         return txn
 
@@ -86,7 +86,7 @@ def _operations(txn: Values) -> int:
     return longest + nested
 
 
-def expected(store: Store, name: str, request: Values) -> int:
+def expected(store: MvccStore, name: str, request: Values) -> int:
     """Estimate the bytes of records that the machine will copy into the reply to `request`."""
     if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
         return LONG if "range_end" in request else min(_stored(store, request), LONG)
@@ -103,7 +103,7 @@ def expected(store: Store, name: str, request: Values) -> int:
     return size
 
 
-def _stored(store: Store, request: Values) -> int:
+def _stored(store: MvccStore, request: Values) -> int:
     """Return the size of one key's record; for a range, assume records of the average size."""
     if not request.get("range_end"):
         return len(store.live.get(request.get("key", b""), b""))

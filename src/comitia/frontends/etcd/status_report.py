@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import key_of, numbers_of, value_of
 from comitia.machines.etcd.machine import NOSPACE
-from comitia.machines.etcd.mvcc_store import EVERYTHING, Store
+from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
 from comitia.machines.etcd.users import OPERATOR
 from comitia.node.admin.fault_tolerance import full_disk
 from comitia.system.service_reports import (
@@ -99,7 +99,7 @@ def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:
     """Return keys and locks, unless etcd's own users protect them from a nameless operator."""
     try:
         door.machine.users.require_root(OPERATOR if door.backend.guard.protected else b"")
-    except Refused:
+    except EtcdError:
         return Excerpt(error=PRIVATE)
     store = door.machine.store
     records = next(store.pages(prefix, EVERYTHING, store.revision, size=MOST + 1), [])
@@ -107,7 +107,7 @@ def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:
     return Excerpt(keys=keys[:MOST], more=len(keys) > MOST, held=_locks(store))
 
 
-def _locks(store: Store) -> list[Held]:
+def _locks(store: MvccStore) -> list[Held]:
     """Return locks and elections: their contenders have keys that end in their own leases."""
     queues: dict[bytes, list[bytes]] = {}
     leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.etcd.call import Call
 from comitia.frontends.etcd.watch_events import Events, Found, Index, Watch
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import key_of
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.etcd.machine import Change
@@ -106,7 +106,7 @@ class Stream:
         try:
             if rights := machine.rights(self.call.credentials):
                 rights.require(READ, watch.key, watch.end)
-        except Refused as refusal:
+        except EtcdError as refusal:
             code = refusal.status.code.name.title().replace("_", "")
             reason = f"rpc error: code = {code} desc = {refusal.status.text}"
         if watch.end not in (b"", EVERYTHING) and watch.key >= watch.end:

@@ -23,7 +23,7 @@ from typing import Protocol, cast
 from comitia.frontends.redis.event_dispatch import Telling
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import addressing
-from comitia.machines.redis.key_listeners import News, Place
+from comitia.machines.redis.key_listeners import BatchEvents, Place
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.machines.state_machine import Command as Args
 from comitia.service.backend import Backend
@@ -172,7 +172,7 @@ class Room:
 
     # -- events --
 
-    def _hear(self, news: News) -> None:
+    def _hear(self, news: BatchEvents) -> None:
         """A batch is over."""
         queues = self._queues
         if news.missed:

@@ -25,7 +25,7 @@ from comitia.frontends.redis.event_dispatch import Telling
 from comitia.frontends.redis.subscriptions import QUESTION
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.redis.databases import bare
-from comitia.machines.redis.key_listeners import Changes
+from comitia.machines.redis.key_listeners import ChangedKeys
 from comitia.machines.redis.transactions import limited, unpacked
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
@@ -245,7 +245,7 @@ class Tracking:
 
     # -- changes of keys --
 
-    def _warn(self, changes: Changes) -> None:
+    def _warn(self, changes: ChangedKeys) -> None:
         """A batch was executed, and its clients have no replies yet."""
         if changes.everything:
             self._forget_all()

@@ -33,15 +33,15 @@ from comitia.frontends.redis.member_addresses import Nodes
 from comitia.frontends.redis.permissions import Plain
 from comitia.frontends.redis.pipeline import Portion
 from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, Refusing, silence_s, told
-from comitia.machines.redis.acl import User
+from comitia.machines.redis.acl import AclUser
 from comitia.machines.redis.databases import addressing
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
 from comitia.system.addresses import Address
-from comitia.wire.redis.encoder import ENCODERS, Encoded, join
-from comitia.wire.redis.parser import MOVING, Requests
+from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
+from comitia.wire.redis.parser import MOVING, RequestParser
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.client_cache import Copies
@@ -76,7 +76,7 @@ class Connection(connection.ClientConnection):
         self.version = 2
         """The version of RESP."""
         self.database = 0
-        self.user: User | None = None
+        self.user: AclUser | None = None
         """The authenticated user; None as long as the client has yet to authenticate."""
         self.restricted = False
         """Whether the user lacks any permission."""
@@ -95,7 +95,7 @@ class Connection(connection.ClientConnection):
         """The approximate bytes of their names."""
         self.copies: Copies | None = None
         """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
-        self._requests = Requests()
+        self._requests = RequestParser()
         self._packs = door.packs  # and the next byte begins a command
         self._packed = False  # the latest portion was packed, and so has changed none of the above
         self._due = 0  # replies to plain commands that went to the backend together
@@ -156,7 +156,7 @@ class Connection(connection.ClientConnection):
             replies, self._replies = list(self._replies), deque()
             self._write(replies)
             self._held = self._held and sum(
-                [len(each) for each in self._replies if type(each) is Encoded]
+                [len(each) for each in self._replies if type(each) is EncodedReply]
             )
 
     # -- portions --
@@ -280,7 +280,7 @@ class Connection(connection.ClientConnection):
             self._transport.abort()
         else:  # behind the replies that the client has yet to read
             self._held += len(messages)
-            self._replies.append(Encoded(messages))
+            self._replies.append(EncodedReply(messages))
 
     def _steps(self) -> None:
         """Handle commands one by one, as many as may be answered together, and submit them."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 
 from comitia.machines.multiplexer import find_machine
 from comitia.machines.redis import Redis
-from comitia.machines.redis.key_listeners import Changes, News, Published
-from comitia.machines.redis.scripts.call_stats import Calls
+from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, Publication
+from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
@@ -21,20 +21,20 @@ class Telling:
     def __init__(self, service: ReplicatedService, databases: Redis) -> None:
         self._service, self._databases = service, databases
 
-    def listen(self, hear: Callable[[News], None] | None) -> None:
+    def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
         """Call `hear` with the keys that were touched, once clients have their replies."""
         self._databases.listen(hear)
 
-    def subscribe(self, deliver: Callable[[Sequence[Published] | None], None] | None) -> None:
+    def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
         """Call `deliver` with the published messages; None if some of them may be missing."""
         self._databases.subscribe(deliver)
 
-    def track(self, warn: Callable[[Changes], None] | None) -> None:
+    def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
         """Call `warn` with the changed keys, before clients have their replies."""
         self._databases.track(warn)
 
     @property
-    def calls(self) -> Calls:
+    def calls(self) -> ScriptCallStats:
         """Return the commands that scripts of this member's clients have executed."""
         return self._databases.calls
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from comitia.machines.redis import DATA
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL, Command
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.databases import Databases
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.scripts.engine import Engine
+from comitia.machines.redis.scripts.engine import LuaEngine
 from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command as Args
@@ -25,7 +25,7 @@ SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
 """The commands for scripts that registers execute."""
 
 
-class OneKey(Engine):
+class OneKey(LuaEngine):
     """Runs scripts that may use one key."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class OneKey(Engine):
 
     def _check(self, command: Command, args: Sequence[bytes]) -> None:
         if set(command.keys_of(args)) != {self.key}:
-            raise Refusal(ELSEWHERE)
+            raise CommandError(ELSEWHERE)
 
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
         def function(db: Keyspace, args: Sequence[bytes]) -> Reply:

@@ -23,8 +23,8 @@ from comitia.machines.redis import DATA
 from comitia.machines.redis.acl import (
     DEFAULT,
     EVERYBODY,
-    Denied,
-    User,
+    AclDenial,
+    AclUser,
     Users,
     denied,
     hashed,
@@ -57,7 +57,7 @@ class Visitor(Protocol):
     """A client, as far as its identity matters."""
 
     id: int
-    user: User | None
+    user: AclUser | None
     restricted: bool
     plain: Plain
     address: str
@@ -111,7 +111,9 @@ class Access:
     def __init__(self, door: Behind) -> None:
         self._door = door
         self._default = EVERYBODY
-        self._keys: list[tuple[bytes, bytes]] = []  # as `User.sasl`, for the configured passwords
+        self._keys: list[
+            tuple[bytes, bytes]
+        ] = []  # as `AclUser.sasl`, for the configured passwords
         self.users: Users = {}
         """The users that ACL has changed."""
         self.refused: deque[Refused] = deque(maxlen=REFUSALS)
@@ -137,7 +139,7 @@ class Access:
         self.protected = not (default.on and default.nopass and default.everything)
 
     @property
-    def everybody(self) -> dict[bytes, User]:
+    def everybody(self) -> dict[bytes, AclUser]:
         """Return all users by name."""
         return dict(sorted({DEFAULT: self._default, **self.users}.items()))
 
@@ -147,7 +149,7 @@ class Access:
             return []
         return [b"#" + each for each in self._default.passwords]
 
-    def known(self, name: bytes, password: bytes, source: str = "") -> User | None:
+    def known(self, name: bytes, password: bytes, source: str = "") -> AclUser | None:
         """Return the user of this name, if it is active and the password is right.
 
         Raises Guessing after too many wrong passwords from the host `source`.
@@ -166,7 +168,7 @@ class Access:
         default = self.everybody[DEFAULT]
         self.admit(connection, default if default.on and default.nopass else None)
 
-    def admit(self, connection: Visitor, user: User | None) -> None:
+    def admit(self, connection: Visitor, user: AclUser | None) -> None:
         """`connection` becomes `user` from this moment."""
         connection.user = user
         self._door.note_stranger(connection.id, user is None)
@@ -185,7 +187,7 @@ class Access:
             if user is None or not self._hears(connection, user):
                 connection.finish()
 
-    def _hears(self, connection: Visitor, user: User) -> bool:
+    def _hears(self, connection: Visitor, user: AclUser) -> bool:
         """Return whether the client may still receive its channels, and the commands of others."""
         monitor = self._door.table.get(b"MONITOR")
         shown = connection.id in self._door.monitors
@@ -210,7 +212,7 @@ class Access:
         self._note_protection()
         self.refresh()
 
-    def _plain(self, user: User | None) -> Plain:
+    def _plain(self, user: AclUser | None) -> Plain:
         """Return the commands of `user` that need a check of their name and length only."""
         table = self._door.plain
         if user is None or user.keys != (b"*",) or user.channels != (b"*",):
@@ -234,7 +236,7 @@ class Access:
         self.note(connection, why, user.name)
         return why.failure
 
-    def note(self, connection: Visitor, why: Denied, user: bytes) -> None:
+    def note(self, connection: Visitor, why: AclDenial, user: bytes) -> None:
         """Record a refusal for ACL LOG."""
         context = "multi" if connection.transaction.open else "toplevel"
         address = connection.address

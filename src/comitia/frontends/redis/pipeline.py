@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import NO_REPLY, Answer, NoReply, Submit, Wait
 from comitia.frontends.redis.commands.restore import LARGE, restored
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command
 from comitia.machines.redis.databases import addressing
 from comitia.machines.reply import Failure, MultiReply, Reply
-from comitia.wire.redis.parser import MAX_BULK, TooLong
+from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -56,7 +56,7 @@ class Portion:
     def _answer(self, connection: Connection, args: list[bytes]) -> tuple[Answer] | None:
         """Return the answer to one command, or None if it must be the first of a portion."""
         transaction = connection.transaction
-        if type(args) is TooLong:
+        if type(args) is OversizedCommand:
             transaction.spoil()
             return (Failure(args.text),)
         command = connection.door.table.find(args)
@@ -99,12 +99,12 @@ class Portion:
         if command.waits is not None and (ms := _patience(command, args)) is not None:
             return None if self._slots else (Wait(command, args, ms),)
         if command.name == "RESTORE" and sum(map(len, args)) - len(args[3]) > MAX_BULK:
-            return (Failure(TooLong.text),)  # only its payload may exceed the limit
+            return (Failure(OversizedCommand.text),)  # only its payload may exceed the limit
         if command.name == "RESTORE" and len(args[3]) > LARGE:
             if connection.door.telling is not None:  # its log may take it in parts
                 return None if self._slots else (restored(connection, args),)
             if len(args[3]) > MAX_BULK:
-                return (Failure(TooLong.text),)
+                return (Failure(OversizedCommand.text),)
         if not command.local:
             # After the next write, the log says that all members know it.
             writes = command.writes or level > connection.door.level
@@ -142,7 +142,7 @@ def _patience(command: Command, args: Sequence[bytes]) -> int | None:
     assert command.waits is not None
     try:
         return command.waits.ms(args)
-    except Refusal:
+    except CommandError:
         return None
 
 
@@ -177,7 +177,7 @@ def own(connection: Connection, command: Command, args: Sequence[bytes]) -> Answ
     begun_s = perf_counter()
     try:
         answer: Answer = command.function(connection, args)
-    except Refusal as refusal:
+    except CommandError as refusal:
         answer = refusal.failure
     if not isinstance(answer, Submit):  # otherwise the backend counts the commands it executes
         measures, name = connection.door.measures, command.name.lower().encode()

@@ -20,7 +20,7 @@ import msgspec
 from comitia.frontends.redis.event_dispatch import Telling
 from comitia.frontends.redis.member_addresses import Nodes
 from comitia.machines.redis.glob import matcher
-from comitia.machines.redis.key_listeners import Published
+from comitia.machines.redis.key_listeners import Publication
 from comitia.machines.reply import Push, Reply
 from comitia.node.application import HostAPI
 from comitia.service.backend import Backend
@@ -164,7 +164,7 @@ class Subscriptions:
 
     # -- messages --
 
-    def _deliver(self, published: Sequence[Published] | None) -> None:
+    def _deliver(self, published: Sequence[Publication] | None) -> None:
         """A batch is over; None: the messages that it published are unknown."""
         if published is None:
             self.close()
@@ -249,7 +249,7 @@ class Subscriptions:
         if before is not None:
             for name in nodes.names:
                 text = f"{name} {before.host} {before.port} {now.host} {now.port}"
-                self._deliver([Published(SWITCHED, text.encode())])
+                self._deliver([Publication(SWITCHED, text.encode())])
 
     # -- counts, also of other members --
 

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
-from comitia.machines.zookeeper.records import AUTH_FAILED, Refused
+from comitia.machines.zookeeper.records import AUTH_FAILED, KeeperError
 from comitia.service.machine_backend import AccessLevel
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
-from comitia.wire.zookeeper.sasl import Exchange
+from comitia.wire.zookeeper.sasl import DigestHandshake
 
 if TYPE_CHECKING:
     from comitia.frontends.zookeeper.connection import Client
@@ -34,7 +34,7 @@ class Logins:
 
     def __init__(self, door: Door) -> None:
         self._door, self._guard = door, door.backend.guard
-        self._exchanges: dict[Client, Exchange] = {}
+        self._exchanges: dict[Client, DigestHandshake] = {}
         self._old: dict[Client, list[Identity]] = {}  # in place of logins, until the upgrade
         # Every wrong response differs, even for one old password: it must hinder only its user.
         self._guesses: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
@@ -101,7 +101,7 @@ class Logins:
         if exchange is None:
             if token:
                 raise self._refusal(client, "the only mechanism is DIGEST-MD5")
-            exchange = self._exchanges[client] = Exchange(secrets.token_hex(16).encode())
+            exchange = self._exchanges[client] = DigestHandshake(secrets.token_hex(16).encode())
             return exchange.challenge
         user = exchange.read(token)
         name = user.decode("utf-8", "replace")
@@ -119,9 +119,9 @@ class Logins:
         self._admit(client, (LOGIN if user == DEFAULT else SASL, user))
         return confirmation
 
-    def _refusal(self, client: Client, reason: str) -> Refused:
+    def _refusal(self, client: Client, reason: str) -> KeeperError:
         self._door.complain(f"SASL from {client.address}: {reason}")
-        return Refused(AUTH_FAILED)
+        return KeeperError(AUTH_FAILED)
 
     def _review(self) -> None:
         """Disconnect the clients whose users have lost their rights."""

@@ -45,7 +45,7 @@ from comitia.machines.zookeeper.records import (
     NO_NODE,
     PING,
     SASL,
-    Refused,
+    KeeperError,
     code_of,
     read_string,
 )
@@ -115,7 +115,7 @@ class Client(ClientConnection):
         """No earlier connection of the session was sent an event above this zxid."""
         self.received = self.sent = 0
         self._first = b""  # the bytes that came before the session
-        self._frames = jute.Frames(door.backend.settings.zookeeper_max_request_bytes)
+        self._frames = jute.FrameParser(door.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
         self._awaited = 0  # calls to the backend that have not answered yet
@@ -194,7 +194,10 @@ class Client(ClientConnection):
         self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
 
     def _attached(
-        self, connect: jute.Connect, asked_s: float, replies: Sequence[Reply] | FailedOutcomes
+        self,
+        connect: jute.ConnectRequest,
+        asked_s: float,
+        replies: Sequence[Reply] | FailedOutcomes,
     ) -> None:
         if not self._answered(replies):
             return
@@ -448,7 +451,7 @@ class Client(ClientConnection):
         tree, error = self.door.machine.tree, 0
         try:
             if refusal:
-                raise Refused(refusal)
+                raise KeeperError(refusal)
             if operation == GET_DATA and (found := tree.simply(request)):
                 body = found
             elif operation in READS:
@@ -458,7 +461,7 @@ class Client(ClientConnection):
                 elif at < len(request):
                     body = self._read_and_watch(operation, path)
                 else:
-                    raise Refused(records.MALFORMED)
+                    raise KeeperError(records.MALFORMED)
             else:
                 body = LOCAL.get(operation, unknown)(self, request)
         except FAULTS as fault:
@@ -499,7 +502,7 @@ class Client(ClientConnection):
         door = self.door
         try:
             body = READS[operation](door.machine.tree, path, self.credentials)
-        except Refused as refused:
+        except KeeperError as refused:
             if operation == EXISTS and refused.code == NO_NODE:
                 door.watches.add(self, watches.DATA, path)
             raise

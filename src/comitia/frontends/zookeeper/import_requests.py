@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from comitia.machines.zookeeper import bulk_import
-from comitia.machines.zookeeper.records import INT, NO_AUTH, UNIMPLEMENTED, Refused
+from comitia.machines.zookeeper.records import INT, NO_AUTH, UNIMPLEMENTED, KeeperError
 
 if TYPE_CHECKING:
     from comitia.frontends.zookeeper.connection import Client
@@ -21,12 +21,12 @@ def refusal(client: Client) -> int:
 def limit(client: Client, request: bytes) -> bytes:
     """Return the size of the largest request."""
     if error := refusal(client):
-        raise Refused(error)
+        raise KeeperError(error)
     return INT.pack(client.door.backend.settings.zookeeper_max_request_bytes)
 
 
 def verify(client: Client, request: bytes) -> bytes:
     """Return how the tree differs from the nodes of `request`."""
     if error := refusal(client):
-        raise Refused(error)
+        raise KeeperError(error)
     return bulk_import.verify(client.door.machine.tree, request, client.credentials)

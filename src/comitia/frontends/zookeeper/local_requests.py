@@ -17,13 +17,7 @@ from comitia.frontends.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper import acl, bulk_import, records
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
-from comitia.machines.zookeeper.records import (
-    INT,
-    LONG,
-    Refused,
-    read_string,
-    string,
-)
+from comitia.machines.zookeeper.records import INT, LONG, KeeperError, read_string, string
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:
@@ -43,14 +37,14 @@ def _auth(client: Client, request: bytes) -> bytes:
     if scheme == b"ip":
         return b""  # every client has this identity from the start
     if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
-        raise Refused(records.AUTH_FAILED)
+        raise KeeperError(records.AUTH_FAILED)
     client.door.logins.digest(client, secret)
     return b""
 
 
 def _sasl(client: Client, request: bytes) -> bytes:
     if len(client.identities) >= MAX_IDENTITIES:
-        raise Refused(records.AUTH_FAILED)
+        raise KeeperError(records.AUTH_FAILED)
     return string(client.door.logins.sasl(client, read_string(request, 0)[0]))
 
 
@@ -79,7 +73,7 @@ def _add_watch(client: Client, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     (mode,) = INT.unpack_from(request, at)
     if mode not in (0, 1):
-        raise Refused(records.BAD_ARGUMENTS)
+        raise KeeperError(records.BAD_ARGUMENTS)
     client.door.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
     return INT.pack(0)
 
@@ -88,10 +82,10 @@ def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     watches = client.door.watches
     if (modes := NAMED.get(INT.unpack_from(request, at)[0])) is None:
-        raise Refused(records.MALFORMED)
+        raise KeeperError(records.MALFORMED)
     found = [mode for mode in modes if watches.has(client, mode, path)]
     if not found:
-        raise Refused(records.NO_WATCHER)
+        raise KeeperError(records.NO_WATCHER)
     for mode in found if remove else ():
         watches.remove(client, mode, path)
     return b""
@@ -119,7 +113,7 @@ def _set_watches(vectors: int, client: Client, request: bytes) -> SlicedWork[byt
 
 
 def _refuse(code: int, client: Client, request: bytes) -> bytes:
-    raise Refused(code)
+    raise KeeperError(code)
 
 
 unknown: Final = partial(_refuse, records.UNIMPLEMENTED)

@@ -24,7 +24,7 @@ from comitia.machines.zookeeper.records import (
     SET_ACL,
     SET_DATA,
 )
-from comitia.machines.zookeeper.tree import Tree, acl_of, parts_of
+from comitia.machines.zookeeper.tree import DataTree, acl_of, parts_of
 from comitia.machines.zookeeper.writes import SEQUENTIAL, WORDS, WRITES, Fields, failed_multi
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
@@ -47,7 +47,7 @@ def write_when_full(
     backend.write_anyway(commands, size, done)
 
 
-def _refusal(tree: Tree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
+def _refusal(tree: DataTree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
     """Return the error and the body of the reply to a write that would make the tree grow."""
     if word == b"LOAD":
         return QUOTA_EXCEEDED, b""
@@ -68,7 +68,7 @@ def _refusal(tree: Tree, word: bytes, request: bytes) -> tuple[int, bytes] | Non
     return None
 
 
-def _grows(tree: Tree, operation: int, fields: Fields) -> bool:
+def _grows(tree: DataTree, operation: int, fields: Fields) -> bool:
     """Return whether a step needs more memory; one that is bound to fail needs none."""
     if operation in (CHECK, DELETE):
         return False

@@ -12,7 +12,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from comitia.frontends.zookeeper.four_letter_words import figures
 from comitia.machines.zookeeper.acl import READ, permissions
-from comitia.machines.zookeeper.tree import Tree, acl_of, parent_of, parts_of
+from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
 from comitia.system.service_reports import (
     EXAMINED,
     MOST,
@@ -53,13 +53,13 @@ def metrics(door: Door) -> Iterator[Metric]:
             yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
 
 
-def excerpt(tree: Tree, prefix: bytes) -> Excerpt:
+def excerpt(tree: DataTree, prefix: bytes) -> Excerpt:
     """Return nodes and locks, as far as their ACLs let anyone read them."""
     keys, more = _nodes(tree, prefix)
     return Excerpt(keys=keys, more=more, held=_locks(tree))
 
 
-def _data(tree: Tree, path: bytes) -> bytes | None:
+def _data(tree: DataTree, path: bytes) -> bytes | None:
     """Return the data of a node that exists and that anyone may read, with its list of children."""
     node = tree.get(path)
     if node is None or not permissions(acl_of(node), b"") & READ:
@@ -67,7 +67,7 @@ def _data(tree: Tree, path: bytes) -> bytes | None:
     return parts_of(node).data[4:]
 
 
-def _nodes(tree: Tree, prefix: bytes) -> tuple[list[Key], bool]:
+def _nodes(tree: DataTree, prefix: bytes) -> tuple[list[Key], bool]:
     """Return the highest nodes whose paths begin with `prefix`, and whether there may be more."""
     found: dict[bytes, Key] = {}
     parents, left = deque([parent_of(prefix)]), EXAMINED
@@ -89,7 +89,7 @@ def _nodes(tree: Tree, prefix: bytes) -> tuple[list[Key], bool]:
     return [found[path] for path in sorted(found)[:MOST]], len(found) > MOST or not left
 
 
-def _locks(tree: Tree) -> list[Held]:
+def _locks(tree: DataTree) -> list[Held]:
     queues: dict[bytes, list[tuple[bytes, bytes, bytes]]] = {}
     owned = ((session, path) for session, paths in tree.ephemerals.items() for path in paths)
     for session, path in islice(owned, EXAMINED):

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from comitia.machines.etcd.requests import Policy
+from comitia.machines.etcd.requests import RetentionPolicy
 
 KEPT_MS = 15 * 60_000
 KEPT_REVISIONS = 10_000
@@ -31,7 +31,7 @@ class Retention(msgspec.Struct, array_like=True):
 
     marks: list[tuple[int, int, int]] = []
     """The time, the revision, and the bytes written until then; the oldest first."""
-    policy: Policy | None = None
+    policy: RetentionPolicy | None = None
 
     def stored(self) -> Any:
         """Return this for a snapshot; without a policy, exactly as older members store it."""

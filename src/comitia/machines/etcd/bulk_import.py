@@ -20,23 +20,24 @@ unfinished import.  Every part is refused once a client has written a key.
 
 from __future__ import annotations
 
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, record
 from comitia.machines.etcd.leases import LONGEST_S
-from comitia.machines.etcd.mvcc_store import Store
-from comitia.machines.etcd.requests import Load
+from comitia.machines.etcd.mvcc_store import MvccStore
+from comitia.machines.etcd.requests import ImportRequest
 
-NOT_EMPTY = Status(
-    Code.FAILED_PRECONDITION, "comitia: an import needs a store in which no key was ever written"
+NOT_EMPTY = GrpcStatus(
+    GrpcCode.FAILED_PRECONDITION,
+    "comitia: an import needs a store in which no key was ever written",
 )
 LAST_REVISION = 1 << 62
 
 
-def _wrong(text: str) -> Refused:
-    return Refused(Status(Code.INVALID_ARGUMENT, f"comitia: the import {text}"))
+def _wrong(text: str) -> EtcdError:
+    return EtcdError(GrpcStatus(GrpcCode.INVALID_ARGUMENT, f"comitia: the import {text}"))
 
 
-class Loading:
+class PendingImport:
     """An unfinished import."""
 
     def __init__(self, id: int, leases: dict[int, int] | None = None, newest: int = 1) -> None:
@@ -45,11 +46,11 @@ class Loading:
         """The time to live of each lease."""
         self.newest = newest
         """The highest revision of any key."""
-        self.store = Store()
+        self.store = MvccStore()
         self.records: list[Record] = []
         """The records in the order of their arrival, for snapshots."""
 
-    def add(self, part: Load) -> None:
+    def add(self, part: ImportRequest) -> None:
         """Add the keys and leases of `part`, or raise Refused and add none."""
         if not part.ID or not all(each.ID and each.TTL <= LONGEST_S for each in part.leases):
             raise _wrong("needs an ID, and for each lease an ID and a TTL that etcd allows")
@@ -73,7 +74,7 @@ class Loading:
         self.records += records
         self.store.load(records)
 
-    def finish(self, part: Load) -> Store:
+    def finish(self, part: ImportRequest) -> MvccStore:
         """Return the complete store.  Raises Refused if something is missing."""
         store = self.store
         if part.count != len(store.live):

@@ -10,7 +10,7 @@ RUN = 500
 """A run with more than twice as many keys is split into runs of about this length."""
 
 
-class Order:
+class KeyIndex:
     """A sorted set of keys."""
 
     def __init__(self) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 
 SHORTEST_S, LONGEST_S = 2, 9_000_000_000
 """The limits of etcd with its default settings."""
@@ -21,7 +21,7 @@ class Lease(NamedTuple):
     renewal: int
 
 
-class Leases:
+class LeaseTable:
     """All leases, by their IDs."""
 
     def __init__(
@@ -36,11 +36,11 @@ class Leases:
     def grant(self, id: int, ttl_s: int) -> int:
         """Begin a lease; return the time to live that it gets.  Raises Refused."""
         if ttl_s > LONGEST_S:
-            raise Refused(errors.TTL_TOO_LARGE)
+            raise EtcdError(errors.TTL_TOO_LARGE)
         if not id:
-            raise Refused(errors.LEASE_NOT_FOUND)
+            raise EtcdError(errors.LEASE_NOT_FOUND)
         if id in self.held:
-            raise Refused(errors.LEASE_EXISTS)
+            raise EtcdError(errors.LEASE_EXISTS)
         self.held[id] = Lease(max(ttl_s, SHORTEST_S), self.renewals + 1, 0)
         return self.renew(id)
 

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 from comitia.machines.etcd import errors, range_query, transactions
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import Record, is_deletion, listed, numbers_of
-from comitia.machines.etcd.mvcc_store import Copy, Store
+from comitia.machines.etcd.mvcc_store import MvccStore, StoreView
 from comitia.machines.etcd.record_pages import in_order, light_pages_of, pages_of
-from comitia.machines.etcd.requests import Lease, Range, Txn
+from comitia.machines.etcd.requests import LeaseRequest, Range, Txn
 from comitia.machines.etcd.users import READ
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.varints import number, varint
@@ -50,7 +50,7 @@ def transaction(machine: Etcd, credentials: bytes, request: Txn) -> SlicedWork[t
     return copy.revision, b"".join(pieces)
 
 
-def _branch(copy: Copy, request: Txn, room: int) -> SlicedWork[list[bytes]]:
+def _branch(copy: StoreView, request: Txn, room: int) -> SlicedWork[list[bytes]]:
     """Return the response to a transaction in pieces, which have at most `room` bytes."""
     holds = True
     for compare in request.compare:
@@ -80,7 +80,7 @@ def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[by
     for page in light_pages_of(items):
         pages.append(page)
         if (room := room - sum(map(len, page))) < 0:
-            raise Refused(errors.RESPONSE_TOO_LARGE)
+            raise EtcdError(errors.RESPONSE_TOO_LARGE)
         yield
     pieces = []
     for page in _drained(pages):
@@ -97,7 +97,7 @@ def _drained(pages: list[T]) -> Iterator[T]:
 
 
 def time_to_live(
-    machine: Etcd, credentials: bytes, request: Lease
+    machine: Etcd, credentials: bytes, request: LeaseRequest
 ) -> SlicedWork[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
     """Return the response without the remaining time, and the name and time of the lease."""
     rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
@@ -153,7 +153,7 @@ def next_leader(
     return (max(revision, _created(first)), first) if first else (copy.revision, None)
 
 
-def _from(store: Store, key: bytes, revision: int) -> Record | None:
+def _from(store: MvccStore, key: bytes, revision: int) -> Record | None:
     """Return the first record that `key` has at `revision` or later."""
     found = store.at(key, revision) or store.after(key, revision)
     return None if found is None or is_deletion(found) else found

@@ -20,12 +20,12 @@ from comitia.extension import USED, native
 from comitia.kernel import DecodeError
 from comitia.machines.etcd import errors, long_reads, range_query, requests, transactions
 from comitia.machines.etcd.auto_compaction import Retention
-from comitia.machines.etcd.bulk_import import NOT_EMPTY, Loading
-from comitia.machines.etcd.errors import Code, Refused, Status
+from comitia.machines.etcd.bulk_import import NOT_EMPTY, PendingImport
+from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, listed
-from comitia.machines.etcd.leases import Lease, Leases
-from comitia.machines.etcd.mvcc_store import PAGE, Event, Store
-from comitia.machines.etcd.users import OPERATOR, READ, WRITE, Rights, Users
+from comitia.machines.etcd.leases import Lease, LeaseTable
+from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
+from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs
 from comitia.machines.snapshot_chunks import as_chunk
@@ -53,10 +53,12 @@ Change = tuple[int, Sequence[Event]]
 """A revision and its events; a change without events announces a compaction at that revision."""
 
 encode = msgspec.msgpack.Encoder().encode
-_MALFORMED = Status(Code.INVALID_ARGUMENT, "comitia: the machine knows no such command").failure()
+_MALFORMED = GrpcStatus(
+    GrpcCode.INVALID_ARGUMENT, "comitia: the machine knows no such command"
+).failure()
 
 
-class _Head(msgspec.Struct, array_like=True):
+class _SnapshotHeader(msgspec.Struct, array_like=True):
     """The first chunk of a snapshot: everything but the records."""
 
     format: str
@@ -66,7 +68,7 @@ class _Head(msgspec.Struct, array_like=True):
     written: int
     leases: list[tuple[int, Lease]]
     renewals: int
-    users: Users
+    users: AuthStore
     alarms: list[tuple[int, int]]
     retention: Retention
     loaded: int
@@ -80,14 +82,16 @@ class Etcd:
     knows = level = 0
 
     def __init__(self) -> None:
-        self.store = Store()
-        self.leases = Leases()
-        self.users = Users()
+        self.store = MvccStore()
+        self.leases = LeaseTable()
+        self.users = AuthStore()
         self.alarms: set[tuple[int, int]] = set()
         """The member and the kind of each alarm that a client has raised."""
-        self._rights: dict[bytes, Rights | None] = {}  # by credentials, until the users change
+        self._rights: dict[
+            bytes, PermittedRanges | None
+        ] = {}  # by credentials, until the users change
         self.retention = Retention()
-        self._loading: Loading | None = None
+        self._loading: PendingImport | None = None
         self._loaded = 0  # the ID of the finished import
         self._resuming = False  # the revision still waits for the time of the restored cluster
         self._tell: Callable[[Sequence[Change] | None], None] | None = None
@@ -140,7 +144,7 @@ class Etcd:
                 continue
             try:
                 response = execute(self, credentials, request)
-            except Refused as refusal:
+            except EtcdError as refusal:
                 replies.append(refusal.status.failure())
                 continue
             store = self.store
@@ -157,7 +161,7 @@ class Etcd:
                 replies.append((store.revision, *response))
         return replies
 
-    def rights(self, credentials: bytes) -> Rights | None:
+    def rights(self, credentials: bytes) -> PermittedRanges | None:
         """Return the client's rights, or None if it may do everything.  Raises Refused."""
         if credentials not in self._rights:
             if len(credentials) > SHORT:
@@ -208,7 +212,7 @@ class Etcd:
 
     def _delete(self, credentials: bytes, request: requests.Delete) -> bytes:
         if not request.key:
-            raise Refused(errors.EMPTY_KEY)
+            raise EtcdError(errors.EMPTY_KEY)
         if rights := self.rights(credentials):
             self._permit(rights, request)
         return transactions.delete(self.store, request)
@@ -234,17 +238,17 @@ class Etcd:
 
     def _reading_txn(self, credentials: bytes, request: requests.Txn) -> bytes:
         if any(isinstance(p, requests.Put | requests.Delete) for p in transactions.parts(request)):
-            raise Refused(Status.of(_MALFORMED))
+            raise EtcdError(GrpcStatus.of(_MALFORMED))
         return self._txn(credentials, request)
 
-    def _permit(self, rights: Rights, part: transactions.Step | requests.Compare) -> None:
+    def _permit(self, rights: PermittedRanges, part: transactions.Step | requests.Compare) -> None:
         end = b"" if isinstance(part, requests.Put) else part.range_end
         if isinstance(part, requests.Range | requests.Compare) or part.prev_kv:
             rights.require(READ, part.key, end)
         if isinstance(part, requests.Put | requests.Delete):
             rights.require(WRITE, part.key, end)
 
-    def _permit_lease(self, rights: Rights | None, lease: int) -> None:
+    def _permit_lease(self, rights: PermittedRanges | None, lease: int) -> None:
         if rights is not None:
             rights.require_each(WRITE, self.store.attached.get(lease, ()))
 
@@ -252,17 +256,17 @@ class Etcd:
         self.rights(credentials)
         # As in etcd, a store that was never compacted accepts revision 0.
         if request.revision <= (self.store.compacted or -1):
-            raise Refused(errors.COMPACTED)
+            raise EtcdError(errors.COMPACTED)
         self.store.check(request.revision)
         self._compact_at(request.revision)
         return b""
 
-    def _retain(self, credentials: bytes, request: requests.Policy) -> bytes:
+    def _retain(self, credentials: bytes, request: requests.RetentionPolicy) -> bytes:
         self.users.require_root(credentials)
         self.retention.policy = request
         return b""
 
-    def _trim(self, credentials: bytes, request: requests.Request) -> bytes:
+    def _trim(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
         """Give up the events of the compacted revision, too."""
         self.users.require_root(credentials)
         self.store.floor = max(self.store.floor, self.store.compacted)
@@ -274,32 +278,32 @@ class Etcd:
 
     # -- leases --
 
-    def _grant(self, credentials: bytes, request: requests.Lease) -> bytes:
+    def _grant(self, credentials: bytes, request: requests.LeaseRequest) -> bytes:
         self.rights(credentials)
         self._require_space()
         return number(2, request.ID) + number(3, self.leases.grant(request.ID, request.TTL))
 
-    def _keep_alive(self, credentials: bytes, request: requests.Lease) -> bytes:
+    def _keep_alive(self, credentials: bytes, request: requests.LeaseRequest) -> bytes:
         self.rights(credentials)
         return number(2, request.ID) + number(3, self.leases.renew(request.ID))
 
-    def _revoke(self, credentials: bytes, request: requests.Lease) -> bytes:
+    def _revoke(self, credentials: bytes, request: requests.LeaseRequest) -> bytes:
         self._permit_lease(self.rights(credentials), request.ID)
         if request.ID not in self.leases.held:
-            raise Refused(errors.LEASE_NOT_FOUND)
+            raise EtcdError(errors.LEASE_NOT_FOUND)
         self.leases.end(request.ID)
         self.store.delete(sorted_in_runs(self.store.attached.get(request.ID, ())))
         return b""
 
-    def _expire(self, credentials: bytes, request: requests.Lease) -> bytes:
+    def _expire(self, credentials: bytes, request: requests.LeaseRequest) -> bytes:
         """End a lease, unless a renewal has reached the log before this command."""
         unrenewed = self.leases.unrenewed(request.ID, request.renewal)
         return self._revoke(credentials, request) if unrenewed else b""
 
-    def _time_to_live(self, credentials: bytes, request: requests.Lease) -> Any:
+    def _time_to_live(self, credentials: bytes, request: requests.LeaseRequest) -> Any:
         return run_to_completion(long_reads.time_to_live(self, credentials, request))[1:]
 
-    def _leases(self, credentials: bytes, request: requests.Request) -> bytes:
+    def _leases(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
         return run_to_completion(long_reads.leases(self, credentials))[1]
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
@@ -319,10 +323,10 @@ class Etcd:
 
     # -- maintenance --
 
-    def _alarms(self, credentials: bytes, request: requests.Alarm) -> bytes:
+    def _alarms(self, credentials: bytes, request: requests.AlarmRequest) -> bytes:
         return _alarmed(each for each in self.alarms if request.alarm in (0, each[1]))
 
-    def _alarm(self, credentials: bytes, request: requests.Alarm) -> bytes:
+    def _alarm(self, credentials: bytes, request: requests.AlarmRequest) -> bytes:
         self.users.require_root(credentials)
         alarm, before = (request.memberID, request.alarm), set(self.alarms)
         if request.action == ACTIVATE and request.alarm:
@@ -339,21 +343,21 @@ class Etcd:
 
     def _require_space(self) -> None:
         if self.out_of_space:
-            raise Refused(errors.NO_SPACE)
+            raise EtcdError(errors.NO_SPACE)
 
-    def _root(self, credentials: bytes, request: requests.Request) -> bytes:
+    def _root(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
         self.users.require_root(credentials)
         return b""
 
-    def _load(self, credentials: bytes, part: requests.Load) -> bytes:
+    def _load(self, credentials: bytes, part: requests.ImportRequest) -> bytes:
         self.users.require_root(credentials)
         if part.revision and part.ID and self._loaded == part.ID:
             return number(2, part.count)  # the client repeats the last part
         if self.store.revision > 1 or self.store.live:
             self._loading = None
-            raise Refused(NOT_EMPTY)
+            raise EtcdError(NOT_EMPTY)
         if self._loading is None or self._loading.id != part.ID:
-            self._loading = Loading(part.ID)
+            self._loading = PendingImport(part.ID)
         loading = self._loading
         loading.add(part)
         if part.revision:
@@ -412,7 +416,7 @@ class Etcd:
     def snapshot(self) -> Iterator[bytes]:
         """Return the present state, in chunks, while `apply` goes on."""
         store, loading, copy = self.store, self._loading, self.store.copy()
-        head = _Head(
+        head = _SnapshotHeader(
             FORMAT,
             store.revision,
             store.compacted,
@@ -437,11 +441,11 @@ class Etcd:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state; raises DecodeError if `chunks` hold none."""
-        rest, store = filter(None, chunks), Store()
+        rest, store = filter(None, chunks), MvccStore()
         decode = msgspec.msgpack.Decoder(tuple[int, list[bytes]]).decode
         try:
-            head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
-            loading = None if head.loading is None else Loading(*head.loading)
+            head = msgspec.msgpack.decode(next(rest, b""), type=_SnapshotHeader)
+            loading = None if head.loading is None else PendingImport(*head.loading)
             store.revision = store.floor = head.floor
             takers = {_KEYS: store.load, _HISTORY: store.replay}
             resuming = False
@@ -459,7 +463,7 @@ class Etcd:
         store.compacted = head.compacted
         store.restored(head.written)
         self.store = store
-        self.leases = Leases(dict(head.leases), head.renewals, head.resumed)
+        self.leases = LeaseTable(dict(head.leases), head.renewals, head.resumed)
         self.users, self.alarms, self.retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}
         self._resuming = resuming
@@ -491,11 +495,13 @@ _Execute = Callable[[Etcd, bytes, Any], Any]
 _Commands = dict[bytes, tuple[Callable[[bytes], Any], _Execute]]
 
 
-def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> Any:
+def _ask_users(how: Any, machine: Etcd, credentials: bytes, request: requests.AuthRequest) -> Any:
     return how(machine.users, credentials, request)
 
 
-def _change_users(how: Any, machine: Etcd, credentials: bytes, request: requests.Auth) -> bytes:
+def _change_users(
+    how: Any, machine: Etcd, credentials: bytes, request: requests.AuthRequest
+) -> bytes:
     machine._rights.clear()
     return machine.users.change(how, credentials, request)
 
@@ -506,44 +512,44 @@ def _commands(writing: bool = True) -> _Commands:
     reading: dict[bytes, tuple[type, _Execute]] = {
         b"RANGE": (requests.Range, Etcd._range),
         b"READINGTXN": (requests.Txn, Etcd._reading_txn),
-        b"TIMETOLIVE": (requests.Lease, Etcd._time_to_live),
-        b"LEASES": (requests.Request, Etcd._leases),
-        b"ALARMS": (requests.Alarm, Etcd._alarms),
-        b"ISROOT": (requests.Request, Etcd._root),
-        b"AUTHSTATUS": (requests.Auth, partial(_ask_users, Users.status)),
-        b"USERGET": (requests.Auth, partial(_ask_users, Users.user_get)),
-        b"USERLIST": (requests.Auth, partial(_ask_users, Users.user_list)),
-        b"ROLEGET": (requests.Auth, partial(_ask_users, Users.role_get)),
-        b"ROLELIST": (requests.Auth, partial(_ask_users, Users.role_list)),
+        b"TIMETOLIVE": (requests.LeaseRequest, Etcd._time_to_live),
+        b"LEASES": (requests.EtcdRequest, Etcd._leases),
+        b"ALARMS": (requests.AlarmRequest, Etcd._alarms),
+        b"ISROOT": (requests.EtcdRequest, Etcd._root),
+        b"AUTHSTATUS": (requests.AuthRequest, partial(_ask_users, AuthStore.status)),
+        b"USERGET": (requests.AuthRequest, partial(_ask_users, AuthStore.user_get)),
+        b"USERLIST": (requests.AuthRequest, partial(_ask_users, AuthStore.user_list)),
+        b"ROLEGET": (requests.AuthRequest, partial(_ask_users, AuthStore.role_get)),
+        b"ROLELIST": (requests.AuthRequest, partial(_ask_users, AuthStore.role_list)),
     }
     writes: dict[bytes, tuple[type, _Execute]] = {
         b"PUT": (requests.Put, Etcd._put),
         b"DELETE": (requests.Delete, Etcd._delete),
         b"TXN": (requests.Txn, Etcd._txn),
         b"COMPACT": (requests.Compact, Etcd._compact),
-        b"RETAIN": (requests.Policy, Etcd._retain),  # from feature level 3 on
-        b"TRIM": (requests.Request, Etcd._trim),  # likewise
-        b"GRANT": (requests.Lease, Etcd._grant),
-        b"KEEPALIVE": (requests.Lease, Etcd._keep_alive),
-        b"REVOKE": (requests.Lease, Etcd._revoke),
-        b"EXPIRE": (requests.Lease, Etcd._expire),
-        b"ALARM": (requests.Alarm, Etcd._alarm),
-        b"LOAD": (requests.Load, Etcd._load),
+        b"RETAIN": (requests.RetentionPolicy, Etcd._retain),  # from feature level 3 on
+        b"TRIM": (requests.EtcdRequest, Etcd._trim),  # likewise
+        b"GRANT": (requests.LeaseRequest, Etcd._grant),
+        b"KEEPALIVE": (requests.LeaseRequest, Etcd._keep_alive),
+        b"REVOKE": (requests.LeaseRequest, Etcd._revoke),
+        b"EXPIRE": (requests.LeaseRequest, Etcd._expire),
+        b"ALARM": (requests.AlarmRequest, Etcd._alarm),
+        b"LOAD": (requests.ImportRequest, Etcd._load),
     }
     for name, how in {
-        b"AUTHENABLE": Users.enable,
-        b"AUTHDISABLE": Users.disable,
-        b"USERADD": Users.user_add,
-        b"USERDELETE": Users.user_delete,
-        b"USERCHANGEPASSWORD": Users.user_change_password,
-        b"USERGRANTROLE": Users.user_grant_role,
-        b"USERREVOKEROLE": Users.user_revoke_role,
-        b"ROLEADD": Users.role_add,
-        b"ROLEDELETE": Users.role_delete,
-        b"ROLEGRANTPERMISSION": Users.role_grant_permission,
-        b"ROLEREVOKEPERMISSION": Users.role_revoke_permission,
+        b"AUTHENABLE": AuthStore.enable,
+        b"AUTHDISABLE": AuthStore.disable,
+        b"USERADD": AuthStore.user_add,
+        b"USERDELETE": AuthStore.user_delete,
+        b"USERCHANGEPASSWORD": AuthStore.user_change_password,
+        b"USERGRANTROLE": AuthStore.user_grant_role,
+        b"USERREVOKEROLE": AuthStore.user_revoke_role,
+        b"ROLEADD": AuthStore.role_add,
+        b"ROLEDELETE": AuthStore.role_delete,
+        b"ROLEGRANTPERMISSION": AuthStore.role_grant_permission,
+        b"ROLEREVOKEPERMISSION": AuthStore.role_revoke_permission,
     }.items():
-        writes[name] = requests.Auth, partial(_change_users, how)
+        writes[name] = requests.AuthRequest, partial(_change_users, how)
     return {
         name: (msgspec.msgpack.Decoder(kind).decode, execute)
         for name, (kind, execute) in (reading | writes if writing else reading).items()

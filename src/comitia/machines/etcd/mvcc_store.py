@@ -14,8 +14,8 @@ from operator import itemgetter
 from weakref import WeakSet
 
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Refused
-from comitia.machines.etcd.key_index import Order
+from comitia.machines.etcd.errors import EtcdError
+from comitia.machines.etcd.key_index import KeyIndex
 from comitia.machines.etcd.key_value import (
     Record,
     deletions,
@@ -51,18 +51,18 @@ def _footprint(records: list[Record]) -> int:
 
 
 def _stop(begin: bytes, end: bytes) -> bytes | None:
-    """Return the end of a range as an `Order` takes it."""
+    """Return the end of a range as an `KeyIndex` takes it."""
     return None if end == EVERYTHING else end or begin + b"\0"
 
 
 def _check(revision: int, compacted: int, newest: int) -> None:
     if revision > newest:
-        raise Refused(errors.FUTURE_REVISION)
+        raise EtcdError(errors.FUTURE_REVISION)
     if 0 < revision < compacted:
-        raise Refused(errors.COMPACTED)
+        raise EtcdError(errors.COMPACTED)
 
 
-class Store:
+class MvccStore:
     """All keys.  `put` and `delete` write the coming revision, and `commit` completes it."""
 
     def __init__(self) -> None:
@@ -81,13 +81,13 @@ class Store:
         self._offset = 0  # `footprint` less `written`: keys and loaded records, less freed ones
         self.pending: list[Event] = []
         """The events of the coming revision."""
-        self._order = Order()  # the keys of `live`
-        self._gone = Order()  # deleted keys that still have a history
+        self._order = KeyIndex()  # the keys of `live`
+        self._gone = KeyIndex()  # deleted keys that still have a history
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
         self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
         self._freed = 0  # so many entries at the front of the log are empty
         self._freeing: list[Record] = []  # what is left of the last of them
-        self._copies: WeakSet[Copy] = WeakSet()
+        self._copies: WeakSet[StoreView] = WeakSet()
 
     # -- reading --
 
@@ -136,7 +136,7 @@ class Store:
         The store may change between two pages.  The first has `size` keys, if that is given.
         """
         stop, size = _stop(begin, end), min(size or PAGE, PAGE)
-        walk = Order.backwards if backwards else Order.between
+        walk = KeyIndex.backwards if backwards else KeyIndex.between
         while True:
             keys = list(islice(walk(self._order, begin, stop), size))
             if revision != self.shown and (gone := [*islice(walk(self._gone, begin, stop), size)]):
@@ -342,9 +342,9 @@ class Store:
 
     # -- snapshots --
 
-    def copy(self) -> Copy:
+    def copy(self) -> StoreView:
         """Return the present keys and history, which are not freed while the result is in use."""
-        made = Copy(self)
+        made = StoreView(self)
         self._copies.add(made)
         return made
 
@@ -374,17 +374,17 @@ class Store:
         self.written, self._offset = written, self.footprint - written
 
 
-class Copy:
+class StoreView:
     """A store at one moment, which can be read while the store changes.
 
     Its use ends with a `with` block, or else with the last reference to it.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: MvccStore) -> None:
         self.store, self.revision = store, store.revision
         self.floor, self.compacted = store.floor, store.compacted
 
-    def __enter__(self) -> Copy:
+    def __enter__(self) -> StoreView:
         return self
 
     def __exit__(self, *error: object) -> None:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import (
     Record,
     key_of,
@@ -16,7 +16,7 @@ from comitia.machines.etcd.key_value import (
     value_of,
     without_value,
 )
-from comitia.machines.etcd.mvcc_store import Store
+from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.record_pages import gathered, in_order, pages_of
 from comitia.machines.etcd.requests import Range
 from comitia.machines.sliced_work import SlicedWork
@@ -37,13 +37,13 @@ _NEVER = 1 << 63
 def validate(request: Range) -> None:
     """Raise Refused if `request` is wrong whatever the store holds."""
     if not request.key:
-        raise Refused(errors.EMPTY_KEY)
+        raise EtcdError(errors.EMPTY_KEY)
     if not (0 <= request.sort_order <= DESCEND and 0 <= request.sort_target < len(_TARGETS)):
-        raise Refused(errors.INVALID_SORT)
+        raise EtcdError(errors.INVALID_SORT)
 
 
 def select(
-    store: Store, request: Range, newest: int, page: int = _NEVER
+    store: MvccStore, request: Range, newest: int, page: int = _NEVER
 ) -> SlicedWork[tuple[list[Record], int, bytes]]:
     """Return the records, the number that are still missing, and the last fields of the response.
 

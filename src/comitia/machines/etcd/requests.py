@@ -10,11 +10,11 @@ Int = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
 Amount = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
-class Request(msgspec.Struct, gc=False):
+class EtcdRequest(msgspec.Struct, gc=False):
     """A request without fields; a field that a request does not declare is ignored."""
 
 
-class Range(Request):
+class Range(EtcdRequest):
     key: bytes = b""
     range_end: bytes = b""
     limit: Int = 0
@@ -29,7 +29,7 @@ class Range(Request):
     max_create_revision: int = 0
 
 
-class Put(Request):
+class Put(EtcdRequest):
     key: bytes = b""
     value: bytes = b""
     lease: Int = 0
@@ -38,13 +38,13 @@ class Put(Request):
     ignore_lease: bool = False
 
 
-class Delete(Request):
+class Delete(EtcdRequest):
     key: bytes = b""
     range_end: bytes = b""
     prev_kv: bool = False
 
 
-class Compare(Request):
+class Compare(EtcdRequest):
     result: int = 0
     target: int = 0
     key: bytes = b""
@@ -56,7 +56,7 @@ class Compare(Request):
     lease: int = 0
 
 
-class Operation(Request):
+class RequestOp(EtcdRequest):
     request_range: Range | None = None
     request_put: Put | None = None
     request_delete_range: Delete | None = None
@@ -70,19 +70,19 @@ class Operation(Request):
         )
 
 
-class Txn(Request):
+class Txn(EtcdRequest):
     compare: list[Compare] = []
-    success: list[Operation] = []
-    failure: list[Operation] = []
+    success: list[RequestOp] = []
+    failure: list[RequestOp] = []
     max_ops: int = 0
     """The limit of the member that accepted the request, if the default would refuse it."""
 
 
-class Compact(Request):
+class Compact(EtcdRequest):
     revision: Int = 0
 
 
-class Policy(Request):
+class RetentionPolicy(EtcdRequest):
     """How much history the machine keeps, by one of three measures; all of it if none is set."""
 
     age_ms: Amount = 0
@@ -90,7 +90,7 @@ class Policy(Request):
     size: Amount = 0
 
 
-class Lease(Request):
+class LeaseRequest(EtcdRequest):
     """Any request about one lease."""
 
     ID: Int = 0
@@ -99,19 +99,19 @@ class Lease(Request):
     renewal: int = 0
 
 
-class Alarm(Request):
+class AlarmRequest(EtcdRequest):
     action: int = 0
     memberID: Annotated[int, msgspec.Meta(ge=0)] = 0
     alarm: Int = 0
 
 
-class Permission(Request):
+class Permission(EtcdRequest):
     permType: Int = 0
     key: bytes = b""
     range_end: bytes = b""
 
 
-class Auth(Request):
+class AuthRequest(EtcdRequest):
     """Any request about users and roles."""
 
     name: str = ""
@@ -128,7 +128,7 @@ class Auth(Request):
     range_end: bytes = b""
 
 
-class KeyValue(Request):
+class KeyValue(EtcdRequest):
     key: bytes = b""
     create_revision: Int = 0
     mod_revision: Int = 0
@@ -137,11 +137,11 @@ class KeyValue(Request):
     lease: Int = 0
 
 
-class Load(Request):
+class ImportRequest(EtcdRequest):
     """One part of an import: see `comitia.machines.etcd.bulk_import`."""
 
     ID: Int = 0
     kvs: list[KeyValue] = []
-    leases: list[Lease] = []
+    leases: list[LeaseRequest] = []
     revision: Int = 0
     count: Int = 0

@@ -7,10 +7,10 @@ from collections.abc import Container, Iterator
 from itertools import accumulate, groupby, repeat
 
 from comitia.machines.etcd import errors, range_query
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import Record, lease_of, listed, mod_of, numbers_of, value_of
-from comitia.machines.etcd.mvcc_store import Store, within
-from comitia.machines.etcd.requests import Compare, Delete, Operation, Put, Range, Txn
+from comitia.machines.etcd.mvcc_store import MvccStore, within
+from comitia.machines.etcd.requests import Compare, Delete, Put, Range, RequestOp, Txn
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint
 
@@ -30,11 +30,11 @@ Plan = tuple[bool, list["Step | Plan"]]
 def validate_put(request: Put) -> None:
     """Raise Refused if `request` is wrong whatever the store holds."""
     if not request.key:
-        raise Refused(errors.EMPTY_KEY)
+        raise EtcdError(errors.EMPTY_KEY)
     if request.ignore_value and request.value:
-        raise Refused(errors.VALUE_PROVIDED)
+        raise EtcdError(errors.VALUE_PROVIDED)
     if request.ignore_lease and request.lease:
-        raise Refused(errors.LEASE_PROVIDED)
+        raise EtcdError(errors.LEASE_PROVIDED)
 
 
 def validate(request: Txn) -> None:
@@ -48,10 +48,10 @@ def validate(request: Txn) -> None:
 def _validate(request: Txn, most: int) -> None:
     size = max(len(request.compare), len(request.success), len(request.failure))
     if size > most:
-        raise Refused(errors.TOO_MANY_OPERATIONS)
+        raise EtcdError(errors.TOO_MANY_OPERATIONS)
     for compare in request.compare:
         if not compare.key:
-            raise Refused(errors.EMPTY_KEY)
+            raise EtcdError(errors.EMPTY_KEY)
     for operation in request.success + request.failure:
         if operation.request_range:
             range_query.validate(operation.request_range)
@@ -59,14 +59,14 @@ def _validate(request: Txn, most: int) -> None:
             validate_put(operation.request_put)
         elif operation.request_delete_range:
             if not operation.request_delete_range.key:
-                raise Refused(errors.EMPTY_KEY)
+                raise EtcdError(errors.EMPTY_KEY)
         elif operation.request_txn:
             _validate(operation.request_txn, most - size)
         else:
-            raise Refused(errors.KEY_NOT_FOUND)
+            raise EtcdError(errors.KEY_NOT_FOUND)
 
 
-def _writes(branch: list[Operation]) -> tuple[set[bytes], list[Delete]]:
+def _writes(branch: list[RequestOp]) -> tuple[set[bytes], list[Delete]]:
     """Return the keys that `branch` may put, and its deletions.
 
     Raises Refused if it may write a key twice: a revision has at most one event for each key.
@@ -85,10 +85,10 @@ def _writes(branch: list[Operation]) -> tuple[set[bytes], list[Delete]]:
                 keys = then[0] | otherwise[0]
                 deletes += zip(then[1] + otherwise[1], repeat(place))
         if any(map(puts.__contains__, keys)):
-            raise Refused(errors.DUPLICATE_KEY)
+            raise EtcdError(errors.DUPLICATE_KEY)
         puts.update(zip(keys, repeat(place)))
     if puts and deletes and _meet(puts, deletes):
-        raise Refused(errors.DUPLICATE_KEY)
+        raise EtcdError(errors.DUPLICATE_KEY)
     return set(puts), [step for step, _ in deletes]
 
 
@@ -121,7 +121,7 @@ def parts(request: Txn) -> Iterator[Step | Compare]:
 # -- decisions, all of which see the store before the transaction --
 
 
-def plan(store: Store, leases: Container[int], request: Txn) -> Plan:
+def plan(store: MvccStore, leases: Container[int], request: Txn) -> Plan:
     """Return the steps that `request` takes.  Raises Refused if any of them would fail."""
     steps: list[Step] = []
     made = _plan(store, request, steps)
@@ -135,7 +135,7 @@ def plan(store: Store, leases: Container[int], request: Txn) -> Plan:
     return made
 
 
-def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
+def _plan(store: MvccStore, request: Txn, steps: list[Step]) -> Plan:
     """Return the plan, and add its steps at any depth to `steps`."""
     held = True
     for compare in request.compare:
@@ -153,7 +153,7 @@ def _plan(store: Store, request: Txn, steps: list[Step]) -> Plan:
     return held, taken
 
 
-def holds(store: Store, compare: Compare, revision: int) -> SlicedWork[bool]:
+def holds(store: MvccStore, compare: Compare, revision: int) -> SlicedWork[bool]:
     """Return whether a comparison holds for all keys of its range at `revision`."""
     empty = True
     for page in store.pages(compare.key, compare.range_end, revision):
@@ -187,7 +187,7 @@ def _compares(compare: Compare, record: Record | None) -> bool:
     return {GREATER: sign > 0, LESS: sign < 0, NOT_EQUAL: sign != 0}.get(compare.result, True)
 
 
-def check_put(store: Store, leases: Container[int], request: Put) -> None:
+def check_put(store: MvccStore, leases: Container[int], request: Put) -> None:
     """Raise Refused if a put outside a transaction would fail."""
     _check_lease(leases, request)
     _check_key(store, request)
@@ -195,18 +195,18 @@ def check_put(store: Store, leases: Container[int], request: Put) -> None:
 
 def _check_lease(leases: Container[int], request: Put) -> None:
     if request.lease and request.lease not in leases:
-        raise Refused(errors.LEASE_NOT_FOUND)
+        raise EtcdError(errors.LEASE_NOT_FOUND)
 
 
-def _check_key(store: Store, request: Put) -> None:
+def _check_key(store: MvccStore, request: Put) -> None:
     if (request.ignore_value or request.ignore_lease) and request.key not in store.live:
-        raise Refused(errors.KEY_NOT_FOUND)
+        raise EtcdError(errors.KEY_NOT_FOUND)
 
 
 # -- changes; each function returns its response without the header --
 
 
-def put(store: Store, request: Put) -> bytes:
+def put(store: MvccStore, request: Put) -> bytes:
     """Execute a put that was checked."""
     key = request.key
     value = value_of(store.live[key]) if request.ignore_value else request.value
@@ -215,13 +215,13 @@ def put(store: Store, request: Put) -> bytes:
     return delimited(2, before) if request.prev_kv and before else b""
 
 
-def delete(store: Store, request: Delete) -> bytes:
+def delete(store: MvccStore, request: Delete) -> bytes:
     """Delete a range."""
     records = store.delete(store.keys(request.key, request.range_end))
     return number(2, len(records)) + (listed(3, records) if request.prev_kv else b"")
 
 
-def execute(store: Store, made: Plan) -> bytes:
+def execute(store: MvccStore, made: Plan) -> bytes:
     """Take the steps of a transaction.  `extension/etcd.h` repeats the update of one key."""
     response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:

@@ -15,9 +15,9 @@ from hmac import compare_digest
 import msgspec
 
 from comitia.machines.etcd import errors
-from comitia.machines.etcd.errors import Refused
+from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.mvcc_store import EVERYTHING
-from comitia.machines.etcd.requests import Auth
+from comitia.machines.etcd.requests import AuthRequest
 from comitia.machines.varints import delimited, number
 
 ROOT = "root"
@@ -51,7 +51,7 @@ class User(msgspec.Struct, array_like=True):
     roles: list[str] = []
 
 
-class Rights:
+class PermittedRanges:
     """The ranges that a user who is not root may read and write."""
 
     def __init__(self, grants: list[Grant]) -> None:
@@ -68,19 +68,19 @@ class Rights:
                 if end != EVERYTHING and begin < last >= end:
                     return
                 begin = max(begin, last)
-        raise Refused(errors.PERMISSION_DENIED)
+        raise EtcdError(errors.PERMISSION_DENIED)
 
     def require_each(self, access: int, keys: Collection[bytes]) -> None:
         """Raise Refused unless the grants cover all `keys`."""
         try:
             if keys:
                 self.require(access, min(keys), max(keys) + b"\0")
-        except Refused:
+        except EtcdError:
             for key in keys:
                 self.require(access, key)
 
 
-class Users(msgspec.Struct, array_like=True):
+class AuthStore(msgspec.Struct, array_like=True):
     """All users and roles.  The methods that take a request return a response without a header."""
 
     secret: bytes = b""
@@ -99,32 +99,34 @@ class Users(msgspec.Struct, array_like=True):
         if kind == OPERATOR or not (self.secret or kind == REQUIRED):
             return None
         if not shown:
-            raise Refused(errors.USER_EMPTY)
+            raise EtcdError(errors.USER_EMPTY)
         if kind in (CERTIFIED, GUEST):
             name = shown.decode(errors="replace")
             if name not in self.users:
-                raise Refused(errors.PERMISSION_DENIED)
+                raise EtcdError(errors.PERMISSION_DENIED)
         else:
             try:
                 name = bytes.fromhex(shown.partition(b".")[0].decode()).decode()
             except ValueError:
-                raise Refused(errors.INVALID_TOKEN) from None
+                raise EtcdError(errors.INVALID_TOKEN) from None
             if not (self.secret and name in self.users and compare_digest(shown, self.token(name))):
-                raise Refused(errors.INVALID_TOKEN)
+                raise EtcdError(errors.INVALID_TOKEN)
         return None if ROOT in self.users[name].roles else name
 
-    def rights(self, credentials: bytes) -> Rights | None:
+    def rights(self, credentials: bytes) -> PermittedRanges | None:
         """Return the client's rights, or None if it may do everything.  Raises Refused."""
         if not (credentials or self.secret) or (name := self.name(credentials)) is None:
             return None
         if not self.secret:  # a `GUEST`
             return None
-        return Rights([each for role in self.users[name].roles for each in self.roles[role]])
+        return PermittedRanges(
+            [each for role in self.users[name].roles for each in self.roles[role]]
+        )
 
     def require_root(self, credentials: bytes) -> None:
         """Raise Refused unless the client may do everything."""
         if self.name(credentials) is not None:
-            raise Refused(errors.PERMISSION_DENIED)
+            raise EtcdError(errors.PERMISSION_DENIED)
 
     def token(self, name: str) -> bytes:
         """Return the token of a user that exists."""
@@ -134,24 +136,24 @@ class Users(msgspec.Struct, array_like=True):
 
     # -- questions --
 
-    def status(self, credentials: bytes, request: Auth) -> bytes:
+    def status(self, credentials: bytes, request: AuthRequest) -> bytes:
         return number(2, bool(self.secret)) + number(3, self.revision)
 
-    def user_get(self, credentials: bytes, request: Auth) -> bytes:
+    def user_get(self, credentials: bytes, request: AuthRequest) -> bytes:
         name = self.name(credentials)
         if name is not None and (name != request.name or not self.secret):
-            raise Refused(errors.PERMISSION_DENIED)
+            raise EtcdError(errors.PERMISSION_DENIED)
         return _names(self._user(request.name).roles)
 
-    def user_list(self, credentials: bytes, request: Auth) -> bytes:
+    def user_list(self, credentials: bytes, request: AuthRequest) -> bytes:
         self.require_root(credentials)
         return _names(sorted(self.users))
 
-    def role_get(self, credentials: bytes, request: Auth) -> bytes:
+    def role_get(self, credentials: bytes, request: AuthRequest) -> bytes:
         name = self.name(credentials)
         roles = self.users[name].roles if self.secret and name is not None else []
         if name is not None and request.role not in roles:
-            raise Refused(errors.PERMISSION_DENIED)
+            raise EtcdError(errors.PERMISSION_DENIED)
         grants = self._role(request.role)
         return b"".join(
             delimited(2, number(1, kind) + delimited(2, key) + (end and delimited(3, end)))
@@ -160,24 +162,27 @@ class Users(msgspec.Struct, array_like=True):
             )
         )
 
-    def role_list(self, credentials: bytes, request: Auth) -> bytes:
+    def role_list(self, credentials: bytes, request: AuthRequest) -> bytes:
         self.require_root(credentials)
         return _names(sorted(self.roles))
 
     def _user(self, name: str) -> User:
         if name not in self.users:
-            raise Refused(errors.USER_NOT_FOUND)
+            raise EtcdError(errors.USER_NOT_FOUND)
         return self.users[name]
 
     def _role(self, name: str) -> list[Grant]:
         if name not in self.roles:
-            raise Refused(errors.ROLE_NOT_FOUND)
+            raise EtcdError(errors.ROLE_NOT_FOUND)
         return self.roles[name]
 
     # -- changes, which only root may make --
 
     def change(
-        self, how: Callable[[Users, Auth], None], credentials: bytes, request: Auth
+        self,
+        how: Callable[[AuthStore, AuthRequest], None],
+        credentials: bytes,
+        request: AuthRequest,
     ) -> bytes:
         """Make one of the following changes."""
         self.require_root(credentials)
@@ -185,75 +190,75 @@ class Users(msgspec.Struct, array_like=True):
         self.revision += 1
         return b""
 
-    def enable(self, request: Auth) -> None:
+    def enable(self, request: AuthRequest) -> None:
         if ROOT not in self.users:
-            raise Refused(errors.NO_ROOT_USER)
+            raise EtcdError(errors.NO_ROOT_USER)
         if ROOT not in self.users[ROOT].roles:
-            raise Refused(errors.NO_ROOT_ROLE)
+            raise EtcdError(errors.NO_ROOT_ROLE)
         self.secret = self.secret or request.secret[:64]
 
-    def disable(self, request: Auth) -> None:
+    def disable(self, request: AuthRequest) -> None:
         self.secret = b""
 
-    def user_add(self, request: Auth) -> None:
+    def user_add(self, request: AuthRequest) -> None:
         if not request.name:
-            raise Refused(errors.USER_EMPTY)
+            raise EtcdError(errors.USER_EMPTY)
         if request.name in self.users:
-            raise Refused(errors.USER_EXISTS)
+            raise EtcdError(errors.USER_EXISTS)
         self.users[request.name] = User(request.hashed, self.revision)
 
-    def user_delete(self, request: Auth) -> None:
+    def user_delete(self, request: AuthRequest) -> None:
         if self.secret and request.name == ROOT:
-            raise Refused(errors.INVALID_MANAGEMENT)
+            raise EtcdError(errors.INVALID_MANAGEMENT)
         self._user(request.name)
         del self.users[request.name]
 
-    def user_change_password(self, request: Auth) -> None:
+    def user_change_password(self, request: AuthRequest) -> None:
         user = self._user(request.name)
         if user.hashed or not request.respects_no_password:
             user.hashed, user.since = request.hashed, self.revision
 
-    def user_grant_role(self, request: Auth) -> None:
+    def user_grant_role(self, request: AuthRequest) -> None:
         user = self._user(request.user)
         if request.role != ROOT:
             self._role(request.role)
         user.roles = sorted({*user.roles, request.role})
 
-    def user_revoke_role(self, request: Auth) -> None:
+    def user_revoke_role(self, request: AuthRequest) -> None:
         if self.secret and request.name == request.role == ROOT:
-            raise Refused(errors.INVALID_MANAGEMENT)
+            raise EtcdError(errors.INVALID_MANAGEMENT)
         user = self._user(request.name)
         if request.role not in user.roles:
-            raise Refused(errors.ROLE_NOT_GRANTED)
+            raise EtcdError(errors.ROLE_NOT_GRANTED)
         user.roles.remove(request.role)
 
-    def role_add(self, request: Auth) -> None:
+    def role_add(self, request: AuthRequest) -> None:
         if not request.name:
-            raise Refused(errors.ROLE_EMPTY)
+            raise EtcdError(errors.ROLE_EMPTY)
         if request.name in self.roles:
-            raise Refused(errors.ROLE_EXISTS)
+            raise EtcdError(errors.ROLE_EXISTS)
         self.roles[request.name] = []
 
-    def role_delete(self, request: Auth) -> None:
+    def role_delete(self, request: AuthRequest) -> None:
         if self.secret and request.role == ROOT:
-            raise Refused(errors.INVALID_MANAGEMENT)
+            raise EtcdError(errors.INVALID_MANAGEMENT)
         self._role(request.role)
         del self.roles[request.role]
         for user in self.users.values():
             user.roles = [each for each in user.roles if each != request.role]
 
-    def role_grant_permission(self, request: Auth) -> None:
+    def role_grant_permission(self, request: AuthRequest) -> None:
         if request.perm is None:
-            raise Refused(errors.PERMISSION_NOT_GIVEN)
+            raise EtcdError(errors.PERMISSION_NOT_GIVEN)
         span = request.perm.key, request.perm.range_end
         others = [each for each in self._role(request.name) if each[:2] != span]
         self.roles[request.name] = sorted([*others, (*span, request.perm.permType)])
 
-    def role_revoke_permission(self, request: Auth) -> None:
+    def role_revoke_permission(self, request: AuthRequest) -> None:
         grants = self._role(request.role)
         others = [each for each in grants if each[:2] != (request.key, request.range_end)]
         if others == grants:
-            raise Refused(errors.PERMISSION_NOT_GRANTED)
+            raise EtcdError(errors.PERMISSION_NOT_GRANTED)
         self.roles[request.role] = others
 
 

@@ -16,7 +16,7 @@ from operator import eq
 
 import msgspec
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, text_of
 from comitia.machines.redis.glob import matcher
 from comitia.machines.reply import Failure
@@ -59,7 +59,7 @@ def hashed(password: bytes) -> bytes:
     return sha256(password).hexdigest().encode()
 
 
-class User(msgspec.Struct, frozen=True, array_like=True):
+class AclUser(msgspec.Struct, frozen=True, array_like=True):
     """A user, as an immutable value."""
 
     name: bytes
@@ -79,7 +79,7 @@ class User(msgspec.Struct, frozen=True, array_like=True):
     """Patterns of keys that may only be written, by commands that reveal nothing of
     the old value.
     """
-    selectors: tuple[User, ...] = ()
+    selectors: tuple[AclUser, ...] = ()
     """Further sets of rules, each as a user without name and password."""
     sasl: tuple[tuple[bytes, bytes], ...] = ()
     """Hashes of passwords, each with a key for SASL.  Only members write the rule `$hash:key` that
@@ -96,7 +96,7 @@ class User(msgspec.Struct, frozen=True, array_like=True):
         return any(b"+@" + service.encode() in rules.commands for rules in self.each)
 
     @property
-    def each(self) -> tuple[User, ...]:
+    def each(self) -> tuple[AclUser, ...]:
         """The user's own rules and its selectors: permission by one of them suffices."""
         return (self, *self.selectors)
 
@@ -151,12 +151,12 @@ def _runs(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> b
 
 _matcher = lru_cache(1024)(matcher)
 
-EVERYBODY = User(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
+EVERYBODY = AclUser(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
 """The user `default`, until an operator changes it."""
-Users = Mapping[bytes, User]
+Users = Mapping[bytes, AclUser]
 
 
-class Denied(msgspec.Struct, frozen=True):
+class AclDenial(msgspec.Struct, frozen=True):
     """The reason why a user may not execute a command."""
 
     reason: str
@@ -183,7 +183,7 @@ class Denied(msgspec.Struct, frozen=True):
 _REASONS = ("command", "key", "channel")
 
 
-def denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | None:
+def denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
     """Return why `user` may not execute `command` with these arguments; None if it may."""
     if "no_auth" in command.flags:
         return None
@@ -196,10 +196,10 @@ def denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | None
     return max(found, key=lambda why: (_REASONS.index(why.reason), why.place))
 
 
-def _denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | None:
+def _denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
     """Return the reason why the rules of `user`, without its selectors, deny it."""
     if not user.runs(command):
-        return Denied("command", command.name.lower().encode())
+        return AclDenial("command", command.name.lower().encode())
     name = command.name
     if command.group == "pubsub" and not name.startswith("PUBSUB"):
         if name.endswith("UNSUBSCRIBE"):
@@ -213,7 +213,7 @@ def _denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | Non
         # these options read keys that are not known in advance
         for option, pattern in pairwise(args[2:]):
             if option.upper() in (b"BY", b"GET") and b"*" in pattern:
-                return Denied("key", pattern)
+                return AclDenial("key", pattern)
     allowed = {
         READ: (*user.keys, *user.readable),
         WRITE: (*user.keys, *user.writable),
@@ -221,7 +221,7 @@ def _denied(user: User, command: Command, args: Sequence[bytes]) -> Denied | Non
     }
     for position, key in enumerate(command.keys_of(args)):
         if _outside("key", allowed[_does(command, args, position)], [key]):
-            return Denied("key", key, position)
+            return AclDenial("key", key, position)
     return None
 
 
@@ -269,7 +269,7 @@ def _does(command: Command, args: Sequence[bytes], position: int) -> str:
     return WRITE if command.name in _WRITING else BOTH
 
 
-def hears(user: User, names: Iterable[bytes], literally: bool) -> bool:
+def hears(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
     """May `user` subscribe to all these channels, or to these patterns if taken `literally`?"""
     channels = [channel for rules in user.each for channel in rules.channels]
     return _outside("channel", channels, names, literally) is None
@@ -277,7 +277,7 @@ def hears(user: User, names: Iterable[bytes], literally: bool) -> bool:
 
 def _outside(
     reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
-) -> Denied | None:
+) -> AclDenial | None:
     """Return the first of `named` that matches none of the patterns in `allowed`."""
     if b"*" in allowed:
         return None
@@ -285,7 +285,7 @@ def _outside(
         partial(eq, pattern) if literally else _matcher(pattern) for pattern in allowed
     ]
     return next(
-        (Denied(reason, n, at) for at, n in enumerate(named) if not any(fit(n) for fit in fits)),
+        (AclDenial(reason, n, at) for at, n in enumerate(named) if not any(fit(n) for fit in fits)),
         None,
     )
 
@@ -303,18 +303,18 @@ def joined(rules: Iterable[bytes]) -> list[bytes]:
         found.append(rule)
     if begun:
         text = f"ERR Unmatched parenthesis in acl selector starting at '{text_of(begun[0])}'."
-        raise Refusal(Failure(text))
+        raise CommandError(Failure(text))
     return found
 
 
-def ruled(user: User, rules: Iterable[bytes]) -> User:
+def ruled(user: AclUser, rules: Iterable[bytes]) -> AclUser:
     """Return `user` changed by `rules`, one after the other.  Refuse an invalid rule."""
     for rule in rules:
         try:
             user = _ruled(user, rule)
         except ValueError as error:
             text = f"ERR Error in ACL SETUSER modifier '{text_of(rule)}': {error}"
-            raise Refusal(Failure(text)) from error
+            raise CommandError(Failure(text)) from error
     kept = tuple(each for each in dict.fromkeys(user.sasl) if each[0] in user.passwords)
     return msgspec.structs.replace(user, sasl=kept)
 
@@ -341,17 +341,17 @@ _ALONE = frozenset((
 """Rules about a user that selectors cannot have."""
 
 
-def _ruled(user: User, rule: bytes) -> User:
+def _ruled(user: AclUser, rule: bytes) -> AclUser:
     sign, rest = rule[:1], rule[1:]
     if sign == b"(" and rule[-1:] == b")":
-        selector = User(b"")
+        selector = AclUser(b"")
         for each in rule[1:-1].split():
             if each.lower() in _ALONE or each[:1] in (b"#", b"!", b"("):
                 raise ValueError("Syntax error")
             selector = _ruled(selector, each)
         return msgspec.structs.replace(user, selectors=(*user.selectors, selector))
     if rule.lower() == b"reset":
-        return User(user.name)
+        return AclUser(user.name)
     if (changed := _WORDS.get(rule.lower())) is not None:
         return msgspec.structs.replace(user, **changed)
     if sign in (b"#", b"!"):

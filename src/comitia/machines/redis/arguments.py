@@ -27,7 +27,7 @@ SAME_OBJECT = Failure("ERR source and destination objects are the same")
 TOO_LONG = Failure("ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 
 
-class Refusal(Exception):
+class CommandError(Exception):
     """Raised by a command before it has changed anything; carries the failure to answer."""
 
     def __init__(self, failure: Failure) -> None:
@@ -40,10 +40,10 @@ def integer(data: bytes, failure: Failure = NOT_AN_INTEGER) -> int:
     try:
         number = int(data) if len(data) <= 20 else INT64_MAX + 1
     except ValueError:
-        raise Refusal(failure) from None
+        raise CommandError(failure) from None
     if INT64_MIN <= number <= INT64_MAX and b"%d" % number == data:
         return number
-    raise Refusal(failure)
+    raise CommandError(failure)
 
 
 def int32(data: bytes, failure: Failure | None = None) -> int:
@@ -51,14 +51,14 @@ def int32(data: bytes, failure: Failure | None = None) -> int:
     number = integer(data, failure or NOT_AN_INTEGER)
     if -(1 << 31) <= number < 1 << 31:
         return number
-    raise Refusal(failure or NOT_AN_INT32)
+    raise CommandError(failure or NOT_AN_INT32)
 
 
 def at_least(least: int, data: bytes, failure: Failure) -> int:
     """Return the 64-bit integer in `data`; refuse others, and smaller ones, with `failure`."""
     number = integer(data, failure)
     if number < least:
-        raise Refusal(failure)
+        raise CommandError(failure)
     return number
 
 
@@ -71,7 +71,7 @@ def database(data: bytes, count: int) -> int:
     """Return the number of one of `count` databases."""
     number = int32(data)
     if not 0 <= number < count:
-        raise Refusal(NO_SUCH_DATABASE)
+        raise CommandError(NO_SUCH_DATABASE)
     return number
 
 
@@ -79,7 +79,7 @@ def is_integer(data: bytes) -> bool:
     """Would `integer` accept this?"""
     try:
         integer(data)
-    except Refusal:
+    except CommandError:
         return False
     return True
 
@@ -113,7 +113,7 @@ def deadline(now_ms: int, unit: bytes, amount: bytes, command: str) -> int:
     start_ms = 0 if unit.endswith(b"AT") else now_ms
     if 0 < value <= (INT64_MAX - start_ms) // scale:
         return value * scale + start_ms
-    raise Refusal(invalid_expiry(command))
+    raise CommandError(invalid_expiry(command))
 
 
 def invalid_expiry(command: str) -> Failure:
@@ -126,4 +126,4 @@ def flags_of(args: Sequence[bytes], known: frozenset[bytes]) -> frozenset[bytes]
     flags = frozenset(arg.upper() for arg in args)
     if flags <= known:
         return flags
-    raise Refusal(SYNTAX_ERROR)
+    raise CommandError(SYNTAX_ERROR)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import ceil
 from typing import Any
 
-from comitia.machines.redis.arguments import INT64_MAX, WRONG_TYPE, Refusal
+from comitia.machines.redis.arguments import INT64_MAX, WRONG_TYPE, CommandError
 from comitia.machines.redis.types.container import Container
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.reply import Failure
@@ -21,7 +21,7 @@ Args = Sequence[bytes]
 
 
 @dataclass(frozen=True, slots=True)
-class Waits:
+class BlockingSpec:
     """The properties of a blocking command; the first argument of some functions
     is a `Keyspace`.
     """
@@ -58,7 +58,7 @@ def patience(data: bytes) -> int:
     """Return the time that a command may wait, in ms, from one in seconds; 0 means for ever."""
     ms = double(data, _NO_TIME) * 1000
     if not -1 < ms <= INT64_MAX:
-        raise Refusal(_NEGATIVE)
+        raise CommandError(_NEGATIVE)
     return max(ceil(ms), 0)
 
 
@@ -66,12 +66,12 @@ def taking(
     kind: type[Container],
     keys: Callable[[Args], Sequence[bytes]],
     ms: Callable[[Args], int],
-) -> Waits:
-    """Return the `Waits` of a command that takes elements of the first container
+) -> BlockingSpec:
+    """Return the `BlockingSpec` of a command that takes elements of the first container
     that is not empty.
     """
 
     def served(db: Any, args: Args) -> int:
         return next((len(there) for key in keys(args) if (there := db.look(key, kind))), 0)
 
-    return Waits(ms, keys, served, lambda args: kind)
+    return BlockingSpec(ms, keys, served, lambda args: kind)

@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
-from comitia.machines.redis.arguments import Refusal, integer
-from comitia.machines.redis.blocking import Waits
+from comitia.machines.redis.arguments import CommandError, integer
+from comitia.machines.redis.blocking import BlockingSpec
 from comitia.machines.reply import Failure, Reply
 
 Function = Callable[[Any, Sequence[bytes]], Any]
@@ -43,7 +43,7 @@ def counted(position: int) -> FindKeys:
     def find(args: Sequence[bytes]) -> Sequence[bytes]:
         try:
             return args[position + 1 : position + 1 + max(integer(args[position]), 0)]
-        except Refusal:
+        except CommandError:
             return ()
 
     return find
@@ -89,7 +89,7 @@ class Command:
     """Is it executed on arrival, even between MULTI and EXEC?"""
     find: FindKeys | None = None
     """Finds the keys if `keys` cannot describe them: such a command is flagged `movablekeys`."""
-    waits: Waits | None = None
+    waits: BlockingSpec | None = None
     """The waiting behaviour of a command that can wait."""
     subcommands: dict[bytes, Command] = field(default_factory=dict)
 
@@ -155,7 +155,7 @@ class CommandTable:
         free: bool = False,
         at_once: bool = False,
         find: FindKeys | None = None,
-        waits: Waits | None = None,
+        waits: BlockingSpec | None = None,
     ) -> Callable[[F], F]:
         """Declare the decorated function as command `name`; see the module's text."""
 

@@ -13,21 +13,27 @@ import msgspec
 from comitia.kernel import DecodeError
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
-from comitia.machines.redis.acl import User, Users
+from comitia.machines.redis.acl import AclUser, Users
 from comitia.machines.redis.command_spec import LEVEL
-from comitia.machines.redis.key_listeners import Changes, Ears, News, Published, session_key
+from comitia.machines.redis.key_listeners import (
+    BatchEvents,
+    ChangedKeys,
+    KeyListeners,
+    Publication,
+    session_key,
+)
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.keyspace_events import Notices
-from comitia.machines.redis.lru import Uses
-from comitia.machines.redis.rng import Dice
-from comitia.machines.redis.scripts.script_cache import Texts
-from comitia.machines.redis.watched_keys import Row, Watches
+from comitia.machines.redis.keyspace_events import KeyspaceNotifier
+from comitia.machines.redis.lru import LruTracker
+from comitia.machines.redis.rng import DeterministicRng
+from comitia.machines.redis.scripts.script_cache import ScriptCache
+from comitia.machines.redis.watched_keys import Row, WatchedKeys
 from comitia.machines.snapshot_chunks import as_chunk
 
 COUNT = 16
 if TYPE_CHECKING:
-    from comitia.machines.redis.scripts.call_stats import Calls
-    from comitia.machines.redis.scripts.engine import Engine
+    from comitia.machines.redis.scripts.call_stats import ScriptCallStats
+    from comitia.machines.redis.scripts.engine import LuaEngine
 
 _NUMBERS = {b"%d" % number: number for number in range(1, COUNT)}
 _COORDINATION = COUNT + 3
@@ -44,7 +50,7 @@ NO_LIMIT = 0, "noeviction"
 Settings = tuple[str, tuple[object, ...], tuple[int, str], int]
 
 
-class Head(msgspec.Struct, array_like=True):
+class SnapshotHeader(msgspec.Struct, array_like=True):
     """The first chunk of a snapshot."""
 
     format: str
@@ -53,15 +59,15 @@ class Head(msgspec.Struct, array_like=True):
     level: int = 0
     drawn: int = 0
     events: str = ""
-    users: tuple[User, ...] = ()
+    users: tuple[AclUser, ...] = ()
     limit: tuple[int, str] = NO_LIMIT
     most_elements: int = 0
 
 
-_decode = msgspec.msgpack.Decoder(Head).decode
+_decode = msgspec.msgpack.Decoder(SnapshotHeader).decode
 
 
-class TooOld(Exception):
+class UnsupportedLevel(Exception):
     """This member does not know the features that the cluster uses, so it must stop."""
 
     def __init__(self, level: int) -> None:
@@ -81,28 +87,28 @@ class Databases:
         """The latest time that a batch carried: deadlines up to it have passed."""
         self.origin = 0
         """The member whose clients sent the present batch."""
-        self.ears: Ears = []
-        self.watches = Watches(self.ears)
-        self.news: News | None = None
+        self.ears: KeyListeners = []
+        self.watches = WatchedKeys(self.ears)
+        self.news: BatchEvents | None = None
         """Collects the effects of a batch, if anyone on this member listens."""
-        self.changes: Changes | None = None
+        self.changes: ChangedKeys | None = None
         """Collects the keys that a batch changes, if any client of this member caches keys."""
-        self.published: list[Published] | None = None
+        self.published: list[Publication] | None = None
         """The messages of the present batch, if any client of this member subscribes."""
         self.events = ""
         """The kinds of key changes that are published, in the letters of notify-keyspace-events."""
         self.limit = NO_LIMIT
         """The limit on stored bytes, 0 for none, and the policy beyond it: see `eviction.py`."""
-        self.uses: Uses | None = None
+        self.uses: LruTracker | None = None
         """The recently used keys, if the policy depends on them."""
         self.most_elements = 0
         """The limit on a value's elements, 0 for none: see `element_limit.py`."""
-        self.notices: Notices | None = None
+        self.notices: KeyspaceNotifier | None = None
         """Publishes key changes, if any client of this member subscribes."""
-        self.dice = self._dice = Dice()
+        self.dice = self._dice = DeterministicRng()
         """Picks random elements: part of the state, except during reads."""
-        self._others_dice = Dice()
-        self.texts = Texts()
+        self._others_dice = DeterministicRng()
+        self.texts = ScriptCache()
         """The texts of scripts."""
         self.coordination = LockMachine()
         """The state of locks and related objects, separate from all keys."""
@@ -112,13 +118,13 @@ class Databases:
 
         The mapping is replaced, never changed in place.
         """
-        self.caller: User | None = None
+        self.caller: AclUser | None = None
         """The user who runs the present script, unless that user may do everything."""
         self.tight = False
         """Is the memory limit reached, so that the present script may not write?"""
-        self.calls: Calls | None = None
+        self.calls: ScriptCallStats | None = None
         """Records the commands of scripts, while those of this member's clients run."""
-        self.engine: Engine | None = None
+        self.engine: LuaEngine | None = None
         """Runs scripts; created with the first one, and without state."""
         self._used: dict[int, Keyspace] = {}  # ordered by number, on all members
 
@@ -167,7 +173,7 @@ class Databases:
     def raise_to(self, level: int) -> None:
         """All members know the features of `level`.  Raises TooOld if this member does not."""
         if level > LEVEL:
-            raise TooOld(level)
+            raise UnsupportedLevel(level)
         if self.level < 3 <= level:  # scripts get another global, whatever this member has run
             self.engine = None
             self.texts.libraries.unload()
@@ -182,7 +188,7 @@ class Databases:
     def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> None:
         """Send a message to the subscribers on this member."""
         if self.published is not None:
-            self.published.append(Published(channel, message, sharded))
+            self.published.append(Publication(channel, message, sharded))
 
     def notice(self) -> None:
         """Start or stop publishing key changes, after a change of subscribers or settings."""
@@ -190,7 +196,7 @@ class Databases:
             self.ears.remove(self.notices)
             self.notices = None
         if self.published is not None and {"K", "E"} & {*self.events}:
-            self.notices = Notices(self, self.events)
+            self.notices = KeyspaceNotifier(self, self.events)
             self.ears.append(self.notices)
 
     def note_uses(self) -> None:
@@ -199,7 +205,7 @@ class Databases:
             self.ears.remove(self.uses)
             self.uses = None
         if self.limit[0] and self.limit[1].endswith("lru"):
-            self.uses = Uses()
+            self.uses = LruTracker()
             self.ears.append(self.uses)
 
     # -- the whole --
@@ -212,7 +218,7 @@ class Databases:
         return as_chunk(head)
 
     def _settings(self) -> Settings:
-        """Return the replicated settings, in the form of the end of a `Head`."""
+        """Return the replicated settings, in the form of the end of a `SnapshotHeader`."""
         users = tuple(user.row() for _, user in sorted(self.users.items()))
         return self.events, users, self.limit, self.most_elements
 

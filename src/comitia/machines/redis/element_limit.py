@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import wraps
 from typing import Final
 
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import Command, Function, text_of
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.container import Container
@@ -60,7 +60,7 @@ def bounded(command: Command) -> Function:
             values = [db.value(key) for key in keys]
             count = sum([len(each) for each in values if isinstance(each, Container)])
             if count >= most:
-                raise Refusal(
+                raise CommandError(
                     Failure(
                         f"ERR not executed: '{text_of(keys[0])}' would have more than {most} "
                         "elements (value-max-elements)"

@@ -2,7 +2,7 @@
 
 A blocking command waits for a key to be filled, a subscriber for a message, a client that keeps
 copies for any change.  Only a client's own member knows what the client waits for; this is
-never part of the replicated state.  A `News` is collected while a batch is executed, and
+never part of the replicated state.  A `BatchEvents` is collected while a batch is executed, and
 delivered after it.
 """
 
@@ -22,8 +22,8 @@ def session_key(session: bytes) -> bytes:
     return b"comitia:session:" + session
 
 
-class Ear(Protocol):
-    """A listener that learns of every change while it is among the `Ears`."""
+class KeyListener(Protocol):
+    """A listener that learns of every change while it is among the `KeyListeners`."""
 
     def on_touch(self, place: Place) -> None:
         """Note a change at `place`."""
@@ -34,11 +34,11 @@ class Ear(Protocol):
         """
 
 
-Ears = list[Ear]
+KeyListeners = list[KeyListener]
 """The listeners: usually none, so that a command only checks for an empty list."""
 
 
-class Published(NamedTuple):
+class Publication(NamedTuple):
     """A published message."""
 
     channel: bytes
@@ -47,7 +47,7 @@ class Published(NamedTuple):
     """Is it only for subscribers by SSUBSCRIBE?"""
 
 
-class News:
+class BatchEvents:
     """The effects of one batch, in order."""
 
     __slots__ = ("filled", "missed", "replaced", "touched")
@@ -74,7 +74,7 @@ class News:
         self.replaced.add(number)
 
 
-class Changes:
+class ChangedKeys:
     """The keys that a batch has changed, for clients that cache them."""
 
     __slots__ = ("by", "everything", "keys")

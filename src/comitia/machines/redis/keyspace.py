@@ -28,8 +28,8 @@ from zlib import crc32
 from sortedcontainers import SortedList
 
 from comitia.machines.redis import lazy_free, snapshot_chunks
-from comitia.machines.redis.arguments import WRONG_TYPE, Refusal
-from comitia.machines.redis.snapshot_chunks import Deadlines, Part, Values
+from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
+from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
 from comitia.machines.redis.types.container import Container, Value
 from comitia.machines.snapshot_chunks import as_chunk
 
@@ -87,7 +87,7 @@ class Keyspace:
             return None
         if type(value) is bytes:
             return value
-        raise Refusal(WRONG_TYPE)
+        raise CommandError(WRONG_TYPE)
 
     def look(self, key: bytes, kind: type[C]) -> C | None:
         """Return the container at `key`, for reading only, or None.
@@ -97,7 +97,7 @@ class Keyspace:
         value = self.value(key)
         if value is None or type(value) is kind:
             return value
-        raise Refusal(WRONG_TYPE)
+        raise CommandError(WRONG_TYPE)
 
     def value(self, key: bytes) -> Value | None:
         """Return the value of `key`, of any type, for reading only; or None."""
@@ -370,7 +370,7 @@ class Keyspace:
         finally:
             frozen.clear()  # an abandoned snapshot keeps no memory alive
 
-    def restore(self, part: Part) -> None:
+    def restore(self, part: KeyChunk) -> None:
         """Add the keys of one chunk; raises the errors of `chunks.restored`."""
         for key, held in part.values.items():
             snapshot_chunks.restored(self._shards[crc32(key) & _MASK], key, held)

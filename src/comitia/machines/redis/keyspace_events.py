@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.key_listeners import Place
 from comitia.machines.reply import Failure
 
@@ -65,11 +65,11 @@ def flags_of(text: bytes) -> str:
     """Return the classes in `text` in the order of Redis; refuse unknown ones."""
     wanted = set(text.decode("latin1").replace("A", ALL))
     if not wanted <= set(_SHOWN):
-        raise Refusal(_UNKNOWN)
+        raise CommandError(_UNKNOWN)
     return "".join(flag for flag in _SHOWN if flag in wanted).replace(ALL, "A")
 
 
-class Notices:
+class KeyspaceNotifier:
     """Collects the touched keys, and publishes the events once a command is done."""
 
     def __init__(self, databases: Databases, flags: str) -> None:

@@ -16,7 +16,7 @@ from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
+from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
 
 STEP: Final = 256 << 10
 """The approximate limit of a step in bytes, unless a single element is longer."""
@@ -117,7 +117,7 @@ def _stream(name: bytes, value: Stream) -> Iterator[Command]:
     yield [b"XSETID", name, _id(value.last), b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]
 
 
-def _group(name: bytes, title: bytes, group: Group) -> Iterator[Command]:
+def _group(name: bytes, title: bytes, group: ConsumerGroup) -> Iterator[Command]:
     read = b"%d" % (-1 if group.read == UNKNOWN else group.read)
     yield [b"XGROUP", b"CREATE", name, title, _id(group.last), b"ENTRIESREAD", read]
     for consumer, _ in group.consumers():

@@ -23,7 +23,7 @@ def bury(parts: list[Any]) -> None:
         _parts.extend(parts)
 
 
-class Parted:
+class LazilyFreed:
     """A container that hands its parts over when it is deleted."""
 
     __slots__ = ()

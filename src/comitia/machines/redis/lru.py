@@ -25,7 +25,7 @@ TELL_BYTES: Final = 64 << 10
 """The most bytes of their names, since longer ones are not worth it."""
 
 
-class Uses:
+class LruTracker:
     """The recently used keys of all databases."""
 
     def __init__(self) -> None:

@@ -9,13 +9,13 @@ from operator import itemgetter
 from comitia.extension import Packed
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis.acl import Users
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL, Command, Function
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.commands.strings import ALIKE
 from comitia.machines.redis.databases import Databases, addressed, addressing, bare
-from comitia.machines.redis.key_listeners import Changes, News, Place, Published
-from comitia.machines.redis.scripts.call_stats import Calls
+from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, Place, Publication
+from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.transactions import INTERNAL, MANY, limited, unpacked
 from comitia.machines.redis.types.container import Container
 from comitia.machines.reply import Reply
@@ -71,12 +71,12 @@ class Redis:
         self._databases = Databases(level)
         self._databases.coordination.timed = timed
         self._db = self._databases[0]
-        self._hear: Callable[[News], None] | None = None
+        self._hear: Callable[[BatchEvents], None] | None = None
         self._users = self._databases.users
         self._admit: Callable[[Users], None] | None = None
-        self._deliver: Callable[[Sequence[Published] | None], None] | None = None
-        self._warn: Callable[[Changes], None] | None = None
-        self.calls = Calls()
+        self._deliver: Callable[[Sequence[Publication] | None], None] | None = None
+        self._warn: Callable[[ChangedKeys], None] | None = None
+        self.calls = ScriptCallStats()
         """The commands that scripts of this member's clients have executed."""
 
     @property
@@ -211,7 +211,7 @@ class Redis:
                     add(found[0](db, args))
                 else:
                     add(self._execute_other(args))
-            except Refusal as refusal:
+            except CommandError as refusal:
                 add(refusal.failure)
         return replies
 
@@ -267,17 +267,17 @@ class Redis:
 
     # -- listening: see `key_listeners.py` --
 
-    def listen(self, hear: Callable[[News], None] | None) -> None:
+    def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
         """Call `hear` after each batch with its effects: see `key_listeners.py`."""
         databases, self._hear = self._databases, hear
         if databases.news is not None:
             databases.ears.remove(databases.news)
             databases.news = None
         if hear is not None:
-            databases.news = News()
+            databases.news = BatchEvents()
             databases.ears.append(databases.news)
 
-    def subscribe(self, deliver: Callable[[Sequence[Published] | None], None] | None) -> None:
+    def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
         """Call `deliver` after each batch with the messages that it published; None ends this.
 
         `deliver` receives None if the state came as a snapshot: the messages in between are lost.
@@ -286,7 +286,7 @@ class Redis:
         self._databases.published = None if deliver is None else []
         self._databases.notice()
 
-    def track(self, warn: Callable[[Changes], None] | None) -> None:
+    def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
         """Call `warn` after each batch with the keys it changed, before its clients get
         their replies.
 
@@ -297,7 +297,7 @@ class Redis:
             databases.ears.remove(databases.changes)
             databases.changes = None
         if warn is not None:
-            databases.changes = Changes()
+            databases.changes = ChangedKeys()
             databases.ears.append(databases.changes)
 
     @property
@@ -305,7 +305,7 @@ class Redis:
         """Does a listener need the effects of batches as soon as they are applied?"""
         return any(each is not None for each in (self._hear, self._deliver, self._warn))
 
-    def _warn_of(self, changes: Changes) -> None:
+    def _warn_of(self, changes: ChangedKeys) -> None:
         warn = self._warn
         assert warn is not None
         if changes:
@@ -339,7 +339,7 @@ class Redis:
         if self._admit is not None:
             self._admit(self._users)
 
-    def _tell(self, hear: Callable[[News], None]) -> None:
+    def _tell(self, hear: Callable[[BatchEvents], None]) -> None:
         news, databases = self._databases.news, self._databases
         if not news:
             return

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import INT64_MAX, SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.arguments import INT64_MAX, SYNTAX_ERROR, CommandError, integer
+from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.reply import Failure
 
 MOST = 1 << 22
@@ -21,18 +21,18 @@ def wanted(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
     """Return how many elements `args`, `count [extra]`, request, and whether `extra` is present."""
     count = integer(args[0])
     if count < -INT64_MAX:
-        raise Refusal(_OUT_OF_RANGE)
+        raise CommandError(_OUT_OF_RANGE)
     if len(args) > 2 or (len(args) == 2 and args[1].upper() != extra):
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
     if len(args) == 2 and abs(count) > INT64_MAX // 2:
-        raise Refusal(_TOO_MANY)
+        raise CommandError(_TOO_MANY)
     return count, len(args) == 2
 
 
-def picked(dice: Dice, count: int, size: int) -> list[int]:
+def picked(dice: DeterministicRng, count: int, size: int) -> list[int]:
     """Return `count` different positions; a negative number means as many, with repetitions."""
     if count >= 0:
         return dice.positions(count, size)
     if -count > MOST:
-        raise Refusal(_TOO_MANY)
+        raise CommandError(_TOO_MANY)
     return [dice.below(size) for _ in range(-count)]

@@ -9,7 +9,7 @@ from __future__ import annotations
 _MASK = (1 << 64) - 1
 
 
-class Dice:
+class DeterministicRng:
     """One pseudorandom sequence."""
 
     def __init__(self, drawn: int = 0) -> None:

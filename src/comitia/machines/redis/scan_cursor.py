@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.glob import matcher
 from comitia.machines.reply import Failure
 
@@ -24,7 +24,7 @@ def cursor_of(data: bytes, level: int = 1) -> int:
         cursor = int(match[2] or 0)
         if cursor < 1 << 64:
             return -cursor % (1 << 64) if match[1] == b"-" else cursor
-    raise Refusal(_INVALID)
+    raise CommandError(_INVALID)
 
 
 def options(args: Sequence[bytes], *, keys: bool = False) -> tuple[Matches | None, int, str | None]:
@@ -39,9 +39,9 @@ def options(args: Sequence[bytes], *, keys: bool = False) -> tuple[Matches | Non
             case b"COUNT" if value is not None:
                 count = integer(value)
                 if count < 1:
-                    raise Refusal(SYNTAX_ERROR)
+                    raise CommandError(SYNTAX_ERROR)
             case b"TYPE" if keys and value is not None:
                 kind = value.lower().decode("latin-1")
             case _:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
     return matches, count, kind

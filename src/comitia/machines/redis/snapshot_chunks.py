@@ -23,7 +23,7 @@ Values = dict[bytes, Value]
 Deadlines = dict[bytes, int]
 
 
-class Part(msgspec.Struct, array_like=True, gc=False):
+class KeyChunk(msgspec.Struct, array_like=True, gc=False):
     """A chunk: keys of one shard, with their deadlines in ms."""
 
     values: dict[bytes, bytes | tuple[str, Any]]
@@ -33,7 +33,7 @@ class Part(msgspec.Struct, array_like=True, gc=False):
     """The number of the database."""
 
 
-decode = msgspec.msgpack.Decoder(Part).decode
+decode = msgspec.msgpack.Decoder(KeyChunk).decode
 
 
 def cut(values: Values, deadlines: Deadlines, number: int) -> Iterator[bytes]:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from comitia.machines.redis.acl import DEFAULT, EVERYBODY, User, ruled
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.acl import DEFAULT, EVERYBODY, AclUser, ruled
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.element_limit import quota
 from comitia.machines.redis.eviction import limit, used, victims, weigh
@@ -68,7 +68,7 @@ def set_user(db: Keyspace, args: Args) -> Reply:
     databases = db.databases
     known = databases.users.get(args[1])
     if known is None:
-        known = EVERYBODY if args[1] == DEFAULT else User(args[1])
+        known = EVERYBODY if args[1] == DEFAULT else AclUser(args[1])
     databases.users = {**databases.users, args[1]: ruled(known, args[2:])}
     return OK
 
@@ -84,7 +84,7 @@ def delete_users(db: Keyspace, args: Args) -> Reply:
 def as_user(db: Keyspace, args: Args) -> Reply:
     """AS name command ...: run a script with the rights of this user."""
     databases = db.databases
-    databases.caller = databases.users.get(args[1]) or User(args[1])
+    databases.caller = databases.users.get(args[1]) or AclUser(args[1])
     try:
         return run(db, args[2:])
     finally:
@@ -141,7 +141,7 @@ def await_(db: Keyspace, args: Args) -> Reply:
     waits, asked = command.waits, args[2:]
     try:
         return [waits.served(db, asked), *waits.settled(db, asked)]
-    except Refusal as refusal:
+    except CommandError as refusal:
         if args[1] == b"0":
             raise
         return waits.changed(db, asked, refusal.failure) or [0, *asked]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from comitia.machines.redis.key_listeners import Ears, Place
+from comitia.machines.redis.key_listeners import KeyListeners, Place
 
 Watcher = tuple[int, bytes]
 """(member, number of a client there)."""
@@ -14,10 +14,10 @@ have no number, so that members that know only this one can read the row.
 """
 
 
-class Watches:
+class WatchedKeys:
     """Part of the replicated state, so that replicas agree on which transactions fail."""
 
-    def __init__(self, ears: Ears) -> None:
+    def __init__(self, ears: KeyListeners) -> None:
         self._ears = ears
         self._watchers: dict[Place, list[Watcher]] = {}
         self._places: dict[Watcher, list[Place]] = {}

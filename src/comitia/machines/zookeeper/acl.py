@@ -16,7 +16,7 @@ from hashlib import sha1
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from comitia.machines.zookeeper.records import INT, INVALID_ACL, Refused, read_string, string
+from comitia.machines.zookeeper.records import INT, INVALID_ACL, KeeperError, read_string, string
 
 READ, WRITE, CREATE, DELETE, ADMIN, ALL = 1, 2, 4, 8, 16, 31
 MAX_ACL: Final = 64 << 10
@@ -110,7 +110,7 @@ def _has_default(scheme: bytes, name: bytes) -> bool:
 def stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
     """Return the ACL that a node gets if `client` asks for `acl`; raises Refused."""
     if len(acl) > MAX_ACL:
-        raise Refused(INVALID_ACL)
+        raise KeeperError(INVALID_ACL)
     return _stored(acl, client, upgraded) if acl else OPEN
 
 
@@ -126,10 +126,10 @@ def _stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
             named = [(scheme, name)] if _is_valid(scheme, name) else []
         grants += [(allowed, *each) for each in named]
         if not named or len(grants) > MAX_ACL // 16:
-            raise Refused(INVALID_ACL)
+            raise KeeperError(INVALID_ACL)
     found = encoded(grants)
     if not grants or len(found) > MAX_ACL:
-        raise Refused(INVALID_ACL)
+        raise KeeperError(INVALID_ACL)
     return OPEN if found == _OPEN else found
 
 

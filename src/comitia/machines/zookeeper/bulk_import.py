@@ -32,7 +32,7 @@ from comitia.machines.zookeeper.records import (
     OWNER,
     STAT,
     VERSION,
-    Refused,
+    KeeperError,
     read_string,
     string,
     wrapped,
@@ -44,7 +44,7 @@ from comitia.machines.zookeeper.tree import (
     CREATED,
     DATA_CHANGED,
     MAX_TTL_MS,
-    Tree,
+    DataTree,
     is_name,
     node_of,
     parent_of,
@@ -100,26 +100,26 @@ def read_nodes(request: bytes, at: int) -> tuple[list[Znode], int]:
     try:
         return _decode.decode(packed), at
     except (msgspec.MsgspecError, RecursionError):
-        raise Refused(MALFORMED) from None
+        raise KeeperError(MALFORMED) from None
 
 
-def load(tree: Tree, session: bytes, fields: tuple[Any, ...]) -> bytes:
+def load(tree: DataTree, session: bytes, fields: tuple[Any, ...]) -> bytes:
     """Store each node, or refuse it alone."""
     results = []
     for node in fields[0]:
         try:
             _store(tree, node)
             results.append(0)
-        except Refused as refused:
+        except KeeperError as refused:
             results.append(refused.code)
     return struct.pack(f">{len(results)}i", *results)
 
 
-def _store(tree: Tree, node: Znode) -> None:
+def _store(tree: DataTree, node: Znode) -> None:
     """No zxid of the node gets ahead of the tree's, and no sequence counter goes back."""
     path, now = node.path, tree.zxid
     if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
-        raise Refused(BAD_ARGUMENTS)
+        raise KeeperError(BAD_ARGUMENTS)
     acl = access.stored(node.acl, tree.client, tree.upgraded)
     data = _NO_DATA if node.data is None else string(node.data)
     czxid, mzxid, pzxid = min(node.czxid, now), min(node.mzxid, now), min(node.pzxid, now)
@@ -133,9 +133,9 @@ def _store(tree: Tree, node: Znode) -> None:
         if not permissions(old.acl, tree.client) & access.ADMIN:
             if (old.data, old.acl, old.life, stat[VERSION]) == (data, acl, node.life, node.version):
                 return  # the client repeats a request that has closed the node to it
-            raise Refused(NO_AUTH)
+            raise KeeperError(NO_AUTH)
         if stat[OWNER]:
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
         if node.life and node.life != old.life:  # the node would end by itself
             tree.find(parent_of(path), tree.client, access.DELETE)
         children = stat[CHILDREN]
@@ -154,15 +154,15 @@ def _store(tree: Tree, node: Znode) -> None:
     tree.put(path, node_of(data, made, acl, node.life, counter < 0))
 
 
-def _adopt(tree: Tree, path: bytes) -> None:
+def _adopt(tree: DataTree, path: bytes) -> None:
     """Count a new child in its parent.  The parent's counter and pzxid include it already."""
     above, slash, name = path.rpartition(b"/")
     if not slash or above == b"/" or not is_name(name):
-        raise Refused(BAD_ARGUMENTS)
+        raise KeeperError(BAD_ARGUMENTS)
     parent = parts_of(tree.find(above := above or b"/", tree.client, access.CREATE))
     stat = [*STAT.unpack(parent.stat)]
     if stat[OWNER]:
-        raise Refused(EPHEMERAL_PARENT)
+        raise KeeperError(EPHEMERAL_PARENT)
     # cversion must not fall below the number of children: each of them was created once.
     counted = parent.negative or counter_of(stat[CVERSION], stat[CHILDREN]) > stat[CHILDREN]
     stat[CVERSION] = wrapped(stat[CVERSION] + (-1 if counted else 1))
@@ -173,12 +173,12 @@ def _adopt(tree: Tree, path: bytes) -> None:
     tree.changes.append((tree.zxid, CHILDREN_CHANGED, above, parent.acl))
 
 
-def verify(tree: Tree, request: bytes, client: bytes) -> bytes:
+def verify(tree: DataTree, request: bytes, client: bytes) -> bytes:
     """Return how the tree differs from each node of `request`."""
     return b"".join([_verdict(tree, node, client) for node in read_nodes(request, 0)[0]])
 
 
-def _verdict(tree: Tree, node: Znode, client: bytes) -> bytes:
+def _verdict(tree: DataTree, node: Znode, client: bytes) -> bytes:
     if (there := tree.get(node.path)) is None:
         return VERDICT.pack(MISSING, 0, 0, 0)
     own = parts_of(there)

@@ -15,14 +15,14 @@ from typing import Final
 import msgspec
 
 from comitia.machines.zookeeper.records import CZXID, MZXID, STAT
-from comitia.machines.zookeeper.sessions import Session
+from comitia.machines.zookeeper.sessions import SessionRecord
 from comitia.machines.zookeeper.tree import (
     ACL_CHANGED,
     CHILDREN_CHANGED,
     CREATED,
     DELETED,
     Change,
-    Tree,
+    DataTree,
     acl_of,
     stat_of,
 )
@@ -33,7 +33,7 @@ SHORT: Final = 160
 """A longer request is remembered by its digest."""
 
 
-class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A write that changed the tree."""
 
     zxid: int
@@ -42,7 +42,7 @@ class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
     reply: bytes
     changes: Sequence[Change]
 
-    def stands(self, tree: Tree) -> bool:
+    def stands(self, tree: DataTree) -> bool:
         """Return whether the nodes are still as this write left them."""
         last = {each[2]: each for each in self.changes if each[1] != CHILDREN_CHANGED}
         for _, kind, path, acl in last.values():
@@ -60,21 +60,26 @@ class Write(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(Write).decode
+_decode: Final = msgspec.msgpack.Decoder(StoredReply).decode
 
 
 def _mark(request: bytes) -> bytes:
     return request if len(request) <= SHORT else blake2b(request, digest_size=16).digest()
 
 
-def reopen(session: Session, seen: int) -> None:
+def reopen(session: SessionRecord, seen: int) -> None:
     """A new connection may repeat the writes above the zxid `seen`; none if that is 0."""
     writes = session.writes
     session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
 
 
 def remember(
-    session: Session, zxid: int, word: bytes, request: bytes, reply: bytes, changes: list[Change]
+    session: SessionRecord,
+    zxid: int,
+    word: bytes,
+    request: bytes,
+    reply: bytes,
+    changes: list[Change],
 ) -> None:
     """Keep a write, and forget the oldest ones if there is no room."""
     write = _encode((zxid, word, _mark(request), reply, changes))
@@ -85,7 +90,7 @@ def remember(
             session.size -= len(session.writes.pop(0))
 
 
-def repeated(session: Session, tree: Tree, word: bytes, request: bytes) -> bytes | None:
+def repeated(session: SessionRecord, tree: DataTree, word: bytes, request: bytes) -> bytes | None:
     """Return the reply to the write that `request` repeats, if there is one."""
     mark = _mark(request)
     for write in map(_decode, session.writes):

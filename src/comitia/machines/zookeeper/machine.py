@@ -9,7 +9,7 @@
 | `CONFIG version servers` | a zxid and an error; lists the members in `/zookeeper/config` |
 | `CLOSE sender` | a zxid and an error |
 | `LEFT sender zxid` | none; tells all members that the connection got no event above `zxid` |
-| `UPGRADE` | none; from now on the rules of feature level 3 hold: see `Tree.upgraded` |
+| `UPGRADE` | none; from now on the rules of feature level 3 hold: see `DataTree.upgraded` |
 | `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
 
 A session's name, `seen`, `zxid` and `renewal` have 8 bytes, `timeout` and `version` have 4;
@@ -50,11 +50,11 @@ from comitia.machines.zookeeper.records import (
     MALFORMED,
     MOVED,
     RESULT,
-    Refused,
+    KeeperError,
     code_of,
     string,
 )
-from comitia.machines.zookeeper.sessions import Session
+from comitia.machines.zookeeper.sessions import SessionRecord
 from comitia.machines.zookeeper.tree import (
     CONFIG,
     DETACHED,
@@ -62,7 +62,7 @@ from comitia.machines.zookeeper.tree import (
     OLD_TIME_BITS,
     TIME_BITS,
     UPGRADED,
-    Tree,
+    DataTree,
     session_name,
 )
 from comitia.machines.zookeeper.writes import WRITES
@@ -86,7 +86,7 @@ SESSION_BYTES: Final = 900
 SESSIONS_A_CHUNK: Final = 32
 
 
-class _Head(msgspec.Struct, array_like=True):
+class _SnapshotHeader(msgspec.Struct, array_like=True):
     """The first chunk of a snapshot; chunks of sessions follow, and then those of the tree."""
 
     zxid: int
@@ -101,8 +101,8 @@ class ZooKeeper:
     knows = level = 0  # the first machine of the log keeps the level
 
     def __init__(self) -> None:
-        self.tree = Tree.planted()
-        self.sessions: dict[bytes, Session] = {}
+        self.tree = DataTree.planted()
+        self.sessions: dict[bytes, SessionRecord] = {}
         self.ending: dict[bytes, list[bytes]] = {}
         """The ended sessions that may still have nodes, and their paths, the next one last."""
         self._renewed: dict[bytes, None] | None = None
@@ -199,20 +199,20 @@ class ZooKeeper:
 
     # -- writes --
 
-    def _session(self, name: bytes, attachment: int, serial: int) -> Session:
+    def _session(self, name: bytes, attachment: int, serial: int) -> SessionRecord:
         """Return the session if this write is the next one of its connection; raises Refused."""
         session = self.sessions.get(name)
         if session is None:
-            raise Refused(EXPIRED)
+            raise KeeperError(EXPIRED)
         if session.attachment != attachment:
-            raise Refused(MOVED)
+            raise KeeperError(MOVED)
         if session.serial != serial:
-            raise Refused(CONNECTION_LOSS)
+            raise KeeperError(CONNECTION_LOSS)
         session.serial += 1
         return session
 
     def _write(
-        self, name: bytes, session: Session, word: bytes, request: bytes, may_repeat: bool
+        self, name: bytes, session: SessionRecord, word: bytes, request: bytes, may_repeat: bool
     ) -> bytes:
         tree = self.tree
         if session.seen:
@@ -248,7 +248,7 @@ class ZooKeeper:
     def _open(self, timeout: bytes, password: bytes) -> bytes:
         (timeout_ms,), zxid = INT.unpack(timeout), self._next_zxid()
         name = session_name(zxid)
-        self.sessions[name] = Session(password, timeout_ms, zxid)
+        self.sessions[name] = SessionRecord(password, timeout_ms, zxid)
         self._alive(name)
         return ATTACHED.pack(name, zxid, False)
 
@@ -335,7 +335,7 @@ class ZooKeeper:
             try:
                 found = READS[int(operation)](self.tree, path, client)
                 error, body = 0, found if isinstance(found, bytes) else run_to_completion(found)
-            except Refused as refused:
+            except KeeperError as refused:
                 error, body = refused.code, b""
             replies.append(RESULT.pack(self.tree.zxid, error) + body)
         if told is not None:
@@ -382,19 +382,23 @@ class ZooKeeper:
         ]
         starts = range(0, len(rows), SESSIONS_A_CHUNK)
         fields = self.tree.zxid, len(starts)
-        head = as_chunk(_Head(*fields, self.tree.time_bits) if self.tree.upgraded else fields)
+        head = as_chunk(
+            _SnapshotHeader(*fields, self.tree.time_bits) if self.tree.upgraded else fields
+        )
         return chain((head,), (as_chunk(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
-        rest, tree = iter(chunks), Tree()
-        sessions: dict[bytes, Session] = {}
+        rest, tree = iter(chunks), DataTree()
+        sessions: dict[bytes, SessionRecord] = {}
         acls: dict[bytes, bytes] = {}
         try:
-            head = msgspec.msgpack.decode(next(rest, b""), type=_Head)
+            head = msgspec.msgpack.decode(next(rest, b""), type=_SnapshotHeader)
             tree.upgraded, tree.time_bits = bool(head.time_bits), head.time_bits or OLD_TIME_BITS
             for _ in range(head.chunks_of_sessions):
-                rows = msgspec.msgpack.decode(next(rest, b""), type=list[tuple[bytes, Session]])
+                rows = msgspec.msgpack.decode(
+                    next(rest, b""), type=list[tuple[bytes, SessionRecord]]
+                )
                 sessions.update(rows)
             for chunk in rest:
                 tree.restore(chunk, acls)

@@ -29,13 +29,13 @@ from comitia.machines.zookeeper.records import (
     STAT,
     STEP,
     SYNC,
-    Refused,
+    KeeperError,
     failed_step,
     read_string,
     string,
     strings,
 )
-from comitia.machines.zookeeper.tree import Tree, acl_of, stat_of
+from comitia.machines.zookeeper.tree import DataTree, acl_of, stat_of
 
 PAGE: Final = 1000
 """The names or paths of one slice; a read with more is long."""
@@ -45,31 +45,33 @@ MAX_MULTI_REPLY, MAX_MULTI_READS = 64 << 20, 100_000
 Answer = bytes | SlicedWork[bytes]
 
 
-def _exists(tree: Tree, path: bytes, client: bytes) -> bytes:
+def _exists(tree: DataTree, path: bytes, client: bytes) -> bytes:
     if (node := tree.get(path)) is None:
-        raise Refused(BAD_ARGUMENTS if b"\0" in path else NO_NODE)
+        raise KeeperError(BAD_ARGUMENTS if b"\0" in path else NO_NODE)
     return stat_of(node)
 
 
-def _data(tree: Tree, path: bytes, client: bytes) -> bytes:
+def _data(tree: DataTree, path: bytes, client: bytes) -> bytes:
     node = tree.find(path, client, acl.READ)
     return node if isinstance(node, bytes) else node.data + node.stat
 
 
-def _count(tree: Tree, path: bytes) -> int:
+def _count(tree: DataTree, path: bytes) -> int:
     """Return the number of children; a missing node has none."""
     count: int = 0 if (node := tree.get(path)) is None else STAT.unpack(stat_of(node))[CHILDREN]
     return count
 
 
-def _children(tree: Tree, path: bytes, client: bytes, with_stat: bool = False) -> Answer:
+def _children(tree: DataTree, path: bytes, client: bytes, with_stat: bool = False) -> Answer:
     node = tree.find(path, client, acl.READ)
     if STAT.unpack(stat_of(node))[CHILDREN] > PAGE:
         return _many_children(tree, path, client, with_stat)
     return strings(tree.children(path)) + stat_of(node) * with_stat
 
 
-def _many_children(tree: Tree, path: bytes, client: bytes, with_stat: bool) -> SlicedWork[bytes]:
+def _many_children(
+    tree: DataTree, path: bytes, client: bytes, with_stat: bool
+) -> SlicedWork[bytes]:
     stat = stat_of(tree.find(path, client, acl.READ))
     pages = yield from encoded([*tree.children(path)])
     return b"".join([*pages, stat * with_stat])
@@ -84,12 +86,12 @@ def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
     return pages
 
 
-def _acl(tree: Tree, path: bytes, client: bytes) -> bytes:
+def _acl(tree: DataTree, path: bytes, client: bytes) -> bytes:
     node = tree.find(path, client, acl.READ | acl.ADMIN)
     return acl.shown(acl_of(node), client) + stat_of(node)
 
 
-def _descendants(tree: Tree, path: bytes, client: bytes) -> Answer:
+def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:
     tree.find(path, client, acl.READ)
     if path == b"/":
         return INT.pack(len(tree) - 1)
@@ -97,7 +99,7 @@ def _descendants(tree: Tree, path: bytes, client: bytes) -> Answer:
     return INT.pack(count) if count < PAGE else _many_descendants(tree, path)
 
 
-def _many_descendants(tree: Tree, path: bytes) -> SlicedWork[bytes]:
+def _many_descendants(tree: DataTree, path: bytes) -> SlicedWork[bytes]:
     """Count while the tree changes, as ZooKeeper does: a copy would take as long as the count."""
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):
@@ -106,11 +108,11 @@ def _many_descendants(tree: Tree, path: bytes) -> SlicedWork[bytes]:
     return INT.pack(count)
 
 
-def _sync(tree: Tree, path: bytes, client: bytes) -> bytes:
+def _sync(tree: DataTree, path: bytes, client: bytes) -> bytes:
     return string(path)  # every read is as recent as one after a sync
 
 
-READS: Final[dict[int, Callable[[Tree, bytes, bytes], Answer]]] = {
+READS: Final[dict[int, Callable[[DataTree, bytes, bytes], Answer]]] = {
     EXISTS: _exists,
     GET_DATA: _data,
     GET_CHILDREN: _children,
@@ -130,14 +132,14 @@ def _steps(request: bytes) -> Iterator[tuple[int, bytes]]:
         if ended:
             return
         if operation not in (GET_DATA, GET_CHILDREN):
-            raise Refused(MALFORMED)
+            raise KeeperError(MALFORMED)
         path, at = read_string(request, at + STEP.size)
         at += 1  # the flag for a watch, which clients never set here
         yield operation, path
-    raise Refused(BAD_ARGUMENTS)
+    raise KeeperError(BAD_ARGUMENTS)
 
 
-def multi_read(tree: Tree, request: bytes, client: bytes) -> Answer:
+def multi_read(tree: DataTree, request: bytes, client: bytes) -> Answer:
     """Answer several reads at one moment; each succeeds or fails by itself."""
     steps = islice(_steps(request), PAGE)
     work = sum(1 + (kind == GET_CHILDREN and _count(tree, path)) for kind, path in steps)
@@ -145,7 +147,7 @@ def multi_read(tree: Tree, request: bytes, client: bytes) -> Answer:
     return run_to_completion(sliced) if work < PAGE else sliced
 
 
-def _multi_read(tree: Tree, request: bytes, client: bytes) -> SlicedWork[bytes]:
+def _multi_read(tree: DataTree, request: bytes, client: bytes) -> SlicedWork[bytes]:
     found: list[bytes | list[bytes]] = []
     least = 0  # of the reply's bytes
     for operation, path in _steps(request):
@@ -155,16 +157,16 @@ def _multi_read(tree: Tree, request: bytes, client: bytes) -> SlicedWork[bytes]:
             else:
                 tree.find(path, client, acl.READ)
                 found += STEP.pack(operation, False, 0), [*tree.children(path)]
-        except Refused as refused:
+        except KeeperError as refused:
             found.append(failed_step(refused.code))
         least += len(found[-1]) * (1 if isinstance(found[-1], bytes) else INT.size + 1)
         if least > MAX_MULTI_REPLY:
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
     pieces: list[bytes] = []
     size = 0
     for each in found:
         more = [each] if isinstance(each, bytes) else (yield from encoded(each))
         pieces += more
         if (size := size + sum(map(len, more))) > MAX_MULTI_REPLY:
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
     return b"".join([*pieces, NO_MORE_STEPS])

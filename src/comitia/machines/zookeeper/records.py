@@ -76,7 +76,7 @@ NO_MORE_STEPS: Final = STEP.pack(-1, True, -1)
 _pack, _unpack = INT.pack, INT.unpack_from
 
 
-class Refused(Exception):
+class KeeperError(Exception):
     """A request fails with one of ZooKeeper's errors, and has no effect."""
 
     @property
@@ -86,13 +86,13 @@ class Refused(Exception):
         return code
 
 
-FAULTS: Final = (Refused, struct.error)
+FAULTS: Final = (KeeperError, struct.error)
 """The exceptions of a request that is refused, or that ends before its last field."""
 
 
 def code_of(fault: Exception) -> int:
     """Return the error for one of `FAULTS`."""
-    return fault.code if isinstance(fault, Refused) else MALFORMED
+    return fault.code if isinstance(fault, KeeperError) else MALFORMED
 
 
 def read_string(data: bytes, at: int) -> tuple[bytes, int]:
@@ -103,7 +103,7 @@ def read_string(data: bytes, at: int) -> tuple[bytes, int]:
         return b"", at
     end = at + size
     if end > len(data):
-        raise Refused(MALFORMED)
+        raise KeeperError(MALFORMED)
     return data[at:end], end
 
 
@@ -117,7 +117,7 @@ def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
     middle = at + size if size > 0 else at
     size = _unpack(data, middle)[0]
     if size < -1:
-        raise Refused(MALFORMED)
+        raise KeeperError(MALFORMED)
     end = middle + 4 + size if size > 0 else middle + 4
     return data[at:middle], data[middle:end], end
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 
-class Session(msgspec.Struct, array_like=True, gc=False):
+class SessionRecord(msgspec.Struct, array_like=True, gc=False):
     """A session; its number is the zxid that opened it."""
 
     password: bytes

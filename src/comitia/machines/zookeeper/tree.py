@@ -43,7 +43,7 @@ from comitia.machines.zookeeper.records import (
     PZXID,
     STAT,
     VERSION,
-    Refused,
+    KeeperError,
     string,
     wrapped,
 )
@@ -92,7 +92,7 @@ NO_OWNER: Final = bytes(8)
 _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
 
-class Special(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class ExtendedNode(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A node that needs more than the reply to getData."""
 
     data: bytes
@@ -109,7 +109,7 @@ class Special(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return len(self.data) + len(self.acl) + 80
 
 
-Node = bytes | Special
+Node = bytes | ExtendedNode
 Directory = dict[bytes, Node]
 """The children of one node, by name."""
 
@@ -122,13 +122,13 @@ def node_of(
 ) -> Node:
     """Return a node in its smallest form."""
     if acl or life or negative or len(data) > APART:
-        return Special(data, stat, acl, life, negative)
+        return ExtendedNode(data, stat, acl, life, negative)
     return data + stat
 
 
-def parts_of(node: Node) -> Special:
+def parts_of(node: Node) -> ExtendedNode:
     """Return a node in the form that has all parts."""
-    return Special(node[:-68], node[-68:]) if isinstance(node, bytes) else node
+    return ExtendedNode(node[:-68], node[-68:]) if isinstance(node, bytes) else node
 
 
 def stat_of(node: Node) -> bytes:
@@ -170,10 +170,10 @@ def _whole(short: bytes, time_bits: int) -> bytes:
 
 def _check_version(wanted: int, version: int) -> None:
     if wanted not in (-1, version):
-        raise Refused(BAD_VERSION)
+        raise KeeperError(BAD_VERSION)
 
 
-class Tree:
+class DataTree:
     """All nodes.  The machine sets `zxid`, `time_ms` and `client` before each write."""
 
     def __init__(self) -> None:
@@ -199,7 +199,7 @@ class Tree:
         self._queue: SortedList = SortedList()
 
     @classmethod
-    def planted(cls) -> Tree:
+    def planted(cls) -> DataTree:
         """Return the tree of a new cluster."""
         tree = cls()
         for path, children in zip(RESERVED, (1, 2, 0, 0), strict=True):
@@ -230,11 +230,11 @@ class Tree:
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
         if node is None or not slash:
-            raise Refused(NO_NODE)
+            raise KeeperError(NO_NODE)
         if isinstance(node, bytes):
             return _whole(node, self.time_bits) if node[0] == _SHORT else node
         if not permissions(node.acl, client) & permission:
-            raise Refused(NO_AUTH)
+            raise KeeperError(NO_AUTH)
         return node
 
     def simply(self, request: bytes) -> bytes | None:
@@ -269,7 +269,7 @@ class Tree:
         """Create a node; return its path."""
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path:
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
         acl = access.stored(acl, self.client, self.upgraded) if acl else acl
         parent = self.find(above or b"/", self.client, access.CREATE)
         cversion, parents_owner, children = _OF_CHILDREN(stat_of(parent))
@@ -280,11 +280,11 @@ class Tree:
             digits = b"%010d" % (number - 0x8000_0000 * negative)
             path, name = path + digits, name + digits
         if name in self._directories.get(above, ()):
-            raise Refused(NODE_EXISTS)
+            raise KeeperError(NODE_EXISTS)
         if above == b"/" or not is_name(name):
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
         if parents_owner != NO_OWNER:
-            raise Refused(EPHEMERAL_PARENT)
+            raise KeeperError(EPHEMERAL_PARENT)
         zxid, time_ms, size = LONG.pack(self.zxid), self.time_ms, len(data) - 4
         plain = owner == NO_OWNER and not (acl or life or data[0]) and len(data) <= APART
         if plain and time_ms == self.zxid >> self.time_bits:
@@ -300,15 +300,15 @@ class Tree:
         """Delete a node; the permission is that of its parent."""
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path or path in RESERVED:
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
         parent = self.find(above or b"/", self.client, access.DELETE)
         if (node := self._directories.get(above, _NO_CHILDREN).get(name)) is None:
-            raise Refused(NO_NODE)
+            raise KeeperError(NO_NODE)
         if version != -1:
             short = isinstance(node, bytes) and node[0] == _SHORT
             _check_version(version, 0 if short else STAT.unpack(stat_of(node))[VERSION])
         if path in self._directories:
-            raise Refused(NOT_EMPTY)
+            raise KeeperError(NOT_EMPTY)
         self._remove(path, node, above or b"/", parent)
 
     def remove(self, path: bytes) -> None:
@@ -336,7 +336,7 @@ class Tree:
             node = self._existing(path, access.WRITE)
             czxid, ctime, was, others, length, rest = _OF_DATA(stat_of(node))
         if version != -1 and version != was:
-            raise Refused(BAD_VERSION)
+            raise KeeperError(BAD_VERSION)
         zxid, size = self.zxid, len(data) - 4
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
         made = _WITH_DATA(czxid, zxid, ctime, self.time_ms, now, others, size, rest)
@@ -353,7 +353,7 @@ class Tree:
     def set_acl(self, path: bytes, acl: bytes, version: int) -> bytes:
         """Replace the ACL of a node; return its Stat."""
         if not is_path(path):
-            raise Refused(BAD_ARGUMENTS)
+            raise KeeperError(BAD_ARGUMENTS)
         acl = access.stored(acl, self.client, self.upgraded)
         node = self.find(path, self.client, access.ADMIN)
         parts = parts_of(node)
@@ -372,10 +372,10 @@ class Tree:
     def _existing(self, path: bytes, permission: int) -> Node:
         try:
             return self.find(path, self.client, permission)
-        except Refused:
+        except KeeperError:
             if is_path(path):
                 raise
-            raise Refused(BAD_ARGUMENTS) from None
+            raise KeeperError(BAD_ARGUMENTS) from None
 
     def put(self, path: bytes, node: Node) -> None:
         """Store a node without any check; the caller counts it in its parent."""
@@ -440,7 +440,7 @@ class Tree:
         else:
             directory[name] = node
             self._account(path, node, 1, old is None)
-            if isinstance(node, Special) and node.life:
+            if isinstance(node, ExtendedNode) and node.life:
                 self._time(path, node)
         if old is not None:
             self._account(path, old, -1, node is None)
@@ -467,7 +467,7 @@ class Tree:
             if not paths:
                 del self.ephemerals[owner]
 
-    def _time(self, path: bytes, node: Special) -> None:
+    def _time(self, path: bytes, node: ExtendedNode) -> None:
         """Note when a container, or a node with a time to live, is removed unless it changes."""
         stat = STAT.unpack(node.stat)
         if stat[CHILDREN] or (node.life == CONTAINER and not stat[CVERSION]):
@@ -501,7 +501,7 @@ class Tree:
         """Add the nodes of a chunk; `acls` has one object for each ACL of the chunks so far."""
         for above, nodes in _decode(chunk):
             for name, node in nodes.items():
-                if isinstance(node, Special):
+                if isinstance(node, ExtendedNode):
                     node = msgspec.structs.replace(node, acl=acls.setdefault(node.acl, node.acl))
                 self._put(b"%b/%b" % (above, name), node)
 

@@ -28,18 +28,18 @@ from comitia.machines.zookeeper.records import (
     SET_ACL,
     SET_DATA,
     STEP,
-    Refused,
+    KeeperError,
     failed_step,
     read_path_and_data,
     read_string,
     string,
 )
-from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, Tree, stat_of
+from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, DataTree, stat_of
 
 Fields = tuple[Any, ...]
 """The decoded fields of a request; the last is the position behind it."""
 Decode = Callable[[bytes, int], Fields]
-Execute = Callable[[Tree, bytes, Fields], bytes]
+Execute = Callable[[DataTree, bytes, Fields], bytes]
 """Executes a request for the session of this name; returns the reply or raises Refused."""
 
 _EPHEMERAL, SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
@@ -81,57 +81,57 @@ def _of_multi(request: bytes, at: int) -> Fields:
         if ended:
             return steps, at
         if operation not in _STEPS:
-            raise Refused(MALFORMED)
+            raise KeeperError(MALFORMED)
         decode, execute = _STEPS[operation]
         fields = decode(request, at)
         at = fields[-1]
         steps.append((CREATE2 if execute is _create2 else operation, execute, fields))
 
 
-def _create(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _create(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     path, data, acl, flags, ttl_ms, _ = fields
     if not (0 < ttl_ms <= MAX_TTL_MS if flags in _TIMED else 0 <= flags <= 4 and ttl_ms < 0):
-        raise Refused(BAD_ARGUMENTS)
+        raise KeeperError(BAD_ARGUMENTS)
     life = CONTAINER if flags == _CONTAINER else ttl_ms if flags in _TIMED else 0
     owner = session if flags in _EPHEMERAL else NO_OWNER
     return string(tree.create(path, data, acl, flags in SEQUENTIAL, owner, life))
 
 
-def _create2(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _create2(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     reply = _create(tree, session, fields)
     made = tree.get(reply[4:])
     assert made is not None
     return reply + stat_of(made)
 
 
-def _delete(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _delete(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     tree.delete(fields[0], fields[1])
     return b""
 
 
-def _check(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _check(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     tree.check(fields[0], fields[1])
     return b""
 
 
-def _set_data(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _set_data(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     path, data, version, _ = fields
     return tree.set_data(path, data, version)
 
 
-def _set_acl(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _set_acl(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     path, acl, version, _ = fields
     return tree.set_acl(path, acl, version)
 
 
-def _multi(tree: Tree, session: bytes, fields: Fields) -> bytes:
+def _multi(tree: DataTree, session: bytes, fields: Fields) -> bytes:
     """Execute the steps of a multi.  Its reply has no error of its own: each step has one."""
     results: list[bytes] = []
     steps, mark = fields[0], tree.begin()
     try:
         for operation, execute, step in steps:
             results.append(STEP.pack(operation, False, 0) + execute(tree, session, step))
-    except Refused as refused:
+    except KeeperError as refused:
         tree.roll_back(mark)
         return failed_multi(len(steps), len(results), refused.code)
     tree.commit()

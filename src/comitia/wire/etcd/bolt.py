@@ -31,7 +31,7 @@ ELEMENT_BYTES: Final = 16
 Content = bytes | mmap.mmap
 
 
-class Damaged(Exception):
+class CorruptBoltFile(Exception):
     """The content is no intact bbolt file; the text names the defect."""
 
 
@@ -48,7 +48,7 @@ def _checksum(body: bytes) -> bytes:
     return state.to_bytes(8, "little")
 
 
-class Reader:
+class BoltReader:
     """The buckets of one file.  Every method raises Damaged."""
 
     def __init__(self, content: Content) -> None:
@@ -56,12 +56,12 @@ class Reader:
         first = self._meta(0)
         metas = [meta for meta in (first, self._meta(first[2] if first else PAGE_BYTES)) if meta]
         if not metas:
-            raise Damaged("both of its meta pages are damaged")
+            raise CorruptBoltFile("both of its meta pages are damaged")
         _, _, self._page_bytes, _, root, _, _, pages, _ = max(metas, key=lambda meta: meta[-1])
         self.size: int = pages * self._page_bytes
         """The bytes in use."""
         if len(content) < self.size:
-            raise Damaged(f"it is cut off after {len(content):,} of {self.size:,} bytes")
+            raise CorruptBoltFile(f"it is cut off after {len(content):,} of {self.size:,} bytes")
         self._buckets = dict(self._tree(root))
 
     def _meta(self, at: int) -> tuple[int, ...] | None:
@@ -90,7 +90,7 @@ class Reader:
             at = page * self._page_bytes
             number, kind, count, _ = _unpack(HEAD, content, at)
             if number != page or page in seen or kind not in (BRANCH, LEAF):
-                raise Damaged(f"page {page} is not the page that its tree expects")
+                raise CorruptBoltFile(f"page {page} is not the page that its tree expects")
             seen.add(page)
             if kind == LEAF:
                 yield from _leaf(content, at)
@@ -108,13 +108,13 @@ def _leaf(content: Content, at: int) -> Iterator[tuple[bytes, bytes]]:
         _, distance, key_size, value_size = _unpack(LEAF_ELEMENT, content, place)
         middle = place + distance + key_size
         if middle + value_size > len(content):
-            raise Damaged("a value reaches beyond its end")
+            raise CorruptBoltFile("a value reaches beyond its end")
         yield content[middle - key_size : middle], content[middle : middle + value_size]
 
 
 def _unpack(layout: struct.Struct, content: Content, at: int) -> tuple[int, ...]:
     if at + layout.size > len(content):
-        raise Damaged("a page lies beyond its end")
+        raise CorruptBoltFile("a page lies beyond its end")
     return layout.unpack_from(content, at)
 
 

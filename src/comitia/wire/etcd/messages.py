@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from comitia.wire.etcd.protobuf import Message, declare
+from comitia.wire.etcd.protobuf import MessageDescriptor, declare
 
 _ENUMS = {
     "SortOrder": "NONE ASCEND DESCEND",
@@ -197,7 +197,7 @@ MESSAGES = declare(
 """By name; a method's messages have its name, followed by Request and Response."""
 
 
-class Method(NamedTuple):
+class RpcMethod(NamedTuple):
     """One method of a service."""
 
     name: str
@@ -205,14 +205,14 @@ class Method(NamedTuple):
     """Its path for gRPC."""
     json_paths: list[str]
     """Its paths for JSON, below /v3/."""
-    request: Message
-    response: Message
+    request: MessageDescriptor
+    response: MessageDescriptor
     many_requests: bool
     many_responses: bool
 
 
 METHODS = {
-    name: Method(
+    name: RpcMethod(
         name,
         f"/{service}/{name}".encode(),
         paths.split(),
@@ -228,7 +228,7 @@ METHODS = {
 
 _ASKED, _TOLD = declare({"Request": "1 string service", "Response": "1 uint32 status"}, {}).values()
 HEALTH = {
-    path: Method(f"Health{name}", path, [], _ASKED, _TOLD, False, name == "Watch")
+    path: RpcMethod(f"Health{name}", path, [], _ASKED, _TOLD, False, name == "Watch")
     for name in ("Check", "Watch")
     for path in [f"/grpc.health.v1.Health/{name}".encode()]
 }

@@ -32,15 +32,15 @@ _URL_SAFE = str.maketrans("-_", "+/")
 _json = msgspec.json.Encoder().encode
 
 
-class Malformed(ValueError):
+class DecodeError(ValueError):
     """Bytes or JSON are not the expected message; the text says why."""
 
 
-class TooMany(Malformed):
+class TooManyElements(DecodeError):
     """A repeated field has more messages than the caller allows."""
 
 
-class Field(NamedTuple):
+class FieldDescriptor(NamedTuple):
     """One field of a message."""
 
     number: int
@@ -49,24 +49,24 @@ class Field(NamedTuple):
     """bytes, string, bool, int64, uint64, uint32, enum or message."""
     repeated: bool
     of: Any
-    """The `Message` inside, or the names of the enum's values."""
+    """The `MessageDescriptor` inside, or the names of the enum's values."""
 
 
 _Reading = tuple[str, str, Any]
 """A field's name, its kind with a star if it is repeated, and the message or number inside."""
 
 
-class Message:
+class MessageDescriptor:
     """One type of message."""
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.fields: dict[str, Field] = {}
-        self._spelled: dict[str, Field] = {}
+        self.fields: dict[str, FieldDescriptor] = {}
+        self._spelled: dict[str, FieldDescriptor] = {}
         self._tagged: dict[int, _Reading] = {}
         self._short: list[_Reading | None] = [None] * 256  # the same, for tags of one byte
 
-    def add(self, field: Field) -> None:
+    def add(self, field: FieldDescriptor) -> None:
         """Declare a field."""
         camel = re.sub(r"_(.)", lambda found: found[1].upper(), field.name)
         self.fields[field.name] = field
@@ -93,14 +93,14 @@ class Message:
         try:
             return self._decode(data, 0, len(data), {}, DEEPEST, most)
         except (IndexError, UnicodeDecodeError) as error:
-            raise Malformed(f"a {self.name} is cut off or damaged: {error}") from None
+            raise DecodeError(f"a {self.name} is cut off or damaged: {error}") from None
 
     def _decode(
         self, data: bytes, at: int, end: int, values: Values, depth: int, most: int
     ) -> Values:
         """Add the fields between `at` and `end` to `values`."""
         if not depth:
-            raise Malformed(f"messages are more than {DEEPEST} deep")
+            raise DecodeError(f"messages are more than {DEEPEST} deep")
         short = self._short
         while at < end:
             field = short[data[at]]
@@ -122,7 +122,7 @@ class Message:
                 of._decode(data, at, at := at + number, inner, depth - 1, most)
             elif kind == "message*":
                 if len(inner := values.setdefault(name, [])) >= most:
-                    raise TooMany(f"{name} has more than {most} messages")
+                    raise TooManyElements(f"{name} has more than {most} messages")
                 inner.append(of._decode(data, at, at := at + number, {}, depth - 1, most))
             elif kind in _RANGES:
                 values[name] = number if number < 1 << 31 else _scalar(kind, number)
@@ -136,14 +136,14 @@ class Message:
                 for value in _several(kind, of, data[at : (at := at + number)]):
                     values.setdefault(name, []).append(value)
         if at > end:
-            raise Malformed(f"a {self.name} is cut off")
+            raise DecodeError(f"a {self.name} is cut off")
         return values
 
     def _skip(self, tag: int, data: bytes | memoryview, at: int) -> int:
         """Return the place behind an unknown field, whose tag ends `at` this place."""
         form = tag & 7
         if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
-            raise Malformed(f"a {self.name} has the impossible tag {tag}")
+            raise DecodeError(f"a {self.name} has the impossible tag {tag}")
         if form in (_FIXED64, _FIXED32):
             return at + (8 if form == _FIXED64 else 4)
         number, at = read_varint(data, at)
@@ -193,7 +193,7 @@ class Message:
                 yield from text
         yield b"]}" if before is not None and before.repeated else b"}"
 
-    def _json_values(self, data: memoryview) -> Iterator[tuple[Field, Iterable[bytes]]]:
+    def _json_values(self, data: memoryview) -> Iterator[tuple[FieldDescriptor, Iterable[bytes]]]:
         """Yield each field with the text of its next values."""
         begin = at = 0
         while at < len(data):
@@ -208,7 +208,7 @@ class Message:
                 yield from self._json_slice(data[begin:at])
                 begin = at
 
-    def _json_slice(self, data: memoryview) -> Iterator[tuple[Field, Iterable[bytes]]]:
+    def _json_slice(self, data: memoryview) -> Iterator[tuple[FieldDescriptor, Iterable[bytes]]]:
         for name, value in self.to_json(self.decode(bytes(data))).items():
             field, text = self.fields[name], _json(value)
             yield field, [text[1:-1] if field.repeated else text]
@@ -216,7 +216,7 @@ class Message:
     def from_json(self, given: object, most: int = ANY, depth: int = DEEPEST) -> Values:
         """Return the fields in the JSON form, without unknown ones.  Raises as `decode` does."""
         if not isinstance(given, dict) or not depth:
-            raise Malformed(f"a {self.name} must be an object, at most {DEEPEST} deep")
+            raise DecodeError(f"a {self.name} must be an object, at most {DEEPEST} deep")
         values: Values = {}
         for name, value in given.items():
             field = self._spelled.get(name)
@@ -225,9 +225,9 @@ class Message:
             if not field.repeated:
                 values[field.name] = _from_json(field, value, most, depth)
             elif not isinstance(value, list):
-                raise Malformed(f"{name} must be an array")
+                raise DecodeError(f"{name} must be an array")
             elif len(value) > most and field.kind == "message":
-                raise TooMany(f"{name} has more than {most} messages")
+                raise TooManyElements(f"{name} has more than {most} messages")
             else:
                 values[field.name] = [_from_json(field, each, most, depth) for each in value]
         return values
@@ -254,7 +254,7 @@ def _several(kind: str, of: str, data: bytes) -> Iterator[object]:
         yield _scalar(of, number)
 
 
-def _to_json(field: Field, value: Any) -> Any:
+def _to_json(field: FieldDescriptor, value: Any) -> Any:
     if field.kind == "bytes":
         return b64encode(value).decode()
     if field.kind == "message":
@@ -264,7 +264,7 @@ def _to_json(field: Field, value: Any) -> Any:
     return str(value) if field.kind in ("int64", "uint64") else value
 
 
-def _from_json(field: Field, value: Any, most: int, depth: int) -> Any:
+def _from_json(field: FieldDescriptor, value: Any, most: int, depth: int) -> Any:
     kind, given = field.kind, type(value)
     if kind == "message":
         return field.of.from_json(value, most, depth - 1)
@@ -282,18 +282,18 @@ def _from_json(field: Field, value: Any, most: int, depth: int) -> Any:
         if kind in _RANGES and whole and int(value) in _RANGES[kind]:
             return int(value)
     except ValueError as error:
-        raise Malformed(f"{field.name}: {error}") from None
+        raise DecodeError(f"{field.name}: {error}") from None
     wanted = {"bytes": "base64", "enum": " or ".join(field.of or ())}.get(kind, kind)
-    raise Malformed(f"{field.name} must be {wanted}, not {str(value)[:40]!r}")
+    raise DecodeError(f"{field.name} must be {wanted}, not {str(value)[:40]!r}")
 
 
-def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, Message]:
+def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, MessageDescriptor]:
     """Return messages by name.
 
     A message is given as "1 bytes key, 2 Other* others", where a star marks a repeated field.  An
     enum is given as the names of its values, from 0 on.
     """
-    made = {name: Message(name) for name in messages}
+    made = {name: MessageDescriptor(name) for name in messages}
     for name, fields in messages.items():
         for number, kind, star, field in re.findall(r"(\d+) (\w+)(\*?) (\w+)", fields):
             of: Any = None
@@ -302,5 +302,5 @@ def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, 
             elif kind in enums:
                 kind, of = "enum", enums[kind].split()
             assert of or kind in (*_RANGES, "bytes", "string", "bool"), f"{name}: no type {kind}"
-            made[name].add(Field(int(number), field, kind, bool(star), of))
+            made[name].add(FieldDescriptor(int(number), field, kind, bool(star), of))
     return made

@@ -47,7 +47,7 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     return _head.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
-class Violation(Exception):
+class Http2Error(Exception):
     """The client has broken the protocol: the connection ends with this code."""
 
     def __init__(self, code: int, text: str) -> None:
@@ -55,7 +55,7 @@ class Violation(Exception):
         self.code = code
 
 
-class Stream:
+class Http2Stream:
     """One request and its response; a server derives its own."""
 
     id = 0
@@ -79,7 +79,7 @@ class Stream:
         """The stream has ended before its response did."""
 
 
-class Session:
+class Http2Connection:
     """One connection."""
 
     __slots__ = (
@@ -88,9 +88,9 @@ class Session:
         "_window", "choked", "queued", "stalled", "streams",
     )  # fmt: skip
 
-    def __init__(self, accept: Callable[[dict[bytes, bytes]], Stream]) -> None:
+    def __init__(self, accept: Callable[[dict[bytes, bytes]], Http2Stream]) -> None:
         """`accept` makes the stream for a request's headers; it may respond once it `received`."""
-        self.streams: dict[int, Stream] = {}
+        self.streams: dict[int, Http2Stream] = {}
         self.queued = 0
         """The bytes that wait in the queues of all streams."""
         self.stalled = 0
@@ -98,7 +98,7 @@ class Session:
         self.choked = False
         """Whether the client does not read: data then stay in the queues."""
         self._accept = accept
-        self._decode = hpack.Decoder().decode
+        self._decode = hpack.HpackDecoder().decode
         self._rest = b""
         self._greeted = self._leaving = False
         self._last = 0  # the highest stream that the client has begun
@@ -106,8 +106,8 @@ class Session:
         self._window = self._first_window = FIRST_WINDOW
         self._taken = 0
         self._resize = b""  # begins the next header block, if the client wants a smaller table
-        self._waiting: dict[int, Stream] = {}  # the streams that have a queue, unless stalled
-        self._urgent: dict[int, Stream] = {}
+        self._waiting: dict[int, Http2Stream] = {}  # the streams that have a queue, unless stalled
+        self._urgent: dict[int, Http2Stream] = {}
         self._ready = 0  # the bytes of data in `_out`
         settings = _setting.pack(_MAX_STREAMS, STREAMS) + _setting.pack(_INITIAL_WINDOW, WINDOW)
         settings += _setting.pack(_MAX_HEADERS, hpack.LONGEST)
@@ -130,7 +130,7 @@ class Session:
         at, end = 0, len(data)
         if not self._greeted:
             if not PREFACE.startswith(data[: len(PREFACE)]):
-                raise Violation(PROTOCOL_ERROR, "the connection does not begin as HTTP/2 does")
+                raise Http2Error(PROTOCOL_ERROR, "the connection does not begin as HTTP/2 does")
             if end < len(PREFACE):
                 self._rest = data
                 return True
@@ -138,7 +138,7 @@ class Session:
         while (begin := at + 9) <= end:
             huge, size, kind, flags, id = _parts(data, at)
             if huge or size > FRAME:
-                raise Violation(FRAME_SIZE_ERROR, f"a frame has more than {FRAME} bytes")
+                raise Http2Error(FRAME_SIZE_ERROR, f"a frame has more than {FRAME} bytes")
             if begin + size > end:
                 break
             payload = data[begin : (at := begin + size)]
@@ -160,11 +160,11 @@ class Session:
 
     def _continuation(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if kind != CONTINUATION or self._unfinished is None or self._unfinished[0] != id:
-            raise Violation(PROTOCOL_ERROR, "the frames of a header block are not consecutive")
+            raise Http2Error(PROTOCOL_ERROR, "the frames of a header block are not consecutive")
         _, before, block = self._unfinished
         block += payload
         if len(block) > LONGEST_BLOCK:
-            raise Violation(ENHANCE_YOUR_CALM, f"headers have more than {LONGEST_BLOCK} bytes")
+            raise Http2Error(ENHANCE_YOUR_CALM, f"headers have more than {LONGEST_BLOCK} bytes")
         if flags & END_HEADERS:
             self._unfinished = None
             self._headers(before | END_HEADERS, id, bytes(block))
@@ -175,17 +175,17 @@ class Session:
             return
         try:
             headers = self._decode(block)
-        except hpack.Undecodable as error:
-            raise Violation(COMPRESSION_ERROR, str(error)) from None
+        except hpack.HpackError as error:
+            raise Http2Error(COMPRESSION_ERROR, str(error)) from None
         if not id & 1:
-            raise Violation(PROTOCOL_ERROR, "a client's streams have odd numbers")
+            raise Http2Error(PROTOCOL_ERROR, "a client's streams have odd numbers")
         if id > self._last:
             self._last = id
             if self._leaving or len(self.streams) >= STREAMS:
                 self._out.append(frame(RST_STREAM, 0, id, REFUSED_STREAM.to_bytes(4)))
                 return
             too_large = len(block) > hpack.LONGEST
-            stream = self.streams[id] = Stream() if too_large else self._accept(headers)
+            stream = self.streams[id] = Http2Stream() if too_large else self._accept(headers)
             stream.id, stream.window = id, self._first_window
             if too_large:
                 stream.receiving = not flags & END_STREAM
@@ -201,7 +201,7 @@ class Session:
         stream = self.streams.get(id)
         if stream is None:
             if not 0 < id <= self._last:
-                raise Violation(PROTOCOL_ERROR, "data arrived for a stream that has not begun")
+                raise Http2Error(PROTOCOL_ERROR, "data arrived for a stream that has not begun")
             return  # the stream has ended, and the client does not know yet
         if not stream.receiving:
             self._abandon(stream, STREAM_CLOSED)
@@ -217,9 +217,9 @@ class Session:
 
     def _control(self, kind: int, flags: int, id: int, payload: bytes) -> None:
         if len(payload) != _SIZES.get(kind, len(payload)):
-            raise Violation(FRAME_SIZE_ERROR, f"a frame of type {kind} has a wrong size")
+            raise Http2Error(FRAME_SIZE_ERROR, f"a frame of type {kind} has a wrong size")
         if kind in (PUSH_PROMISE, CONTINUATION) or (id and kind in (SETTINGS, PING, GOAWAY)):
-            raise Violation(PROTOCOL_ERROR, f"a frame of type {kind} is out of place")
+            raise Http2Error(PROTOCOL_ERROR, f"a frame of type {kind} is out of place")
         if kind == WINDOW_UPDATE:
             self._widen(id, int.from_bytes(payload) & LARGEST_WINDOW)
         elif kind == PING and not flags & ACK:
@@ -233,7 +233,7 @@ class Session:
         if not id:
             self._window += size
             if not size or self._window > LARGEST_WINDOW:
-                raise Violation(FLOW_CONTROL_ERROR, "the connection's window is impossible")
+                raise Http2Error(FLOW_CONTROL_ERROR, "the connection's window is impossible")
         elif (stream := self.streams.get(id)) is not None:
             stream.window += size
             if not size or stream.window > LARGEST_WINDOW:
@@ -243,13 +243,13 @@ class Session:
 
     def _settings(self, payload: bytes) -> None:
         if len(payload) % _setting.size:
-            raise Violation(FRAME_SIZE_ERROR, "settings have six bytes each")
+            raise Http2Error(FRAME_SIZE_ERROR, "settings have six bytes each")
         settings = dict(_setting.iter_unpack(payload))
         window = settings.get(_INITIAL_WINDOW, self._first_window)
         if window > LARGEST_WINDOW:
-            raise Violation(FLOW_CONTROL_ERROR, "the initial window is too large")
+            raise Http2Error(FLOW_CONTROL_ERROR, "the initial window is too large")
         if not FRAME <= settings.get(_MAX_FRAME, FRAME) < 1 << 24:
-            raise Violation(PROTOCOL_ERROR, "the size of frames is impossible")
+            raise Http2Error(PROTOCOL_ERROR, "the size of frames is impossible")
         if window != self._first_window:
             for stream in self.streams.values():
                 stream.window += window - self._first_window
@@ -260,7 +260,7 @@ class Session:
             self._resize = b"\x20"  # RFC 7541, section 4.2: the size is 0 from now on
         self._out.append(frame(SETTINGS, ACK, 0))
 
-    def _abandon(self, stream: Stream, code: int | None) -> None:
+    def _abandon(self, stream: Http2Stream, code: int | None) -> None:
         """End `stream` and drop its queue; the client is told the `code`, if there is one."""
         del self.streams[stream.id]
         (self._urgent if stream.urgent else self._waiting).pop(stream.id, None)
@@ -271,7 +271,7 @@ class Session:
             self._out.append(frame(RST_STREAM, 0, stream.id, code.to_bytes(4)))
         stream.reset()
 
-    # -- a request that arrives whole and alone needs no `Stream`, if its response is short --
+    # -- a request that arrives whole and alone needs no `Http2Stream`, if its response is short --
 
     def admit(self, id: int, block: bytes, size: int) -> dict[bytes, bytes] | None:
         """Return the headers of a request that has come with its whole body of `size` bytes.
@@ -287,12 +287,12 @@ class Session:
             return None
         try:
             headers = self._decode(block)
-        except hpack.Undecodable as error:
-            raise Violation(COMPRESSION_ERROR, str(error)) from None
+        except hpack.HpackError as error:
+            raise Http2Error(COMPRESSION_ERROR, str(error)) from None
         self._last, self._taken = id, taken
         return headers
 
-    def open(self, id: int, stream: Stream) -> None:
+    def open(self, id: int, stream: Http2Stream) -> None:
         """Let `stream` stand for a request that was admitted."""
         self.streams[id] = stream
         stream.id, stream.window, stream.receiving = id, self._first_window, False
@@ -306,12 +306,12 @@ class Session:
 
     # -- to the client; only for streams that have not ended --
 
-    def begin(self, stream: Stream, headers: bytes, flags: int = END_HEADERS) -> None:
+    def begin(self, stream: Http2Stream, headers: bytes, flags: int = END_HEADERS) -> None:
         """Send the header block of a response."""
         self._out.append(frame(HEADERS, flags, stream.id, self._resize + headers))
         self._resize = b""
 
-    def send(self, stream: Stream, data: bytes) -> None:
+    def send(self, stream: Http2Stream, data: bytes) -> None:
         """Send a part of the body."""
         size = len(data)
         fits = size <= FRAME and size <= stream.window and size <= self._window
@@ -331,7 +331,7 @@ class Session:
             elif stream.queued == size:
                 self._line_up(stream)
 
-    def _line_up(self, stream: Stream) -> None:
+    def _line_up(self, stream: Http2Stream) -> None:
         """Let `output` take from the queue of `stream`, if its window is open."""
         stalled = stream.window <= 0
         self.stalled += (stalled - stream.stalled) * stream.queued
@@ -339,7 +339,7 @@ class Session:
         if not stalled:
             (self._urgent if stream.urgent else self._waiting)[stream.id] = stream
 
-    def respond(self, stream: Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
+    def respond(self, stream: Http2Stream, headers: bytes, data: bytes, trailers: bytes) -> None:
         """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
         size, id = len(data), stream.id
         fits = size <= FRAME and size <= stream.window and size <= self._window
@@ -360,7 +360,7 @@ class Session:
         )
         del self.streams[id]
 
-    def end(self, stream: Stream, trailers: bytes = b"") -> None:
+    def end(self, stream: Http2Stream, trailers: bytes = b"") -> None:
         """End the response once its body has left, with a header block if there is one."""
         if stream.queued:
             stream.trailers = trailers
@@ -373,7 +373,7 @@ class Session:
         if stream.receiving:  # section 8.1: the client need not send the rest
             self._out.append(frame(RST_STREAM, 0, stream.id, NO_ERROR.to_bytes(4)))
 
-    def cancel(self, stream: Stream) -> None:
+    def cancel(self, stream: Http2Stream) -> None:
         """End the response at once, as a failure, and drop its queue."""
         self._abandon(stream, CANCEL)
 
@@ -406,7 +406,7 @@ class Session:
         out, self._out, self._ready = self._out, [], 0
         return b"".join(out)
 
-    def _drain(self, stream: Stream) -> None:
+    def _drain(self, stream: Http2Stream) -> None:
         queue = stream.queue
         while queue and self._ready <= PORTION:
             size = min(len(queue[0]), FRAME, stream.window, self._window)
@@ -436,5 +436,5 @@ def _unpadded(flags: int, payload: bytes) -> bytes:
     if not flags & PADDED:
         return payload
     if not payload or payload[0] >= len(payload):
-        raise Violation(PROTOCOL_ERROR, "a frame has more padding than bytes")
+        raise Http2Error(PROTOCOL_ERROR, "a frame has more padding than bytes")
     return payload[1 : len(payload) - payload[0]]

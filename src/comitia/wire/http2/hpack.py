@@ -61,11 +61,11 @@ def _codes() -> dict[int, int]:
 _CODES = _codes()
 
 
-class Undecodable(ValueError):
+class HpackError(ValueError):
     """A header block is malformed; the decoder cannot be used any more."""
 
 
-class _Rest(dict[int, tuple["_Rest", bytes]]):
+class _HuffmanState(dict[int, tuple["_HuffmanState", bytes]]):
     """The first `bits` of a code; for each byte that has followed, the rest and the symbols."""
 
     __slots__ = ("bits",)
@@ -73,12 +73,12 @@ class _Rest(dict[int, tuple["_Rest", bytes]]):
     def __init__(self, bits: int) -> None:
         self.bits = bits
 
-    def __missing__(self, byte: int) -> tuple[_Rest, bytes]:
+    def __missing__(self, byte: int) -> tuple[_HuffmanState, bytes]:
         bits, symbols = self.bits, []
         for shift in range(7, -1, -1):
             bits = bits << 1 | byte >> shift & 1
             if (symbol := _CODES.get(bits)) == _END:
-                raise Undecodable("a string contains the end of the Huffman code")
+                raise HpackError("a string contains the end of the Huffman code")
             if symbol is not None:
                 symbols.append(symbol)
                 bits = 1
@@ -86,7 +86,7 @@ class _Rest(dict[int, tuple["_Rest", bytes]]):
         return step
 
 
-_rest = cache(_Rest)
+_rest = cache(_HuffmanState)
 _NO_REST = _rest(1)
 _PADDINGS = {(2 << ones) - 1 for ones in range(8)}  # section 5.2: up to seven ones
 
@@ -98,7 +98,7 @@ def _continued(prefix: int, unread: Iterator[int]) -> int:
         prefix += (byte & 0x7F) << shift
         if byte < 0x80:
             return prefix
-    raise Undecodable("an integer is too long")
+    raise HpackError("an integer is too long")
 
 
 def _string(unread: Iterator[int]) -> bytes:
@@ -108,7 +108,7 @@ def _string(unread: Iterator[int]) -> bytes:
         size = _continued(size, unread)
     data = bytes(islice(unread, size))
     if len(data) < size:
-        raise Undecodable("a string is cut off")
+        raise HpackError("a string is cut off")
     if first < 0x80 or size > LONGEST:  # such a string empties the table, whatever it means
         return data
     rest, text = _NO_REST, bytearray()
@@ -116,11 +116,11 @@ def _string(unread: Iterator[int]) -> bytes:
         rest, symbols = rest[byte]
         text += symbols
     if rest.bits not in _PADDINGS:
-        raise Undecodable("a string has wrong padding")
+        raise HpackError("a string has wrong padding")
     return bytes(text)
 
 
-class Decoder:
+class HpackDecoder:
     """Decodes the header blocks of one connection, in their order."""
 
     def __init__(self) -> None:
@@ -138,7 +138,7 @@ class Decoder:
             try:
                 headers, changed = self._decode(block)
             except (IndexError, StopIteration):
-                raise Undecodable("a block is cut off, or names a missing entry") from None
+                raise HpackError("a block is cut off, or names a missing entry") from None
             if changed or len(self._known) >= _REMEMBERED:
                 self._known.clear()
             if not changed and len(block) <= _SHORT:
@@ -153,11 +153,11 @@ class Decoder:
                 name, value = table[first - 0x80 if first < 0xFF else _continued(0x7F, unread)]
                 headers[name] = value
             elif first == 0x80:
-                raise Undecodable("no entry has the index 0")
+                raise HpackError("no entry has the index 0")
             elif 0x20 <= first < 0x40:  # section 6.3
                 self._most = first - 0x20 if first < 0x3F else _continued(0x1F, unread)
                 if self._most > TABLE or headers:
-                    raise Undecodable("the size of the table is too large, or comes too late")
+                    raise HpackError("the size of the table is too large, or comes too late")
                 self._evict()
                 changed = True
             else:  # section 6.2

@@ -25,7 +25,7 @@ from comitia.machines.reply import (
 Encode = Callable[[Reply], bytes]
 
 
-class Encoded(bytes):
+class EncodedReply(bytes):
     """Bytes that are already encoded for the protocol."""
 
     __slots__ = ()
@@ -129,7 +129,7 @@ def _encoder(version: int) -> Encode:
         Push: shaped(b">"),
         PairsReply: paired,
         KeyedReply: by_key,
-        Encoded: bytes,
+        EncodedReply: bytes,
         MultiReply: lambda reply: b"".join(map(encode, reply.items)),
     }
 

@@ -11,7 +11,7 @@ from enum import Enum
 _NOT_EXECUTED, _UNKNOWN = "not executed: ", "UNKNOWN"
 
 
-class Said(Enum):
+class CommandOutcome(Enum):
     """The outcome of a command that an error reports."""
 
     NOT_EXECUTED = "it had no effect and never will"
@@ -28,14 +28,14 @@ def unknown(why: str) -> str:
     return f"{_UNKNOWN} outcome: {why}"
 
 
-def said(error: str) -> Said | None:
+def said(error: str) -> CommandOutcome | None:
     """Return the outcome that `error` reports; None if it is an answer.
 
     Some libraries remove the code before programs see the error.
     """
     code, _, rest = error.partition(" ")
     if code == _UNKNOWN:
-        return Said.UNKNOWN
+        return CommandOutcome.UNKNOWN
     if error.startswith(_NOT_EXECUTED) or rest.startswith(_NOT_EXECUTED):
-        return Said.NOT_EXECUTED
+        return CommandOutcome.NOT_EXECUTED
     return None

@@ -1,12 +1,12 @@
 """RESP, the protocol of Redis: parses the commands in the bytes that clients send.
 
 Commands that arrive whole and in one piece, nearly all of them, go through hiredis.  Everything
-else goes through `Strict`: inline commands, incomplete commands and garbage.  It accepts exactly
-what redis-server accepts, and reports errors in the same words.  It trusts no header: it refuses
-a bulk of 1 GiB as soon as that is announced.  A command that is only too long for this cluster
-is read to its end and discarded; its client gets an error and can continue.  If very many
-arguments are to come, `Strict` uses hiredis for them, too, since other clients wait while one
-command is read.
+else goes through `IncrementalParser`: inline commands, incomplete commands and garbage.  It accepts
+exactly what redis-server accepts, and reports errors in the same words.  It trusts no header: it
+refuses a bulk of 1 GiB as soon as that is announced.  A command that is only too long for this
+cluster is read to its end and discarded; its client gets an error and can continue.  If very many
+arguments are to come, `IncrementalParser` uses hiredis for them, too, since other clients wait
+while one command is read.
 
 **Differs** from Redis in one thing: where a bulk string is required, hiredis also
 accepts a simple one.
@@ -47,7 +47,7 @@ class ProtocolError(ValueError):
     """The bytes are no request; the text is the error message of Redis."""
 
 
-class TooLong(list[bytes]):
+class OversizedCommand(list[bytes]):
     """A command that was discarded; the remaining words are no command's name."""
 
     text = f"ERR too long: a value has at most {MAX_BULK} bytes here, and a command {MAX_REQUEST}"
@@ -57,7 +57,7 @@ class TooLong(list[bytes]):
 _announces_many = re.compile(rb"\n[*~>|%]\d{6}").search
 
 
-class Requests:
+class RequestParser:
     """The commands of one connection."""
 
     # One reader for all connections: it keeps no state between two calls.
@@ -66,7 +66,7 @@ class Requests:
     def __init__(self) -> None:
         self.error: ProtocolError | None = None
         """Set if the bytes after the returned commands are no request: answer with it and close."""
-        self._strict = Strict()
+        self._strict = IncrementalParser()
 
     @property
     def pending(self) -> bool:
@@ -110,7 +110,7 @@ class Requests:
                     return commands
         except (hiredis.ProtocolError, TypeError):
             commands = []
-        Requests._reader = hiredis.Reader()
+        RequestParser._reader = hiredis.Reader()
         return None
 
     def _slow(self, data: bytes) -> list[Command]:
@@ -129,7 +129,7 @@ class Requests:
 _LISTS = {list}
 
 
-class Strict:
+class IncrementalParser:
     """Reads one command at a time, from bytes that arrive in pieces of any size."""
 
     def __init__(self) -> None:
@@ -174,7 +174,7 @@ class Strict:
                     self._restart()
                     return split_inline(line), position
             if self._expected == self._count or self._expected == 0:
-                command = TooLong([b""]) if self._too_long else self._args
+                command = OversizedCommand([b""]) if self._too_long else self._args
                 self._restart()
                 return command, position
         return None, position

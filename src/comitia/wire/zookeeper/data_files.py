@@ -46,11 +46,11 @@ UNKNOWN_ACL: Final = b"?"
 """A snapshot lacks an ACL that was first used while it was taken; a transaction supplies it."""
 
 
-class Damaged(Exception):
+class CorruptDataFile(Exception):
     """A file is unreadable; the text gives the reason."""
 
 
-class Transaction(NamedTuple):
+class LogRecord(NamedTuple):
     """A record of a log."""
 
     session: int
@@ -60,7 +60,7 @@ class Transaction(NamedTuple):
     body: bytes
 
 
-def transactions(log: bytes) -> Iterator[Transaction]:
+def transactions(log: bytes) -> Iterator[LogRecord]:
     """Yield the records of a log.  Raises Damaged.
 
     The server fills a log with zeros in advance.  A record that ends in them was being written when
@@ -68,22 +68,22 @@ def transactions(log: bytes) -> Iterator[Transaction]:
     """
     used = len(log.rstrip(b"\0"))
     if used and not log.startswith(LOG + _VERSION):
-        raise Damaged("it does not begin as a transaction log of ZooKeeper does")
+        raise CorruptDataFile("it does not begin as a transaction log of ZooKeeper does")
     at = _HEADER
     while at < used:
         checksum, size = _RECORD.unpack(log[at : at + _RECORD.size].ljust(_RECORD.size, b"\0"))
         begin = at + _RECORD.size
         end = begin + size
         if end >= len(log):
-            raise Damaged(f"it is cut off or damaged at byte {at:,}")
+            raise CorruptDataFile(f"it is cut off or damaged at byte {at:,}")
         record = log[begin:end]
         sound = size >= _TRANSACTION.size and zlib.adler32(record) == checksum
         if not sound or log[end : end + 1] != _END_OF_RECORD:
             if used <= end and _is_last(log, begin, used):
                 return
-            raise Damaged(f"the record at byte {at:,} does not match its checksum")
+            raise CorruptDataFile(f"the record at byte {at:,} does not match its checksum")
         session, _, zxid, time_ms, operation = _TRANSACTION.unpack_from(record)
-        yield Transaction(session, zxid, time_ms, operation, record[_TRANSACTION.size :])
+        yield LogRecord(session, zxid, time_ms, operation, record[_TRANSACTION.size :])
         at = end + 1
 
 
@@ -108,10 +108,10 @@ def _unpacked(snapshot: bytes) -> bytes:
             return zlib.decompress(snapshot, wbits=31)
         return snappy.unpacked(snapshot) if snapshot.startswith(snappy.MAGIC) else snapshot
     except (zlib.error, ValueError) as error:
-        raise Damaged(f"it cannot be unpacked: {error}") from error
+        raise CorruptDataFile(f"it cannot be unpacked: {error}") from error
 
 
-class Database:
+class RecoveredTree:
     """The nodes of a snapshot, and of the transactions since."""
 
     def __init__(self, snapshot: bytes) -> None:
@@ -127,13 +127,13 @@ class Database:
         self._digest: int | None = None  # that the server noted in the last transaction
         content = _unpacked(snapshot)
         if not content.startswith(SNAPSHOT + _VERSION):
-            raise Damaged("it does not begin as a snapshot of ZooKeeper does")
+            raise CorruptDataFile("it does not begin as a snapshot of ZooKeeper does")
         try:
             at = self._read_nodes(content, *self._read_tables(content))
         except FAULTS as fault:
-            raise Damaged("it is cut off or damaged") from fault
+            raise CorruptDataFile("it is cut off or damaged") from fault
         if content[at : at + 8 + len(_SEAL)] != LONG.pack(zlib.adler32(content[:at])) + _SEAL:
-            raise Damaged("it is cut off, or does not match its checksum")
+            raise CorruptDataFile("it is cut off, or does not match its checksum")
 
     def _read_tables(self, content: bytes) -> tuple[set[int], dict[int, bytes], int]:
         """Return the sessions, the ACLs by number, and the position of the first node."""
@@ -185,17 +185,17 @@ class Database:
 
     # -- transactions: a node that one of them misses is deleted by a later one --
 
-    def apply(self, transaction: Transaction) -> None:
+    def apply(self, transaction: LogRecord) -> None:
         """Repeat a transaction.  Raises Damaged."""
         try:
             end = self._apply(transaction)
         except FAULTS as fault:
-            raise Damaged(f"the transaction {transaction.zxid:#x} is malformed") from fault
+            raise CorruptDataFile(f"the transaction {transaction.zxid:#x} is malformed") from fault
         rest = transaction.body[end:]
         version, digest = _DIGEST.unpack(rest) if len(rest) == _DIGEST.size else (0, 0)
         self._digest = digest if version == 2 else None
 
-    def _apply(self, transaction: Transaction) -> int:
+    def _apply(self, transaction: LogRecord) -> int:
         """Return the position behind the fields of the transaction."""
         operation, body = transaction.operation, transaction.body
         if operation in _CREATES:
@@ -222,14 +222,16 @@ class Database:
             node.acl, at = self._acl(body, at)
             (node.aversion,) = INT.unpack_from(body, at)
         elif operation != records.CHECK:
-            raise Damaged(f"the transaction {transaction.zxid:#x} has the unknown type {operation}")
+            raise CorruptDataFile(
+                f"the transaction {transaction.zxid:#x} has the unknown type {operation}"
+            )
         return at + 4
 
     def _acl(self, body: bytes, at: int) -> tuple[bytes, int]:
         acl, at = read_acl(body, at)
         return self._acls.setdefault(acl, acl), at
 
-    def _create(self, transaction: Transaction) -> int:
+    def _create(self, transaction: LogRecord) -> int:
         session, zxid, time_ms, operation, body = transaction
         path, at = read_string(body, 0)
         data, at = _data(body, at)
@@ -252,12 +254,12 @@ class Database:
         if (parent := self.nodes.get(parent_of(path))) is not None:
             parent.pzxid = max(parent.pzxid, zxid)
 
-    def _multi(self, transaction: Transaction) -> int:
+    def _multi(self, transaction: LogRecord) -> int:
         at, steps = 4, []
         for _ in range(INT.unpack_from(transaction.body)[0]):
             (operation,) = INT.unpack_from(transaction.body, at)
             body, at = read_string(transaction.body, at + 4)
-            steps.append(Transaction(*transaction[:3], operation, body))
+            steps.append(LogRecord(*transaction[:3], operation, body))
         if all(step.operation != _ERROR for step in steps):
             for step in steps:
                 self._apply(step)

@@ -36,7 +36,7 @@ class BadFrame(Exception):
     """The bytes are not ZooKeeper's protocol, or exceed a limit; the text says which."""
 
 
-class Connect(NamedTuple):
+class ConnectRequest(NamedTuple):
     """A client asks for a new session, or for the one that it had."""
 
     seen: int
@@ -49,7 +49,7 @@ class Connect(NamedTuple):
     """Whether the client knows the flag for read-only servers, and so expects it."""
 
 
-def connect_in(data: bytes) -> tuple[Connect, bytes] | None:
+def connect_in(data: bytes) -> tuple[ConnectRequest, bytes] | None:
     """Return the first frame of a connection and the bytes behind it; None if it is incomplete.
 
     Raises BadFrame, and the `FAULTS` of records.
@@ -61,11 +61,11 @@ def connect_in(data: bytes) -> tuple[Connect, bytes] | None:
         return None
     _, _, seen, timeout_ms, session = _CONNECT.unpack_from(data[:end])
     password, at = read_string(data[:end], _CONNECT.size)
-    return Connect(seen, timeout_ms, session, password, at < end), data[end:]
+    return ConnectRequest(seen, timeout_ms, session, password, at < end), data[end:]
 
 
 def connected(timeout_ms: int, session: bytes, password: bytes, modern: bool) -> bytes:
-    """Return the answer to a `Connect`; a timeout of 0 says that the session has ended."""
+    """Return the answer to a `ConnectRequest`; a timeout of 0 says that the session has ended."""
     return string(_CONNECTED.pack(0, timeout_ms, session) + string(password) + b"\0" * modern)
 
 
@@ -74,7 +74,7 @@ def event(zxid: int, kind: int, path: bytes) -> bytes:
     return _EVENT.pack(28 + len(path), EVENT_XID, zxid, 0, kind, CONNECTED, len(path)) + path
 
 
-class Frames:
+class FrameParser:
     """Cuts the bytes of a connection into requests."""
 
     __slots__ = ("_missing", "_most", "_pieces", "fault", "pending")

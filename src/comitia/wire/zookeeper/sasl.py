@@ -34,7 +34,7 @@ def keys_of(user: bytes, password: bytes) -> list[bytes]:
     return sorted({_hex(user, REALM, password), _hex(_latin(user), REALM, _latin(password))})
 
 
-class Exchange:
+class DigestHandshake:
     """One challenge, and the client's response to it."""
 
     def __init__(self, nonce: bytes) -> None:

@@ -13,14 +13,14 @@ from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import (
     CATEGORIES,
     DEFAULT,
-    User,
+    AclUser,
     categories_of,
     denied,
     hashed,
     joined,
     ruled,
 )
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.config import DOORS
@@ -75,10 +75,10 @@ def setuser(connection: Connection, args: Args) -> Answer:
         for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
             _check(connection.door.table, each, rule)
     given = [*access.first_rules(name), *rules]
-    known = access.everybody.get(name) or User(name)
+    known = access.everybody.get(name) or AclUser(name)
     try:
         user = ruled(known, rules)  # errors are reported here, before the command reaches the log
-    except Refusal as refusal:
+    except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
     for service in SERVICES:
@@ -99,8 +99,10 @@ def _hidden(rule: bytes) -> bytes:
 
 def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
     """Refuse a rule, among those `said`, for an unknown command or category."""
-    if rule[:1] == b"$":  # see `User.sasl`
-        raise Refusal(Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error"))
+    if rule[:1] == b"$":  # see `AclUser.sasl`
+        raise CommandError(
+            Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
+        )
     if rule[:1] not in (b"+", b"-"):
         return
     name = rule[1:].lower()
@@ -110,7 +112,7 @@ def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
         else table.get(name) is not None
     )
     if not known:
-        raise Refusal(
+        raise CommandError(
             Failure(
                 f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Unknown command or "
                 "category name in ACL"
@@ -147,7 +149,7 @@ def getuser(connection: Connection, args: Args) -> Answer:
     }
 
 
-def _allowed(user: User) -> dict[bytes, Reply]:
+def _allowed(user: AclUser) -> dict[bytes, Reply]:
     return {
         b"commands": b" ".join(_commands(user)),
         b"keys": b" ".join(user.patterns()),
@@ -155,7 +157,7 @@ def _allowed(user: User) -> dict[bytes, Reply]:
     }
 
 
-def _commands(user: User) -> list[bytes]:
+def _commands(user: AclUser) -> list[bytes]:
     """Return the rules for commands in the format of Redis, with their starting point."""
     whole = user.commands[0][1:] == b"@all"
     return [*([] if whole else [b"-@all"]), *user.commands]

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import NO_REPLY, Answer
 from comitia.frontends.redis.pipeline_abort import LOADING
-from comitia.machines.redis.acl import DEFAULT, Denied
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, database, integer
+from comitia.machines.redis.acl import DEFAULT, AclDenial
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system.login_throttle import TooManyAttempts
@@ -46,19 +46,19 @@ def _authenticate(connection: Connection, name: bytes, password: bytes) -> None:
     try:
         user = door.access.known(name, password, connection.address.rpartition(":")[0].strip("[]"))
     except TooManyAttempts as error:
-        door.access.note(connection, Denied("auth", b"AUTH"), name)
-        raise Refusal(Failure(f"WRONGPASS {error}")) from error
+        door.access.note(connection, AclDenial("auth", b"AUTH"), name)
+        raise CommandError(Failure(f"WRONGPASS {error}")) from error
     if user is None:
         if door.loading:  # the users may not be known yet
-            raise Refusal(LOADING)
-        door.access.note(connection, Denied("auth", b"AUTH"), name)
-        raise Refusal(_WRONG_PASSWORD)
+            raise CommandError(LOADING)
+        door.access.note(connection, AclDenial("auth", b"AUTH"), name)
+        raise CommandError(_WRONG_PASSWORD)
     door.access.admit(connection, user)
 
 
 def _name(connection: Connection, name: bytes) -> None:
     if not all(33 <= byte <= 126 for byte in name):
-        raise Refusal(_BAD_NAME)
+        raise CommandError(_BAD_NAME)
     connection.name = name
 
 
@@ -263,7 +263,7 @@ def _of_type(connections: list[Connection], kind: bytes) -> list[Connection]:
     """Return the clients that Redis would count as this type; refuse other words."""
     kind = kind.lower()
     if kind not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
-        raise Refusal(Failure(f"ERR Unknown client type '{text_of(kind)}'"))
+        raise CommandError(Failure(f"ERR Unknown client type '{text_of(kind)}'"))
     if kind not in (b"normal", b"pubsub"):
         return []
     return [each for each in connections if bool(each.subscribed) is (kind == b"pubsub")]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from comitia.frontends.redis.actions import Answer, Submit
 from comitia.machines.redis.acl import DEFAULT, hashed
-from comitia.machines.redis.arguments import INT64_MAX, Refusal, integer
+from comitia.machines.redis.arguments import INT64_MAX, CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
 from comitia.machines.redis.eviction import POLICIES
 from comitia.machines.redis.glob import matcher
@@ -46,11 +46,11 @@ def _limit(name: bytes, value: bytes, before: tuple[int, str]) -> tuple[int, str
         if (policy := text_of(value.lower())) not in POLICIES:
             known = ", ".join(POLICIES)
             why = "; nobody counts how often keys are used: take lru" * policy.endswith("-lfu")
-            raise Refusal(Failure(f"{head}(s) must be one of the following: {known}{why}"))
+            raise CommandError(Failure(f"{head}(s) must be one of the following: {known}{why}"))
         return before[0], policy
     found = _SIZE.fullmatch(value.lower())
     if found is None:
-        raise Refusal(Failure(f"{head} must be a memory value"))
+        raise CommandError(Failure(f"{head} must be a memory value"))
     return int(found[1]) * _UNITS[found[2]], before[1]
 
 
@@ -90,7 +90,7 @@ def _keep_copies(door: Doorway, count: int) -> None:
 
 def _clients(door: Doorway, count: int) -> None:
     if (possible := door.possible(count)) < count:
-        raise Refusal(
+        raise CommandError(
             Failure(
                 "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating "
                 "system is not able to handle the specified number of clients, try with "
@@ -136,7 +136,7 @@ def _between(name: bytes, value: bytes, least: int, most: int) -> int:
     head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument "
     number = integer(value, Failure(f"{head}couldn't be parsed into an integer"))
     if not least <= number <= most:
-        raise Refusal(Failure(f"{head}must be between {least} and {most} inclusive"))
+        raise CommandError(Failure(f"{head}must be between {least} and {most} inclusive"))
     return number
 
 

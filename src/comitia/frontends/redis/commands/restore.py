@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.frontends.redis.actions import Answer, Later, Tell
 from comitia.frontends.redis.large_commands import NOBODY, Parts, failure_in
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
 from comitia.machines.redis.databases import addressing
@@ -40,7 +40,7 @@ def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
     try:
         replace, absolute = options_of(args)
         ttl_ms = ttl_of(args) or None
-    except Refusal as refusal:
+    except CommandError as refusal:
         return refusal.failure
 
     backend, database = connection.backend, connection.database
@@ -49,7 +49,7 @@ def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
         def read() -> Value | Failure:
             try:
                 return value_in(opened(args[3]), LEVEL, MOST)
-            except Refusal as refusal:
+            except CommandError as refusal:
                 return refusal.failure
 
         def build(reading: asyncio.Future[Value | Failure]) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from comitia.frontends.redis.actions import Answer, Later
 from comitia.frontends.redis.member_addresses import Nodes
 from comitia.kernel import NodeId
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 
@@ -54,7 +54,7 @@ def role(connection: Connection, args: Args) -> Answer:
 def _patience(arg: bytes) -> None:
     """Refuse an invalid waiting time."""
     if integer(arg, _NO_TIME) < 0:
-        raise Refusal(_NEGATIVE)
+        raise CommandError(_NEGATIVE)
 
 
 @commands.command(

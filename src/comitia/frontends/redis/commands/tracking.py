@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Answer
 from comitia.frontends.redis.client_cache import Copies
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.reply import OK, Failure, SetReply
 
@@ -46,10 +46,10 @@ def _options(connection: Connection, args: Args) -> Copies:
         match rest.pop(0).upper():
             case b"REDIRECT" if rest:
                 if copies.redirect:
-                    raise Refusal(_ONE)
+                    raise CommandError(_ONE)
                 copies.redirect = integer(rest.pop(0))
                 if copies.redirect not in connection.door.connections:
-                    raise Refusal(_NOBODY)
+                    raise CommandError(_NOBODY)
             case b"PREFIX" if rest:
                 copies.prefixes += (rest.pop(0),)
             case b"BCAST":
@@ -61,7 +61,7 @@ def _options(connection: Connection, args: Args) -> Copies:
             case b"NOLOOP":
                 copies.noloop = True
             case _:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
     return copies
 
 
@@ -74,11 +74,11 @@ def _apart(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
     for new in prefixes:
         for old in sorted(known):
             if new.startswith(old) or old.startswith(new):
-                raise Refusal(Failure(text.format(text_of(new), "an existing", text_of(old))))
+                raise CommandError(Failure(text.format(text_of(new), "an existing", text_of(old))))
     for one, other in combinations(prefixes, 2):
         if one.startswith(other) or other.startswith(one):
             found = text.format(text_of(one), "another provided", text_of(other))
-            raise Refusal(Failure(found))
+            raise CommandError(Failure(found))
 
 
 @commands.command(

@@ -13,7 +13,7 @@ from comitia.frontends.redis.actions import Answer, Later, NoReply, Submit
 from comitia.frontends.redis.large_commands import Parts
 from comitia.frontends.redis.pipeline import counted, for_log, own
 from comitia.frontends.redis.subscriptions import KEPT
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_MUCH, Command, CommandTable
 from comitia.machines.redis.databases import addressing
 from comitia.machines.redis.large_values import steps
@@ -93,7 +93,7 @@ class Transaction:
             self._watched = 0
         size = self._watched + sum(map(len, keys)) + KEPT * len(keys)
         if size > MAX_REQUEST:
-            raise Refusal(_WATCHED)
+            raise CommandError(_WATCHED)
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:

@@ -10,7 +10,7 @@ import importlib
 import pkgutil
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 from comitia.machines.redis.databases import addressed
 from comitia.machines.redis.element_limit import bounded
@@ -39,7 +39,7 @@ def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
         return TOO_NEW
     try:
         reply: Reply = command.function(db, args)
-    except Refusal as refusal:
+    except CommandError as refusal:
         return refusal.failure
     if db.databases.notices is not None:
         db.databases.notices.done(args)

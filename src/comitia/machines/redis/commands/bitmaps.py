@@ -6,15 +6,10 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from operator import and_, or_, xor
 
-from comitia.machines.redis.arguments import (
-    MAX_STRING,
-    SYNTAX_ERROR,
-    Refusal,
-    integer,
-)
+from comitia.machines.redis.arguments import MAX_STRING, SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.bits import Field, counted, found
+from comitia.machines.redis.types.bits import BitField, counted, found
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()
@@ -40,7 +35,7 @@ def _offset(data: bytes, bits: int = 0) -> int:
     offset = integer(data[many:], _NO_OFFSET) * (bits if many else 1)
     if 0 <= offset < 8 * MAX_STRING:
         return offset
-    raise Refusal(_NO_OFFSET)
+    raise CommandError(_NO_OFFSET)
 
 
 @commands.command(
@@ -83,7 +78,7 @@ def _unit(args: Args, position: int) -> int:
         return 8
     if len(args) == position + 1 and args[position].upper() in (b"BIT", b"BYTE"):
         return 1 if args[position].upper() == b"BIT" else 8
-    raise Refusal(SYNTAX_ERROR)
+    raise CommandError(SYNTAX_ERROR)
 
 
 def _bits(value: bytes, start: int, end: int, unit: int) -> tuple[int, int]:
@@ -167,7 +162,7 @@ def bitop(db: Keyspace, args: Args) -> Reply:
     return length
 
 
-class Step:
+class BitfieldOperation:
     """One operation of BITFIELD."""
 
     __slots__ = ("_amount", "_field", "_name", "_overflow", "offset")
@@ -177,8 +172,8 @@ class Step:
         kind = args[0][:1]
         bits = integer(args[0][1:], _NO_FIELD)
         if kind not in (b"i", b"u") or not 1 <= bits <= 63 + (kind == b"i"):
-            raise Refusal(_NO_FIELD)
-        self._field = Field(bits, signed=kind == b"i")
+            raise CommandError(_NO_FIELD)
+        self._field = BitField(bits, signed=kind == b"i")
         self.offset = _offset(args[1], bits)
         self._amount = integer(args[2]) if self.writes else 0
 
@@ -212,7 +207,7 @@ class Step:
         return new if self._name == b"INCRBY" else old
 
 
-def _steps(args: Args) -> list[Step]:
+def _steps(args: Args) -> list[BitfieldOperation]:
     steps = []
     overflow = b"WRAP"
     rest = args
@@ -221,13 +216,13 @@ def _steps(args: Args) -> list[Step]:
         if name == b"OVERFLOW" and len(rest) > 1:
             overflow = rest[1].upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
-                raise Refusal(_NO_OVERFLOW)
+                raise CommandError(_NO_OVERFLOW)
             rest = rest[2:]
             continue
         count = {b"GET": 3, b"SET": 4, b"INCRBY": 4}.get(name, 0)
         if not count or len(rest) < count:
-            raise Refusal(SYNTAX_ERROR)
-        steps.append(Step(name, rest[1:count], overflow))
+            raise CommandError(SYNTAX_ERROR)
+        steps.append(BitfieldOperation(name, rest[1:count], overflow))
         rest = rest[count:]
     return steps
 

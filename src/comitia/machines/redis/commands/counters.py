@@ -4,12 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import (
-    INT64_MAX,
-    INT64_MIN,
-    Refusal,
-    integer,
-)
+from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.decimals import added, both
@@ -25,7 +20,7 @@ def _add(db: Keyspace, key: bytes, change: int) -> int:
     old = db.get(key)
     number = change if old is None else integer(old) + change
     if not INT64_MIN <= number <= INT64_MAX:
-        raise Refusal(OVERFLOW)
+        raise CommandError(OVERFLOW)
     db.update(key, b"%d" % number)
     return number
 

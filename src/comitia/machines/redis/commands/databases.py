@@ -8,7 +8,7 @@ from comitia.machines.redis.arguments import (
     NO_SUCH_DATABASE,
     SAME_OBJECT,
     SYNTAX_ERROR,
-    Refusal,
+    CommandError,
     database,
     flags_of,
     int32,
@@ -34,7 +34,7 @@ def dbsize(db: Keyspace, args: Args) -> Reply:
 def _check_flush(args: Args) -> None:
     flags_of(args[1:], frozenset({b"SYNC", b"ASYNC"}))
     if len(args) > 2:
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
 
 
 @commands.command(

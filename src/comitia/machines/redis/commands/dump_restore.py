@@ -8,14 +8,14 @@ from comitia.machines.redis.arguments import (
     MAX_STRING,
     SYNTAX_ERROR,
     TOO_LONG,
-    Refusal,
+    CommandError,
     integer,
 )
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.commands.keys import place
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.rdb.encoding import VERSION, Swollen, opened, sealed
-from comitia.machines.redis.rdb.values import Foreign, dumped, restored, version_of
+from comitia.machines.redis.rdb.encoding import VERSION, ValueTooLarge, opened, sealed
+from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, restored, version_of
 from comitia.machines.redis.types.container import Value
 from comitia.machines.reply import OK, Failure, Reply
 
@@ -44,20 +44,20 @@ def options_of(args: Args) -> tuple[bool, bool]:
             case b"IDLETIME" if options and not frequent:
                 idle = True
                 if integer(options.pop(0)) < 0:
-                    raise Refusal(_BAD_IDLETIME)
+                    raise CommandError(_BAD_IDLETIME)
             case b"FREQ" if options and not idle:
                 frequent = True
                 if not 0 <= integer(options.pop(0)) <= 255:
-                    raise Refusal(_BAD_FREQ)
+                    raise CommandError(_BAD_FREQ)
             case _:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
     return replace, absolute
 
 
 def ttl_of(args: Args) -> int:
     """Return the time to live in the arguments of RESTORE, in ms."""
     if (ttl_ms := integer(args[2])) < 0:
-        raise Refusal(_BAD_TTL)
+        raise CommandError(_BAD_TTL)
     return ttl_ms
 
 
@@ -65,13 +65,13 @@ def value_in(content: bytes, level: int, most: int) -> Value:
     """Return the value that a payload holds; unpack at most `most` bytes of it."""
     try:
         return restored(content, level, MAX_STRING if level < 2 else most)
-    except Foreign as foreign:
+    except UnsupportedValue as foreign:
         why = f"ERR not executed: {foreign}: there is nothing like it here"
-        raise Refusal(Failure(why)) from foreign
-    except Swollen as swollen:
-        raise Refusal(_BAD if level < 2 else TOO_LONG) from swollen
+        raise CommandError(Failure(why)) from foreign
+    except ValueTooLarge as swollen:
+        raise CommandError(_BAD if level < 2 else TOO_LONG) from swollen
     except (ValueError, LookupError, OverflowError) as error:
-        raise Refusal(_BAD) from error
+        raise CommandError(_BAD) from error
 
 
 @commands.command(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, counted, misused, text_of
 from comitia.machines.redis.commands.scripts import WRITES, count_of_keys, engine_of
 from comitia.machines.redis.glob import matcher
@@ -124,7 +124,7 @@ def function_list(db: Keyspace, args: Args) -> Reply:
         elif option.upper() == b"LIBRARYNAME" and pattern is None:
             pattern = next(rest, None)
             if pattern is None:
-                raise Refusal(Failure("ERR library name argument was not given"))
+                raise CommandError(Failure("ERR library name argument was not given"))
         else:
             return Failure(f"ERR Unknown argument {text_of(option)}")
     fits = matcher(b"*" if pattern is None else pattern.lower())
@@ -183,7 +183,7 @@ def function_restore(db: Keyspace, args: Args) -> Reply:
         why = "value should be either FLUSH, APPEND or REPLACE."
         return Failure(f"ERR Wrong restore policy given, {why}")
     latest = encoding.VERSION if db.databases.level < 2 else None
-    reader, texts = encoding.Reader(encoding.opened(args[2], latest)), []
+    reader, texts = encoding.RdbDecoder(encoding.opened(args[2], latest)), []
     try:
         while reader:
             if reader.take(1) != _LIBRARY:

@@ -8,14 +8,22 @@ from fractions import Fraction
 from math import sqrt
 from operator import itemgetter
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.commands.sorted_set_ranges import stored
 from comitia.machines.redis.commands.sorted_sets import zadd
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.decimals import written
 from comitia.machines.redis.types.doubles import double
-from comitia.machines.redis.types.geohash import EAST, NORTH, Place, Shape, cell, distance, place
+from comitia.machines.redis.types.geohash import (
+    EAST,
+    NORTH,
+    Place,
+    SearchShape,
+    cell,
+    distance,
+    place,
+)
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import NULL_ARRAY, Decimal, Failure, Reply
 
@@ -40,7 +48,7 @@ def _place(args: Args) -> Place:
     if abs(longitude) <= EAST and abs(latitude) <= NORTH:
         return longitude, latitude
     text = f"ERR invalid longitude,latitude pair {longitude:f},{latitude:f}"
-    raise Refusal(Failure(text))
+    raise CommandError(Failure(text))
 
 
 def _shown(found: Place) -> list[Reply]:
@@ -51,7 +59,7 @@ def _unit(data: bytes) -> float:
     """Return the length of the unit in meters."""
     unit = _METERS.get(data.upper())
     if unit is None:
-        raise Refusal(_NO_UNIT)
+        raise CommandError(_NO_UNIT)
     return unit
 
 
@@ -128,14 +136,14 @@ def geodist(db: Keyspace, args: Args) -> Reply:
     return None if one is None or other is None else _far(distance(one, other) / unit)
 
 
-class Search:
+class GeoSearch:
     """The common part of GEOSEARCH and the older GEORADIUS."""
 
     def __init__(self, db: Keyspace, key: bytes, target: bytes | None = None) -> None:
         self._db, self._target = db, target
         self._members = db.look(key, SortedSet)
         self._center: Place = (0.0, 0.0)
-        self._shape: Callable[[Place], Shape] | None = None
+        self._shape: Callable[[Place], SearchShape] | None = None
         self._unit = 1.0
         self._shown: set[bytes] = set()
         self._order = b""
@@ -151,25 +159,25 @@ class Search:
         if self._members is not None:
             score = self._members.get(member)
             if score is None:
-                raise Refusal(_NO_PLACE)
+                raise CommandError(_NO_PLACE)
             self._center = place(score)
 
     def within(self, args: Args) -> None:
         """Search in a circle: a radius and its unit."""
         radius = double(args[0], _NO_RADIUS)
         if radius < 0:
-            raise Refusal(_NEGATIVE)
+            raise CommandError(_NEGATIVE)
         self._unit = unit = _unit(args[1])
-        self._shape = lambda center: Shape(center, radius * unit)
+        self._shape = lambda center: SearchShape(center, radius * unit)
 
     def within_box(self, args: Args) -> None:
         """Search in a box: width, height and their unit."""
         width, height = double(args[0], _NO_WIDTH), double(args[1], _NO_HEIGHT)
         if width < 0 or height < 0:
-            raise Refusal(_NEGATIVE_SIDE)
+            raise CommandError(_NEGATIVE_SIDE)
         self._unit = unit = _unit(args[2])
         corner = sqrt(width / 2 * (width / 2) + height / 2 * (height / 2)) * unit
-        self._shape = lambda center: Shape(center, corner, (width * unit, height * unit))
+        self._shape = lambda center: SearchShape(center, corner, (width * unit, height * unit))
 
     def _option(self, rest: Args) -> int:
         """Read a common option; return the number of its arguments, 0 if it is no such option."""
@@ -183,7 +191,7 @@ class Search:
             case b"COUNT" if len(rest) > 1:
                 self._count = integer(rest[1])
                 if self._count <= 0:
-                    raise Refusal(_NO_COUNT)
+                    raise CommandError(_NO_COUNT)
                 return 2
             case _:
                 return 0
@@ -196,12 +204,12 @@ class Search:
             used = self._option(rest)
             if not used:
                 if not stores or len(rest) < 2 or rest[0].upper() not in (b"STORE", b"STOREDIST"):
-                    raise Refusal(SYNTAX_ERROR)
+                    raise CommandError(SYNTAX_ERROR)
                 self._target, self._distances = rest[1], rest[0].upper() == b"STOREDIST"
                 used = 2
             rest = rest[used:]
         if self._target is not None and self._shown:
-            raise Refusal(_incompatible("STORE option in GEORADIUS"))
+            raise CommandError(_incompatible("STORE option in GEORADIUS"))
 
     def search_options(self, args: Args, name: str) -> None:
         """Read the options of GEOSEARCH and GEOSEARCHSTORE."""
@@ -227,14 +235,14 @@ class Search:
                 else:
                     self.within_box(rest[1:])
             else:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
             rest = rest[used:]
         if self._target is not None and self._shown:
-            raise Refusal(_incompatible("GEOSEARCHSTORE"))
+            raise CommandError(_incompatible("GEOSEARCHSTORE"))
         for given, options in ((where, "FROMMEMBER or FROMLONLAT"), (how, "BYRADIUS and BYBOX")):
             if not given:
                 text = f"ERR exactly one of {options} can be specified for {name}"
-                raise Refusal(Failure(text))
+                raise CommandError(Failure(text))
 
     def reply(self) -> Reply:
         """Return the members found, or store them."""
@@ -293,7 +301,7 @@ def _incompatible(what: str) -> Failure:
 
 
 def _radius(db: Keyspace, args: Args, *, stores: bool) -> Reply:
-    search = Search(db, args[1])
+    search = GeoSearch(db, args[1])
     search.around(args[2:])
     search.within(args[4:])
     search.radius_options(args[6:], stores=stores)
@@ -301,7 +309,7 @@ def _radius(db: Keyspace, args: Args, *, stores: bool) -> Reply:
 
 
 def _radius_by_member(db: Keyspace, args: Args, *, stores: bool) -> Reply:
-    search = Search(db, args[1])
+    search = GeoSearch(db, args[1])
     search.around_member(args[2])
     if db.value(args[1]) is not None:  # otherwise Redis does not check it
         search.within(args[3:])
@@ -361,7 +369,7 @@ def georadiusbymember_ro(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def geosearch(db: Keyspace, args: Args) -> Reply:
     """GEOSEARCH key FROMMEMBER member | FROMLONLAT lon lat BYRADIUS r unit | BYBOX w h unit ..."""
-    search = Search(db, args[1])
+    search = GeoSearch(db, args[1])
     search.search_options(args[2:], text_of(args[0]))
     return search.reply()
 
@@ -372,6 +380,6 @@ def geosearch(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def geosearchstore(db: Keyspace, args: Args) -> Reply:
     """GEOSEARCHSTORE destination source FROMMEMBER member | FROMLONLAT lon lat ... [STOREDIST]"""
-    search = Search(db, args[2], args[1])
+    search = GeoSearch(db, args[2], args[1])
     search.search_options(args[3:], text_of(args[0]))
     return search.reply()

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.hyperloglog import (
     REGISTERS,
-    Corrupted,
-    Dense,
-    Sparse,
+    CorruptSketch,
+    DenseRegisters,
+    SparseRegisters,
     estimate,
     filled,
     is_sketch,
@@ -29,16 +29,16 @@ _CORRUPTED = Failure("INVALIDOBJ Corrupted HLL object detected")
 _NO_KEY = Failure("ERR The specified key does not exist")
 
 
-def _sketch(db: Keyspace, key: bytes) -> Dense | Sparse | None:
+def _sketch(db: Keyspace, key: bytes) -> DenseRegisters | SparseRegisters | None:
     data = db.get(key)
     if data is None:
         return None
     if not is_sketch(data):
-        raise Refusal(_NO_SKETCH)
+        raise CommandError(_NO_SKETCH)
     try:
         return opened(data)
-    except Corrupted:
-        raise Refusal(_CORRUPTED) from None
+    except CorruptSketch:
+        raise CommandError(_CORRUPTED) from None
 
 
 @commands.command(
@@ -48,7 +48,7 @@ def _sketch(db: Keyspace, key: bytes) -> Dense | Sparse | None:
 def pfadd(db: Keyspace, args: Args) -> Reply:
     """PFADD key [element ...]"""
     there = _sketch(db, args[1])
-    sketch = there or Sparse()
+    sketch = there or SparseRegisters()
     changed = there is None
     for element in args[2:]:
         sketch, new = raised(sketch, *place(element))
@@ -58,7 +58,7 @@ def pfadd(db: Keyspace, args: Args) -> Reply:
     return int(changed)
 
 
-def _union(sketches: Sequence[Dense | Sparse | None]) -> bytes:
+def _union(sketches: Sequence[DenseRegisters | SparseRegisters | None]) -> bytes:
     """Return the highest value of each register in any of the sketches."""
     registers = [sketch.registers() for sketch in sketches if sketch is not None]
     if len(registers) < 2:
@@ -83,8 +83,8 @@ def pfmerge(db: Keyspace, args: Args) -> Reply:
     """PFMERGE destkey [sourcekey ...]"""
     sketches = [_sketch(db, key) for key in args[1:]]
     registers = _union(sketches)
-    merged = sketches[0] or Sparse()
-    if any(isinstance(sketch, Dense) for sketch in sketches):
+    merged = sketches[0] or SparseRegisters()
+    if any(isinstance(sketch, DenseRegisters) for sketch in sketches):
         merged = filled(registers)
     else:
         for register, value in enumerate(registers):
@@ -103,7 +103,7 @@ def pfdebug(db: Keyspace, args: Args) -> Reply:
     sketch = _sketch(db, args[2])
     if sketch is None:
         return _NO_KEY
-    sparse = isinstance(sketch, Sparse)
+    sparse = isinstance(sketch, SparseRegisters)
     match args[1].upper():
         case b"ENCODING":
             return "sparse" if sparse else "dense"

@@ -8,7 +8,7 @@ from itertools import islice
 from comitia.machines.redis.arguments import (
     NO_SUCH_KEY,
     SYNTAX_ERROR,
-    Refusal,
+    CommandError,
     at_least,
     integer,
     places,
@@ -33,7 +33,7 @@ def left_of(end: bytes) -> bool:
     """Is `end` LEFT, not RIGHT?"""
     left = _ENDS.get(end.upper())
     if left is None:
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
     return left
 
 
@@ -302,13 +302,13 @@ def choice(args: Args, at: int) -> tuple[Args, bool, int]:
     count = at_least(1, args[at], Failure("ERR numkeys should be greater than 0"))
     keys, rest = args[at + 1 : at + 1 + count], list(args[at + 1 + count :])
     if not rest:
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
     left, most = left_of(rest[0]), 1
     if len(rest) > 2 and rest[1].upper() == b"COUNT":
         most = at_least(1, rest[2], Failure("ERR count should be greater than 0"))
         del rest[1:3]
     if len(rest) > 1:
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
     return keys, left, most
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import positive
-from comitia.machines.redis.blocking import Waits, patience
+from comitia.machines.redis.blocking import BlockingSpec, patience
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.key_listeners import session_key
 from comitia.machines.redis.keyspace import Keyspace
@@ -44,7 +44,7 @@ def _served(db: Keyspace, args: Args) -> int:
 @commands.command(
     "COORDINATION.AWAIT", 4, "readonly noscript blocking", since="7.0.0", group="coordination",
     level=1, summary="Waits until a session has a claim with a higher number than the given one",
-    waits=Waits(
+    waits=BlockingSpec(
         ms=lambda args: patience(args[3]),
         keys=lambda args: [session_key(args[1])],
         served=_served,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.arguments import Refusal, integer
+from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.scripts.engine import Engine
+from comitia.machines.redis.scripts.engine import LuaEngine
 from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.reply import OK, Failure, Reply
 
@@ -28,19 +28,19 @@ def count_of_keys(args: Args) -> int:
     if count is None:
         count = integer(args[2])
     if count > len(args) - 3:
-        raise Refusal(_TOO_MANY_KEYS)
+        raise CommandError(_TOO_MANY_KEYS)
     if count < 0:
-        raise Refusal(_NEGATIVE_KEYS)
+        raise CommandError(_NEGATIVE_KEYS)
     return count
 
 
-def engine_of(db: Keyspace) -> Engine:
+def engine_of(db: Keyspace) -> LuaEngine:
     """Return the engine that runs scripts."""
     databases = db.databases
     if databases.engine is None:
         from comitia.machines.redis.commands import DATA, run  # this module is part of them
 
-        databases.engine = Engine(DATA, run)
+        databases.engine = LuaEngine(DATA, run)
         if databases.level >= 3:
             databases.engine.alias()
     return databases.engine

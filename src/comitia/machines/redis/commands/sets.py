@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, at_least, positive
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, at_least, positive
 from comitia.machines.redis.command_spec import CommandTable, counted
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import picked, wanted
@@ -287,7 +287,7 @@ def sintercard(db: Keyspace, args: Args) -> Reply:
     rest = args[2 + count :]
     while rest:
         if rest[0].upper() != b"LIMIT" or len(rest) == 1:
-            raise Refusal(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR)
         limit = at_least(0, rest[1], _NO_LIMIT)
         rest = rest[2:]
     return sum(1 for _ in islice(_common(_sources(db, args[2 : 2 + count])), limit or None))

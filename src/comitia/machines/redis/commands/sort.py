@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Sequence
 from math import isnan
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, Refusal, integer
+from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.doubles import loose
@@ -41,7 +41,7 @@ def _fetched(db: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
     return value if isinstance(value, bytes) else None
 
 
-class Request:
+class SortOptions:
     """The options of SORT."""
 
     def __init__(self, args: Args, *, stores: bool) -> None:
@@ -70,7 +70,7 @@ class Request:
                     self._get.append(rest[1])
                     used = 2
                 case _:
-                    raise Refusal(SYNTAX_ERROR)
+                    raise CommandError(SYNTAX_ERROR)
             rest = rest[used:]
 
     def found(self, db: Keyspace, key: bytes) -> list[bytes | None]:
@@ -85,7 +85,7 @@ class Request:
         elif value is None:
             elements = []
         else:
-            raise Refusal(WRONG_TYPE)
+            raise CommandError(WRONG_TYPE)
         if self._by is None or b"*" in self._by:
             elements = self._sorted(db, elements)
         elif isinstance(value, Set) and self.target is not None:
@@ -110,7 +110,7 @@ class Request:
         else:
             numbers = [0.0 if weight is None else loose(weight) for weight in weights]
             if any(map(isnan, numbers)):
-                raise Refusal(_NO_NUMBERS)
+                raise CommandError(_NO_NUMBERS)
             keyed = [*zip(numbers, elements, strict=True)]
         order = sorted_in_runs(range(len(elements)), keyed.__getitem__, self._descending)
         return [elements[index] for index in order]
@@ -129,7 +129,7 @@ def _with_target(args: Args) -> Args:
 )  # fmt: skip
 def sort(db: Keyspace, args: Args) -> Reply:
     """SORT key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA] [STORE key]"""
-    request = Request(args[2:], stores=True)
+    request = SortOptions(args[2:], stores=True)
     found = request.found(db, args[1])
     if request.target is None:
         return found
@@ -149,4 +149,4 @@ def sort(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def sort_ro(db: Keyspace, args: Args) -> Reply:
     """SORT_RO key [BY pattern] [LIMIT first count] [GET pattern ...] [DESC] [ALPHA]"""
-    return Request(args[2:], stores=False).found(db, args[1])
+    return SortOptions(args[2:], stores=False).found(db, args[1])

@@ -9,7 +9,7 @@ from math import isnan
 from comitia.machines.redis.arguments import (
     SYNTAX_ERROR,
     WRONG_TYPE,
-    Refusal,
+    CommandError,
     at_least,
     integer,
 )
@@ -45,7 +45,7 @@ _AGGREGATES: dict[bytes, Aggregate] = {
 }
 
 
-class Source:
+class WeightedInput:
     """A sorted set, a set, or a missing key, with a weight."""
 
     __slots__ = ("_elements", "weight")
@@ -53,7 +53,7 @@ class Source:
     def __init__(self, db: Keyspace, key: bytes) -> None:
         value = db.value(key)
         if value is not None and not isinstance(value, Set | SortedSet):
-            raise Refusal(WRONG_TYPE)
+            raise CommandError(WRONG_TYPE)
         self._elements = value
         self.weight = 1.0
 
@@ -79,17 +79,17 @@ class Source:
         return iter(()) if self._elements is None else self._elements.names()
 
 
-class Request:
+class CombineOptions:
     """The request in `numkeys key [key ...]` and the options after it."""
 
     def __init__(self, db: Keyspace, args: Args, known: frozenset[bytes], command: bytes) -> None:
         count = integer(args[0])
         if count < 1:
             name = text_of(command.lower())
-            raise Refusal(Failure(f"ERR at least 1 input key is needed for '{name}' command"))
+            raise CommandError(Failure(f"ERR at least 1 input key is needed for '{name}' command"))
         if count > len(args) - 1:
-            raise Refusal(SYNTAX_ERROR)
-        self.sources = [Source(db, key) for key in args[1 : 1 + count]]
+            raise CommandError(SYNTAX_ERROR)
+        self.sources = [WeightedInput(db, key) for key in args[1 : 1 + count]]
         self.aggregate: Aggregate = _sum
         self.with_scores = False
         self.limit = 0
@@ -97,7 +97,7 @@ class Request:
         while rest:
             option = rest[0].upper()
             if option not in known:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
             if option == b"WEIGHTS" and len(rest) > count:
                 for source, weight in zip(self.sources, rest[1:], strict=False):
                     source.weight = double(weight, _NO_WEIGHT)
@@ -112,7 +112,7 @@ class Request:
                 self.with_scores = True
                 rest = rest[1:]
             else:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
 
     def common(self) -> Iterator[bytes]:
         """Return the members that all sources have."""
@@ -151,14 +151,14 @@ class Request:
         }
 
 
-Combine = Callable[[Request], Scores]
+Combine = Callable[[CombineOptions], Scores]
 _WEIGHED = frozenset({b"WEIGHTS", b"AGGREGATE"})
 _SHOWN = frozenset({b"WITHSCORES"})
 _PLAIN: frozenset[bytes] = frozenset()
 
 
 def _show(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -> Reply:
-    request = Request(db, args[1:], known | _SHOWN, args[0])
+    request = CombineOptions(db, args[1:], known | _SHOWN, args[0])
     entries = sorted_in_runs((score, member) for member, score in combine(request).items())
     if request.with_scores:
         return PairsReply([(member, score) for score, member in entries])
@@ -166,7 +166,7 @@ def _show(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -
 
 
 def _store(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -> Reply:
-    scores = combine(Request(db, args[2:], known, args[0]))
+    scores = combine(CombineOptions(db, args[2:], known, args[0]))
     return stored(db, args[1], [(score, member) for member, score in scores.items()])
 
 
@@ -183,7 +183,7 @@ _sources: FindKeys = counted(1)
 )  # fmt: skip
 def zunion(db: Keyspace, args: Args) -> Reply:
     """ZUNION numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
-    return _show(db, args, _WEIGHED, Request.union)
+    return _show(db, args, _WEIGHED, CombineOptions.union)
 
 
 @commands.command(
@@ -192,7 +192,7 @@ def zunion(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zinter(db: Keyspace, args: Args) -> Reply:
     """ZINTER numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]"""
-    return _show(db, args, _WEIGHED, Request.intersection)
+    return _show(db, args, _WEIGHED, CombineOptions.intersection)
 
 
 @commands.command(
@@ -201,7 +201,7 @@ def zinter(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zdiff(db: Keyspace, args: Args) -> Reply:
     """ZDIFF numkeys key [key ...] [WITHSCORES]"""
-    return _show(db, args, _PLAIN, Request.difference)
+    return _show(db, args, _PLAIN, CombineOptions.difference)
 
 
 @commands.command(
@@ -210,7 +210,7 @@ def zdiff(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zintercard(db: Keyspace, args: Args) -> Reply:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]"""
-    request = Request(db, args[1:], frozenset({b"LIMIT"}), args[0])
+    request = CombineOptions(db, args[1:], frozenset({b"LIMIT"}), args[0])
     return sum(1 for _ in islice(request.common(), request.limit or None))
 
 
@@ -221,7 +221,7 @@ def zintercard(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zunionstore(db: Keyspace, args: Args) -> Reply:
     """ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX]"""
-    return _store(db, args, _WEIGHED, Request.union)
+    return _store(db, args, _WEIGHED, CombineOptions.union)
 
 
 @commands.command(
@@ -231,7 +231,7 @@ def zunionstore(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zinterstore(db: Keyspace, args: Args) -> Reply:
     """ZINTERSTORE destination numkeys key [key ...] [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX]"""
-    return _store(db, args, _WEIGHED, Request.intersection)
+    return _store(db, args, _WEIGHED, CombineOptions.intersection)
 
 
 @commands.command(
@@ -241,4 +241,4 @@ def zinterstore(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zdiffstore(db: Keyspace, args: Args) -> Reply:
     """ZDIFFSTORE destination numkeys key [key ...]"""
-    return _store(db, args, _PLAIN, Request.difference)
+    return _store(db, args, _PLAIN, CombineOptions.difference)

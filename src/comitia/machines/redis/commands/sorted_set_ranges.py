@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.score_index import Entry
@@ -28,7 +28,7 @@ _LIMIT = Failure(
 _WITHSCORES = Failure("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
 
 
-class Request:
+class RangeQuery:
     """The request in `key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`."""
 
     __slots__ = ("_count", "_key", "_offset", "_range", "_reverse", "with_scores")
@@ -62,18 +62,18 @@ class Request:
                 case (b"BYLEX" | b"BYSCORE") as option if free:
                     free, by = False, option
                 case _:
-                    raise Refusal(SYNTAX_ERROR)
+                    raise CommandError(SYNTAX_ERROR)
         self._reverse = reverse
         if by in (None, b"RANK"):
             if self._count != -1:
-                raise Refusal(_LIMIT)
+                raise CommandError(_LIMIT)
             self._offset = 0
             self._range = by_rank(low, high)
             if reverse:
                 self._range = backwards(self._range)
             return
         if by == b"BYLEX" and self.with_scores:
-            raise Refusal(_WITHSCORES)
+            raise CommandError(_WITHSCORES)
         if reverse:
             low, high = high, low
         self._range = by_score(low, high) if by == b"BYSCORE" else by_name(low, high)
@@ -103,7 +103,7 @@ class Request:
 )  # fmt: skip
 def zrange(db: Keyspace, args: Args) -> Reply:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"""
-    return Request(args[1:]).reply(db)
+    return RangeQuery(args[1:]).reply(db)
 
 
 @commands.command(
@@ -112,7 +112,7 @@ def zrange(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrevrange(db: Keyspace, args: Args) -> Reply:
     """ZREVRANGE key start stop [WITHSCORES]"""
-    return Request(args[1:], b"RANK", reverse=True).reply(db)
+    return RangeQuery(args[1:], b"RANK", reverse=True).reply(db)
 
 
 @commands.command(
@@ -121,7 +121,7 @@ def zrevrange(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrangebyscore(db: Keyspace, args: Args) -> Reply:
     """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]"""
-    return Request(args[1:], b"BYSCORE", reverse=False).reply(db)
+    return RangeQuery(args[1:], b"BYSCORE", reverse=False).reply(db)
 
 
 @commands.command(
@@ -130,7 +130,7 @@ def zrangebyscore(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrevrangebyscore(db: Keyspace, args: Args) -> Reply:
     """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]"""
-    return Request(args[1:], b"BYSCORE", reverse=True).reply(db)
+    return RangeQuery(args[1:], b"BYSCORE", reverse=True).reply(db)
 
 
 @commands.command(
@@ -139,7 +139,7 @@ def zrevrangebyscore(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrangebylex(db: Keyspace, args: Args) -> Reply:
     """ZRANGEBYLEX key min max [LIMIT offset count]"""
-    return Request(args[1:], b"BYLEX", reverse=False).reply(db)
+    return RangeQuery(args[1:], b"BYLEX", reverse=False).reply(db)
 
 
 @commands.command(
@@ -148,7 +148,7 @@ def zrangebylex(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrevrangebylex(db: Keyspace, args: Args) -> Reply:
     """ZREVRANGEBYLEX key max min [LIMIT offset count]"""
-    return Request(args[1:], b"BYLEX", reverse=True).reply(db)
+    return RangeQuery(args[1:], b"BYLEX", reverse=True).reply(db)
 
 
 @commands.command(
@@ -157,7 +157,7 @@ def zrevrangebylex(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrangestore(db: Keyspace, args: Args) -> Reply:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]"""
-    return stored(db, args[1], Request(args[2:], store=True).found(db), grown=True)
+    return stored(db, args[1], RangeQuery(args[2:], store=True).found(db), grown=True)
 
 
 def stored(db: Keyspace, key: bytes, entries: Sequence[Entry], grown: bool = False) -> int:

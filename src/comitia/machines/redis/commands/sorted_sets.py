@@ -8,7 +8,7 @@ from math import isnan
 from comitia.machines.redis.arguments import (
     INT64_MAX,
     SYNTAX_ERROR,
-    Refusal,
+    CommandError,
     at_least,
     positive,
 )
@@ -218,14 +218,14 @@ def choice(args: Args, at: int) -> tuple[Args, bool, int]:
     end = at + 1 + at_least(1, args[at], _NO_KEYS)
     rest = [arg.upper() for arg in args[end : end + 4]]
     if rest[:1] not in ([b"MIN"], [b"MAX"]):
-        raise Refusal(SYNTAX_ERROR)
+        raise CommandError(SYNTAX_ERROR)
     count = 1
     if len(rest) > 1:
         if rest[1] != b"COUNT" or len(rest) == 2:
-            raise Refusal(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR)
         count = at_least(1, args[end + 2], _NO_COUNT)
         if len(rest) > 3:
-            raise Refusal(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR)
     return args[at + 1 : end], rest[0] == b"MAX", count
 
 

@@ -13,14 +13,14 @@ from comitia.machines.redis.arguments import (
     INT64_MAX,
     NO_SUCH_KEY,
     SYNTAX_ERROR,
-    Refusal,
+    CommandError,
     integer,
 )
 from comitia.machines.redis.command_spec import CommandTable, misused, text_of
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import bound, id_of, lower_end, upper_end, written
-from comitia.machines.redis.types.streams import UNKNOWN, Group, Pending, Stream
+from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Pending, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 commands = CommandTable()
@@ -34,21 +34,21 @@ _TAKEN = Failure("BUSYGROUP Consumer Group name already exists")
 _NO_COUNT = Failure("ERR value for ENTRIESREAD must be positive or -1")
 
 
-def _no_group(key: bytes, group: bytes) -> Refusal:
+def _no_group(key: bytes, group: bytes) -> CommandError:
     names = f"No such consumer group '{text_of(group)}' for key name '{text_of(key)}'"
-    return Refusal(Failure(f"NOGROUP {names}"))
+    return CommandError(Failure(f"NOGROUP {names}"))
 
 
-def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, Group]:
+def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup]:
     """Return a stream and one of its groups, for reading only; refuse if one is missing."""
     stream = db.look(key, Stream)
     if stream is None or name not in stream.groups:
         names = f"No such key '{text_of(key)}' or consumer group '{text_of(name)}'"
-        raise Refusal(Failure(f"NOGROUP {names}"))
+        raise CommandError(Failure(f"NOGROUP {names}"))
     return stream, stream.groups[name]
 
 
-def see(db: Keyspace, key: bytes, group: Group, consumer: bytes) -> None:
+def see(db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes) -> None:
     """A consumer of a group requests entries, perhaps for the first time."""
     if group.consumer(consumer) is None:
         db.note("xgroup-createconsumer", key)
@@ -71,9 +71,9 @@ def _options(args: Args, creates: bool) -> tuple[bool, int]:
         elif option == b"ENTRIESREAD" and at + 1 < len(args):
             read = integer(args[next(rest)])
             if read < 0 and read != UNKNOWN:
-                raise Refusal(_NO_COUNT)
+                raise CommandError(_NO_COUNT)
         else:
-            raise Refusal(misused(args))
+            raise CommandError(misused(args))
     return create, read
 
 
@@ -81,11 +81,11 @@ def _existing(db: Keyspace, args: Args) -> Stream:
     """Return the stream, for reading only; refuse if there is none."""
     stream = db.look(args[2], Stream)
     if stream is None:
-        raise Refusal(_NO_STREAM)
+        raise CommandError(_NO_STREAM)
     return stream
 
 
-def _changed(db: Keyspace, args: Args) -> tuple[Stream, Group]:
+def _changed(db: Keyspace, args: Args) -> tuple[Stream, ConsumerGroup]:
     """Return the stream and its group, for changes; refuse if one is missing."""
     if args[3] not in _existing(db, args).groups:
         raise _no_group(args[2], args[3])
@@ -108,7 +108,7 @@ def xgroup_create(db: Keyspace, args: Args) -> Reply:
     if there is not None and args[3] in there.groups:
         return _TAKEN
     stream = db.writable(args[2], Stream)
-    stream.groups[args[3]] = Group(last, read)
+    stream.groups[args[3]] = ConsumerGroup(last, read)
     if there is None:
         db.wrote(args[2], stream)
     db.note("xgroup-create", args[2])
@@ -192,7 +192,7 @@ def xack(db: Keyspace, args: Args) -> Reply:
     return sum([group.release(id) for id in ids])
 
 
-def _summary(group: Group) -> Reply:
+def _summary(group: ConsumerGroup) -> Reply:
     if not len(group.pending):
         return [0, None, None, NULL_ARRAY]
     counts = [(name, len(consumer.pending)) for name, consumer in group.consumers()]
@@ -281,7 +281,7 @@ def xclaim(db: Keyspace, args: Args) -> Reply:
     for arg in args[5:]:
         try:
             ids.append(id_of(arg))
-        except Refusal:
+        except CommandError:
             break
     now_ms = db.time_ms
     last, delivered_ms, times = 0, now_ms, None
@@ -371,7 +371,7 @@ commands.container("XINFO", since="5.0.0", group="stream", summary="Tells about 
 def _known(db: Keyspace, key: bytes) -> Stream:
     stream = db.look(key, Stream)
     if stream is None:
-        raise Refusal(NO_SUCH_KEY)
+        raise CommandError(NO_SUCH_KEY)
     return stream
 
 
@@ -380,7 +380,7 @@ def _signed(count: int) -> int:
     return (count + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
-def _lag(stream: Stream, group: Group) -> int | None:
+def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
     """Return how many entries the group has not received yet, if that is known."""
     if not stream.added:
         return 0
@@ -390,7 +390,7 @@ def _lag(stream: Stream, group: Group) -> int | None:
     return None if read == UNKNOWN else _signed(stream.added - read)
 
 
-def _progress(stream: Stream, group: Group) -> dict[bytes, Reply]:
+def _progress(stream: Stream, group: ConsumerGroup) -> dict[bytes, Reply]:
     return {
         b"last-delivered-id": written(group.last),
         b"entries-read": None if group.read == UNKNOWN else _signed(group.read),
@@ -432,7 +432,7 @@ def xinfo_stream(db: Keyspace, args: Args) -> Reply:
     return facts | {b"entries": entries(islice(stream.between(0), most)), b"groups": groups}
 
 
-def _full(stream: Stream, name: bytes, group: Group, most: int | None) -> Reply:
+def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -> Reply:
     """Describe a group, with at most `most` of its entries, and of each consumer's."""
     consumers: list[Reply] = []
     for each, consumer in group.consumers():

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from comitia.machines.redis.arguments import SYNTAX_ERROR, Refusal, integer
-from comitia.machines.redis.blocking import Waits
+from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
+from comitia.machines.redis.blocking import BlockingSpec
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.commands.stream_groups import see
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import HIGHEST, id_of, written
-from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
+from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
 from comitia.machines.reply import NULL_ARRAY, Failure, KeyedReply, Reply
 
 commands = CommandTable()
@@ -45,7 +45,7 @@ NEW = HIGHEST
 """The ID `>`: the entries after it are those that no consumer of the group has received yet."""
 
 
-class Reading(NamedTuple):
+class ReadOptions(NamedTuple):
     """The request of XREAD or XREADGROUP."""
 
     keys: Args
@@ -64,11 +64,11 @@ class Reading(NamedTuple):
 def _milliseconds(data: bytes) -> int:
     ms = integer(data, Failure("ERR timeout is not an integer or out of range"))
     if ms < 0:
-        raise Refusal(Failure("ERR timeout is negative"))
+        raise CommandError(Failure("ERR timeout is negative"))
     return ms
 
 
-def _asked(args: Args) -> Reading:
+def _asked(args: Args) -> ReadOptions:
     """Read the arguments."""
     grouped = len(args[0]) == len("XREADGROUP")
     most = ms = group = None
@@ -78,7 +78,7 @@ def _asked(args: Args) -> Reading:
         option, left = args[at].upper(), len(args) - at - 1
         if option in (b"GROUP", b"NOACK") and not grouped and (option == b"NOACK" or left > 1):
             only = f"The {text_of(option)} option is only supported by XREADGROUP."
-            raise Refusal(Failure(f"ERR {only} You called XREAD instead."))
+            raise CommandError(Failure(f"ERR {only} You called XREAD instead."))
         if option == b"BLOCK" and left:
             ms = _milliseconds(args[next(rest)])
         elif option == b"COUNT" and left:
@@ -89,38 +89,38 @@ def _asked(args: Args) -> Reading:
             noack = True
         elif option == b"STREAMS" and left:
             if left % 2:
-                raise Refusal(_UNBALANCED)
+                raise CommandError(_UNBALANCED)
             if grouped and group is None:
-                raise Refusal(_NO_GROUP)
+                raise CommandError(_NO_GROUP)
             keys, after = args[at + 1 : at + 1 + left // 2], args[at + 1 + left // 2 :]
-            return Reading(keys, after, most, ms, group, consumer, noack)
+            return ReadOptions(keys, after, most, ms, group, consumer, noack)
         else:
             break
-    raise Refusal(SYNTAX_ERROR)
+    raise CommandError(SYNTAX_ERROR)
 
 
 def _keys(args: Args) -> Args:
     try:
         return _asked(args).keys
-    except Refusal:
+    except CommandError:
         return ()
 
 
-def _after(db: Keyspace, reading: Reading) -> list[int]:
+def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
     """Return the ID after which each stream is read; refuse a stream without the group."""
     after = []
     for key, data in zip(reading.keys, reading.after, strict=True):
         stream = db.look(key, Stream)
         if reading.group is not None and (stream is None or reading.group not in stream.groups):
             names = f"No such key '{text_of(key)}' or consumer group '{text_of(reading.group)}'"
-            raise Refusal(Failure(f"NOGROUP {names} in XREADGROUP with GROUP option"))
+            raise CommandError(Failure(f"NOGROUP {names} in XREADGROUP with GROUP option"))
         if data == b"$":
             if reading.group is not None:
-                raise Refusal(_NO_LAST)
+                raise CommandError(_NO_LAST)
             after.append(0 if stream is None else stream.last)
         elif data == b">":
             if reading.group is None:
-                raise Refusal(_ONLY_NEW)
+                raise CommandError(_ONLY_NEW)
             after.append(NEW)
         else:
             after.append(id_of(data))
@@ -130,7 +130,7 @@ def _after(db: Keyspace, reading: Reading) -> list[int]:
 # -- without a group --
 
 
-def _found(db: Keyspace, reading: Reading) -> list[tuple[bytes, Stream, int]]:
+def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]]:
     """Return the streams that have entries after their IDs."""
     return [
         (key, stream, id)
@@ -148,7 +148,7 @@ def _settled(db: Keyspace, args: Args) -> Args:
 @commands.command(
     "XREAD", -4, "readonly blocking movablekeys", since="5.0.0", group="stream", level=1,
     find=_keys,
-    waits=Waits(
+    waits=BlockingSpec(
         ms=lambda args: _asked(args).ms,
         keys=_keys,
         served=lambda db, args: MANY if _found(db, _asked(args)) else 0,
@@ -196,7 +196,7 @@ def _changed(db: Keyspace, args: Args, failure: Failure) -> Failure:
     return _GROUP_GONE if there else _KEY_GONE
 
 
-def _new(db: Keyspace, stream: Stream, group: Group, reading: Reading) -> list[Reply]:
+def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions) -> list[Reply]:
     """Give a consumer entries that no consumer of its group has received yet."""
     found = [*islice(stream.between(group.last + 1), reading.most)]
     for id, _ in found:
@@ -210,7 +210,9 @@ def _new(db: Keyspace, stream: Stream, group: Group, reading: Reading) -> list[R
     return entries(found)
 
 
-def _old(db: Keyspace, stream: Stream, group: Group, reading: Reading, id: int) -> list[Reply]:
+def _old(
+    db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions, id: int
+) -> list[Reply]:
     """Return a consumer's own entries again, without fields if they were deleted."""
     consumer = group.consumer(reading.consumer)
     assert consumer is not None
@@ -226,7 +228,7 @@ def _old(db: Keyspace, stream: Stream, group: Group, reading: Reading, id: int) 
 @commands.command(
     "XREADGROUP", -7, "write blocking movablekeys", since="5.0.0", group="stream", level=1,
     find=_keys,
-    waits=Waits(
+    waits=BlockingSpec(
         ms=lambda args: _asked(args).ms,
         keys=_keys,
         served=_served,

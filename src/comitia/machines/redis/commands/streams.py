@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from comitia.machines.redis.arguments import NO_SUCH_KEY, SYNTAX_ERROR, Refusal, integer
+from comitia.machines.redis.arguments import NO_SUCH_KEY, SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.stream_index import HIGHEST, id_of, lower_end, upper_end, written
@@ -38,7 +38,7 @@ def entries(found: Iterable[tuple[int, Fields]]) -> list[Reply]:
     return [[written(id), fields] for id, fields in found]
 
 
-class Trimming(NamedTuple):
+class TrimOptions(NamedTuple):
     """The arguments of `Stream.trim`."""
 
     most: int | None = None
@@ -47,7 +47,7 @@ class Trimming(NamedTuple):
     limit: int = 0
 
 
-def _options(args: Args, adding: bool) -> tuple[int, bool, Trimming | None]:
+def _options(args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
     """Read the options before the ID of XADD, or after the key of XTRIM.
 
     Return the position of the ID, whether a stream may be created, and how to trim it.
@@ -58,7 +58,7 @@ def _options(args: Args, adding: bool) -> tuple[int, bool, Trimming | None]:
         name, last = args[at].upper(), at == len(args) - 1
         if name in (b"MAXLEN", b"MINID") and not last:
             if trimming is not None:
-                raise Refusal(_TWO_WAYS)
+                raise CommandError(_TWO_WAYS)
             sign = args[at + 1] if at + 2 < len(args) else b""
             at += 1 + (sign in (b"~", b"="))
             trimming = _trimming(name, args[at], sign != b"~")
@@ -66,31 +66,31 @@ def _options(args: Args, adding: bool) -> tuple[int, bool, Trimming | None]:
             at += 1
             limit = integer(args[at])
             if limit < 0:
-                raise Refusal(Failure("ERR The LIMIT argument must be >= 0."))
+                raise CommandError(Failure("ERR The LIMIT argument must be >= 0."))
         elif name == b"NOMKSTREAM" and adding:
             create = False
         elif adding:
             _next(0, 0, args[at])  # refuses an invalid ID
             break
         else:
-            raise Refusal(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR)
         at += 1
     if trimming is None and (limit or not adding):
-        raise Refusal(_LIMIT_ALONE if limit else _NO_WAY)
+        raise CommandError(_LIMIT_ALONE if limit else _NO_WAY)
     if trimming is not None and not trimming.exact:
         trimming = trimming._replace(limit=LIMIT if limit is None else limit)
     elif limit is not None:
-        raise Refusal(_LIMIT_EXACT)
+        raise CommandError(_LIMIT_EXACT)
     return at, create, trimming
 
 
-def _trimming(name: bytes, data: bytes, exact: bool) -> Trimming:
+def _trimming(name: bytes, data: bytes, exact: bool) -> TrimOptions:
     if name == b"MINID":
-        return Trimming(lowest=id_of(data), exact=exact)
+        return TrimOptions(lowest=id_of(data), exact=exact)
     most = integer(data)
     if most < 0:
-        raise Refusal(Failure("ERR The MAXLEN argument must be >= 0."))
-    return Trimming(most=most, exact=exact)
+        raise CommandError(Failure("ERR The MAXLEN argument must be >= 0."))
+    return TrimOptions(most=most, exact=exact)
 
 
 def _next(time_ms: int, last: int, data: bytes) -> int:

@@ -12,7 +12,7 @@ from comitia.machines.redis.arguments import (
     SYNTAX_ERROR,
     TOO_LONG,
     WRONG_TYPE,
-    Refusal,
+    CommandError,
     deadline,
     integer,
     span,
@@ -27,7 +27,7 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 
-class Options:
+class SetOptions:
     """The options of SET and GETEX; contradicting ones are refused."""
 
     __slots__ = ("_life", "flags")
@@ -44,10 +44,10 @@ class Options:
             elif option in known:
                 self.flags.add(option)
             else:
-                raise Refusal(SYNTAX_ERROR)
+                raise CommandError(SYNTAX_ERROR)
         lives = len(self._life) + len(self.flags & {b"KEEPTTL", b"PERSIST"})
         if lives > 1 or {b"NX", b"XX"} <= self.flags:
-            raise Refusal(SYNTAX_ERROR)
+            raise CommandError(SYNTAX_ERROR)
 
     def deadline_ms(self, db: Keyspace, command: str) -> int | None:
         """Return the deadline that the options set, or None; refuse an impossible one."""
@@ -70,7 +70,7 @@ def set_(db: Keyspace, args: Args) -> Reply:
         db.put(args[1], args[2])
         return OK
     key = args[1]
-    options = Options(args[3:], _SET_FLAGS)
+    options = SetOptions(args[3:], _SET_FLAGS)
     deadline_ms = options.deadline_ms(db, "set")
     there = db.value(key) is not None
     old = db.get(key) if b"GET" in options.flags else None
@@ -184,7 +184,7 @@ def getdel(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def getex(db: Keyspace, args: Args) -> Reply:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
-    options = Options(args[2:], _GETEX_FLAGS)
+    options = SetOptions(args[2:], _GETEX_FLAGS)
     value = db.get(args[1])
     if value is None:
         return None
@@ -247,7 +247,7 @@ def strlen(db: Keyspace, args: Args) -> Reply:
 def _check(db: Keyspace, length: int) -> None:
     """Refuse to build a string of `length` bytes if that is too long."""
     if length > (MAX_STRING if db.databases.level else FIRST_MAX_STRING):
-        raise Refusal(TOO_LONG)
+        raise CommandError(TOO_LONG)
 
 
 @commands.command(
@@ -322,7 +322,7 @@ def lcs(db: Keyspace, args: Args) -> Reply:
     """LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]"""
     try:
         a, b = db.get(args[1]) or b"", db.get(args[2]) or b""
-    except Refusal:
+    except CommandError:
         return _NO_STRINGS
     flags: set[bytes] = set()
     least, rest = 0, iter(args[3:])

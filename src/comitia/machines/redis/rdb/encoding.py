@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import cache
 from typing import Protocol
 
-from comitia.machines.redis.arguments import MAX_STRING, Refusal
+from comitia.machines.redis.arguments import MAX_STRING, CommandError
 from comitia.machines.reply import Failure
 
 VERSION = 10
@@ -71,7 +71,7 @@ def opened(payload: bytes, latest: int | None = None) -> bytes:
     version = int.from_bytes(payload[-10:-8], "little")
     later = latest is not None and version > latest
     if len(payload) < 10 or later or checksum(payload[:-8]) != payload[-8:]:
-        raise Refusal(WRONG)
+        raise CommandError(WRONG)
     return payload[:-10]
 
 
@@ -91,11 +91,11 @@ def string(data: bytes) -> bytes:
     return length(len(data)) + data
 
 
-class Swollen(ValueError):
+class ValueTooLarge(ValueError):
     """The value is longer than the limit."""
 
 
-class Content(Protocol):
+class ByteSource(Protocol):
     """Bytes, or a file mapped into memory."""
 
     def __len__(self) -> int: ...
@@ -103,10 +103,10 @@ class Content(Protocol):
     def __getitem__(self, part: slice, /) -> bytes: ...
 
 
-class Reader:
+class RdbDecoder:
     """Reads one item after the other from a content; raises ValueError if it is damaged."""
 
-    def __init__(self, content: Content, at: int = 0, most: int = MAX_STRING) -> None:
+    def __init__(self, content: ByteSource, at: int = 0, most: int = MAX_STRING) -> None:
         """Begin at position `at`; unpack compressed strings to at most `most` bytes in all."""
         self._content, self.at = content, at
         self._most = most
@@ -157,7 +157,7 @@ class Reader:
         (packed, _), (size, _) = self._length(), self._length()
         self.unpacked += size
         if self.unpacked > self._most:
-            raise Swollen(f"more than {self._most} bytes are packed into it")
+            raise ValueTooLarge(f"more than {self._most} bytes are packed into it")
         return _unpacked(self.take(packed), size)
 
 

@@ -12,8 +12,14 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from comitia.machines.redis.arguments import MAX_STRING
-from comitia.machines.redis.rdb.encoding import Content, Reader, checksum
-from comitia.machines.redis.rdb.values import Foreign, is_readable, longest, pass_module, value_of
+from comitia.machines.redis.rdb.encoding import ByteSource, RdbDecoder, checksum
+from comitia.machines.redis.rdb.values import (
+    UnsupportedValue,
+    is_readable,
+    longest,
+    pass_module,
+    value_of,
+)
 from comitia.machines.redis.types.container import Value
 
 HEAD: Final = 9
@@ -29,7 +35,7 @@ _SLICE: Final = 1 << 20
 _is_head = re.compile(rb"REDIS\d{4}|VALKEY\d{3}").fullmatch
 
 
-class Mark(IntEnum):
+class Opcode(IntEnum):
     """The type numbers that are not types of values."""
 
     OF_KEY = 243
@@ -46,33 +52,33 @@ class Mark(IntEnum):
     END = 255
 
 
-_NUMBERS = {Mark.SLOT: 3, Mark.IDLE: 1, Mark.SIZES: 2}
+_NUMBERS = {Opcode.SLOT: 3, Opcode.IDLE: 1, Opcode.SIZES: 2}
 """The count of numbers after each mark that has no meaning here."""
 
 
-class Entry(NamedTuple):
+class RdbEntry(NamedTuple):
     """A key with its value."""
 
     database: int
     key: bytes
-    value: Value | Foreign
+    value: Value | UnsupportedValue
     """The value, or the reason why it cannot be imported."""
     deadline_ms: int | None
 
 
-class Library(NamedTuple):
+class RdbLibrary(NamedTuple):
     """The text of a library of functions."""
 
     text: bytes
 
 
-class Script(NamedTuple):
+class RdbScript(NamedTuple):
     """The text of a script that clients may call by its hash."""
 
     text: bytes
 
 
-class Damaged(Exception):
+class CorruptRdb(Exception):
     """The file is unreadable from byte `at` on."""
 
     def __init__(self, at: int, why: str) -> None:
@@ -80,24 +86,24 @@ class Damaged(Exception):
         self.at = at
 
 
-class Newer(Damaged):
+class UnsupportedRdb(CorruptRdb):
     """The file is intact, but from byte `at` on it uses a format that this version lacks."""
 
 
-class Saved:
+class RdbFile:
     """The contents of one file."""
 
-    def __init__(self, content: Content) -> None:
+    def __init__(self, content: ByteSource) -> None:
         """Raises Damaged if `content` is no such file."""
         if not is_saved(content):
-            raise Damaged(0, "it does not begin as a file of Redis or Valkey does")
+            raise CorruptRdb(0, "it does not begin as a file of Redis or Valkey does")
         self._content = content
-        self._reader = Reader(content, HEAD, MOST)
+        self._reader = RdbDecoder(content, HEAD, MOST)
         self._writer = f"format {content[:HEAD].decode()}"
         self.at = HEAD
         """The position read so far: at the end, other data may follow."""
 
-    def __iter__(self) -> Iterator[Entry | Library | Script]:
+    def __iter__(self) -> Iterator[RdbEntry | RdbLibrary | RdbScript]:
         """Yield all entries, once.  Raises Damaged."""
         reader, checked = self._reader, bytes(8)
         begin = 0
@@ -110,38 +116,38 @@ class Saved:
             self.at = reader.at
             written = reader.take(8)
         except (ValueError, LookupError, OverflowError) as error:
-            raise Damaged(self.at, str(error) or "no value is written so") from error
+            raise CorruptRdb(self.at, str(error) or "no value is written so") from error
         if any(written) and written != checked:
-            raise Damaged(self.at, "by its checksum, some value is not what was saved")
+            raise CorruptRdb(self.at, "by its checksum, some value is not what was saved")
         self.at = reader.at
 
-    def _entries(self) -> Iterator[Entry | Library | Script]:
+    def _entries(self) -> Iterator[RdbEntry | RdbLibrary | RdbScript]:
         reader, database, deadline_ms = self._reader, 0, None
-        while (mark := reader.take(1)[0]) != Mark.END:
+        while (mark := reader.take(1)[0]) != Opcode.END:
             match mark:
-                case Mark.DATABASE:
+                case Opcode.DATABASE:
                     database = reader.length()
-                case Mark.ENDS_MS:
+                case Opcode.ENDS_MS:
                     deadline_ms = int.from_bytes(reader.take(8), "little", signed=True)
-                case Mark.ENDS_S:
+                case Opcode.ENDS_S:
                     deadline_ms = 1000 * int.from_bytes(reader.take(4), "little", signed=True)
-                case Mark.FREQUENCY:
+                case Opcode.FREQUENCY:
                     reader.take(1)
-                case Mark.SLOT | Mark.IDLE | Mark.SIZES:
-                    for _ in range(_NUMBERS[Mark(mark)]):
+                case Opcode.SLOT | Opcode.IDLE | Opcode.SIZES:
+                    for _ in range(_NUMBERS[Opcode(mark)]):
                         reader.length()
-                case Mark.FACT:
+                case Opcode.FACT:
                     name, fact = reader.string(), reader.string()
                     if name == b"lua":
-                        yield Script(fact)
+                        yield RdbScript(fact)
                     elif name in (b"redis-ver", b"valkey-ver"):
                         self._writer = f"{name[:-4].title().decode()} {fact[:20].decode('latin-1')}"
-                case Mark.FUNCTIONS:
-                    yield Library(reader.string())
-                case Mark.OF_MODULE:
+                case Opcode.FUNCTIONS:
+                    yield RdbLibrary(reader.string())
+                case Opcode.OF_MODULE:
                     reader.length()
                     pass_module(reader)
-                case Mark.OF_KEY:
+                case Opcode.OF_KEY:
                     for _ in range(reader.length()):
                         reader.take(4)
                         pass_module(reader)
@@ -149,40 +155,44 @@ class Saved:
                     raise self._unknown(mark)
                 case _:
                     key = reader.string()
-                    yield Entry(database, key, self._value(mark), deadline_ms)
+                    yield RdbEntry(database, key, self._value(mark), deadline_ms)
                     deadline_ms = None
 
-    def _unknown(self, kind: int) -> Damaged:
+    def _unknown(self, kind: int) -> CorruptRdb:
         """Return the error for a type of value or a mark whose length is not known."""
         content, checked = self._content, bytes(8)
         end = len(content) - 8
         for begin in range(0, end, _SLICE):
             checked = checksum(content[begin : min(begin + _SLICE, end)], checked)
         if content[end - 1 :] not in (b"\xff" + checked, b"\xff" + bytes(8)):
-            return Damaged(self.at, f"no value has type {kind}")
+            return CorruptRdb(self.at, f"no value has type {kind}")
         if kind > 127:  # marks are numbered from 255 down
-            return Newer(self.at, f"{self._writer} has written the unknown mark {kind}")
+            return UnsupportedRdb(self.at, f"{self._writer} has written the unknown mark {kind}")
         key = repr(self._reader.string()[:100])[1:]
-        return Newer(self.at, f"{self._writer} has given the key {key} the unknown type {kind}")
+        return UnsupportedRdb(
+            self.at, f"{self._writer} has given the key {key} the unknown type {kind}"
+        )
 
-    def _value(self, kind: int) -> Value | Foreign:
+    def _value(self, kind: int) -> Value | UnsupportedValue:
         reader = self._reader
         if kind == ARRAY:
             _pass_array(reader)
-            return Foreign("an array")
+            return UnsupportedValue("an array")
         begin, unpacked = reader.at, reader.unpacked
         try:
             value = value_of(reader, kind)
-        except Foreign as foreign:
+        except UnsupportedValue as foreign:
             return foreign
         if reader.at - begin + reader.unpacked - unpacked > MAX_STRING:
             size = longest(value)
             if size > MAX_STRING:
-                return Foreign(f"a string of {size:,} bytes, and {MAX_STRING:,} are the most")
+                return UnsupportedValue(
+                    f"a string of {size:,} bytes, and {MAX_STRING:,} are the most"
+                )
         return value
 
 
-def _pass_array(reader: Reader) -> None:
+def _pass_array(reader: RdbDecoder) -> None:
     """Skip an array: its position for insertions, and each index with a tag and an element."""
     count = reader.length()
     if reader.length():
@@ -195,6 +205,6 @@ def _pass_array(reader: Reader) -> None:
             reader.string()
 
 
-def is_saved(content: Content) -> bool:
+def is_saved(content: ByteSource) -> bool:
     """Does `content` begin like such a file?"""
     return _is_head(content[:HEAD]) is not None

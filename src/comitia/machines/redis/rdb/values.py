@@ -13,14 +13,14 @@ from itertools import islice
 from math import isnan
 
 from comitia.machines.redis.arguments import MAX_STRING
-from comitia.machines.redis.rdb.encoding import VERSION, Reader, Swollen, length, string
+from comitia.machines.redis.rdb.encoding import VERSION, RdbDecoder, ValueTooLarge, length, string
 from comitia.machines.redis.rdb.listpacks import integers, listpack, unpacked, unzipped
 from comitia.machines.redis.types.container import Value
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.redis.types.streams import UNKNOWN, Group, Stream
+from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
 from comitia.machines.sliced_work import sorted_in_runs
 
 _DOUBLE = struct.Struct("<d")
@@ -38,7 +38,7 @@ _KNOWN_FIRST = 19
 EXPIRING_FIELDS = "a hash whose fields expire one by one"
 
 
-class Foreign(ValueError):
+class UnsupportedValue(ValueError):
     """A valid value that has no counterpart here; the text describes it."""
 
 
@@ -78,7 +78,7 @@ def restored(content: bytes, level: int, most: int) -> Value:
     Raises ValueError, LookupError or OverflowError for a damaged value, Foreign for one without a
     counterpart here, Swollen for one that is too long.
     """
-    reader = Reader(content, most=most)
+    reader = RdbDecoder(content, most=most)
     kind = reader.take(1)[0]
     if level < 2 and kind > _KNOWN_FIRST:
         raise ValueError(f"no value has type {kind}")
@@ -86,7 +86,7 @@ def restored(content: bytes, level: int, most: int) -> Value:
     if reader or not (value or isinstance(value, bytes | Stream)):
         raise ValueError("something is left over, or nothing there")
     if level > 1 and reader.unpacked + len(content) > MAX_STRING and longest(value) > MAX_STRING:
-        raise Swollen(f"an element has more than {MAX_STRING} bytes")
+        raise ValueTooLarge(f"an element has more than {MAX_STRING} bytes")
     return value
 
 
@@ -95,7 +95,7 @@ def is_readable(kind: int) -> bool:
     return kind in _READERS
 
 
-def value_of(reader: Reader, kind: int) -> Value:
+def value_of(reader: RdbDecoder, kind: int) -> Value:
     """Return the next value of `reader`, of this type; raises the errors of `restored`."""
     read = _READERS.get(kind)
     if read is None:
@@ -122,7 +122,7 @@ def longest(value: Value) -> int:
 # -- containers --
 
 
-def _counted(reader: Reader, each: int = 1) -> Iterator[bytes]:
+def _counted(reader: RdbDecoder, each: int = 1) -> Iterator[bytes]:
     return (reader.string() for _ in range(each * reader.length()))
 
 
@@ -132,7 +132,7 @@ def _list(elements: Iterable[bytes]) -> List:
     return made
 
 
-def _quicklist(reader: Reader) -> List:
+def _quicklist(reader: RdbDecoder) -> List:
     elements: list[bytes] = []
     for _ in range(reader.length()):
         packed = reader.length() == 2
@@ -159,7 +159,7 @@ def _sorted_set(members: list[tuple[bytes, float]]) -> SortedSet:
     return SortedSet.of(sorted_in_runs((score, name) for name, score in members))
 
 
-def _scored(reader: Reader) -> SortedSet:
+def _scored(reader: RdbDecoder) -> SortedSet:
     def score() -> float:
         value: float = _DOUBLE.unpack(reader.take(8))[0]
         return value
@@ -167,7 +167,7 @@ def _scored(reader: Reader) -> SortedSet:
     return _sorted_set([(reader.string(), score()) for _ in range(reader.length())])
 
 
-def _mortal(reader: Reader) -> Hash:
+def _mortal(reader: RdbDecoder) -> Hash:
     """Return a hash with expiring fields, if none of its fields has a deadline."""
     reader.take(8)  # the first deadline
     made = Hash()
@@ -178,7 +178,7 @@ def _mortal(reader: Reader) -> Hash:
     return _lasting(made, expiring)
 
 
-def _mortal_listpack(reader: Reader) -> Hash:
+def _mortal_listpack(reader: RdbDecoder) -> Hash:
     reader.take(8)
     words = unpacked(reader.string())
     made = Hash()
@@ -189,7 +189,7 @@ def _mortal_listpack(reader: Reader) -> Hash:
     return _lasting(made, expiring)
 
 
-def _mortal_by_field(reader: Reader) -> Hash:
+def _mortal_by_field(reader: RdbDecoder) -> Hash:
     """Do the same for the format of Valkey."""
     made = Hash()
     expiring = False
@@ -201,14 +201,14 @@ def _mortal_by_field(reader: Reader) -> Hash:
 
 def _lasting(made: Hash, expiring: bool) -> Hash:
     if expiring:
-        raise Foreign(EXPIRING_FIELDS)
+        raise UnsupportedValue(EXPIRING_FIELDS)
     return made
 
 
 _MODULE_STRING, _MODULE_SIZES = 5, {3: 4, 4: 8}
 
 
-def pass_module(reader: Reader) -> None:
+def pass_module(reader: RdbDecoder) -> None:
     """Skip the data that a module has written."""
     while part := reader.length():
         if part in _MODULE_SIZES:
@@ -222,11 +222,11 @@ def pass_module(reader: Reader) -> None:
 _LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
 
-def _module(reader: Reader) -> Value:
+def _module(reader: RdbDecoder) -> Value:
     id = reader.length() >> 10  # the module's version follows its name
     name = "".join(_LETTERS[id >> shift & 63] for shift in range(48, -1, -6))
     pass_module(reader)
-    raise Foreign(f"a value of the module type {name}")
+    raise UnsupportedValue(f"a value of the module type {name}")
 
 
 # -- streams --
@@ -316,7 +316,7 @@ def _grown(number: int) -> int:
     return number
 
 
-def _read_id(reader: Reader) -> int:
+def _read_id(reader: RdbDecoder) -> int:
     return reader.length() << 64 | reader.length()
 
 
@@ -324,11 +324,11 @@ _STREAMS = {15: 1, 19: 2, 21: 3, 26: 4, 27: 5}
 """The versions of the stream format, by type."""
 
 
-def _streamed(version: int) -> Callable[[Reader], Stream]:
+def _streamed(version: int) -> Callable[[RdbDecoder], Stream]:
     return lambda reader: _read_stream(reader, version)
 
 
-def _read_stream(reader: Reader, version: int) -> Stream:
+def _read_stream(reader: RdbDecoder, version: int) -> Stream:
     made = Stream()
     for _ in range(reader.length()):
         first = int.from_bytes(reader.string(), "big")
@@ -348,14 +348,14 @@ def _read_stream(reader: Reader, version: int) -> Stream:
         read = reader.length() if version > 1 else _SEQUENCE
         if name in made.groups:
             raise ValueError("a group is there twice")
-        made.groups[name] = Group(last, UNKNOWN if read == _SEQUENCE else _grown(read))
+        made.groups[name] = ConsumerGroup(last, UNKNOWN if read == _SEQUENCE else _grown(read))
         _read_pending(reader, made.groups[name], version)
     if version > 3:
         _pass_producers(reader)
     return made
 
 
-def _read_pending(reader: Reader, group: Group, version: int) -> None:
+def _read_pending(reader: RdbDecoder, group: ConsumerGroup, version: int) -> None:
     """Read consumers and their unacknowledged entries."""
 
     def id() -> int:
@@ -379,7 +379,7 @@ def _read_pending(reader: Reader, group: Group, version: int) -> None:
         raise ValueError("nobody has an entry that was delivered")
 
 
-def _pass_producers(reader: Reader) -> None:
+def _pass_producers(reader: RdbDecoder) -> None:
     """Skip the names by which Redis 8.6 detects repeated entries."""
     reader.length(), reader.length()
     for _ in range(reader.length()):
@@ -390,8 +390,8 @@ def _pass_producers(reader: Reader) -> None:
     reader.length(), reader.length()
 
 
-_READERS: dict[int, Callable[[Reader], Value]] = {
-    0: Reader.string,
+_READERS: dict[int, Callable[[RdbDecoder], Value]] = {
+    0: RdbDecoder.string,
     1: lambda reader: _list(_counted(reader)),
     2: lambda reader: Set.of(_counted(reader)),
     4: lambda reader: _hash(_counted(reader, 2)),

@@ -14,7 +14,7 @@ Call = tuple[int, Sequence[bytes]]
 """(number of a database, command)."""
 
 
-class Calls:
+class ScriptCallStats:
     """The record of all scripts that clients of this member have run."""
 
     __slots__ = ("_runs", "counts")

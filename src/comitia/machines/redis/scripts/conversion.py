@@ -30,7 +30,7 @@ of the codes above.
 """
 
 
-class Showing:
+class ReplyConverter:
     """Builds Lua tables, in the form for version 2 or 3 of RESP, whichever the
     script has chosen.
     """

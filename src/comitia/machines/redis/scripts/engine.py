@@ -15,15 +15,21 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
-from comitia.machines.redis.acl import User, denied
-from comitia.machines.redis.arguments import Refusal, database
+from comitia.machines.redis.acl import AclUser, denied
+from comitia.machines.redis.arguments import CommandError, database
 from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.keyspace_events import Notices
-from comitia.machines.redis.scripts.call_stats import Calls
-from comitia.machines.redis.scripts.conversion import REFUSED, STATUS, STOPPED, Showing, result
+from comitia.machines.redis.keyspace_events import KeyspaceNotifier
+from comitia.machines.redis.scripts.call_stats import ScriptCallStats
+from comitia.machines.redis.scripts.conversion import (
+    REFUSED,
+    STATUS,
+    STOPPED,
+    ReplyConverter,
+    result,
+)
 from comitia.machines.redis.scripts.flags import FLAGS, flags_of
-from comitia.machines.redis.scripts.libraries import BAD_NAME, Function, Library
+from comitia.machines.redis.scripts.libraries import BAD_NAME, Library, LibraryFunction
 from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.redis.scripts.struct_library import (
     BITS,
@@ -71,7 +77,7 @@ VERSION, VERSION_NUMBER = "7.0.15", 0x7000F
 """The Redis version that scripts see."""
 
 
-class Script(NamedTuple):
+class CompiledScript(NamedTuple):
     """A compiled script."""
 
     name: bytes
@@ -83,7 +89,7 @@ class Script(NamedTuple):
     """Does that line also allow writes beyond the memory limit?"""
 
 
-class Engine:
+class LuaEngine:
     """A Lua interpreter, and the compiled functions of earlier scripts."""
 
     def __init__(
@@ -113,17 +119,17 @@ class Engine:
             unpack_returned_tuples=True,
             max_memory=FUSE,
         )
-        self._show = Showing(lua.table_from)
+        self._show = ReplyConverter(lua.table_from)
         self._db: Any = None  # the keyspace, while a script runs
         self._only_reads = False
         self._left = self._level = 0
-        self._notices: Notices | None = None
-        self._calls: Calls | None = None
-        self._caller: User | None = None
+        self._notices: KeyspaceNotifier | None = None
+        self._calls: ScriptCallStats | None = None
+        self._caller: AclUser | None = None
         self._tight = False
         self._version = 2
         self._random: int | None = None
-        self._scripts: dict[bytes, Script] = {}
+        self._scripts: dict[bytes, CompiledScript] = {}
         self._told: list[Any] = []
         self._broken: BaseException | None = None
         functions = {
@@ -188,7 +194,7 @@ class Engine:
 
         return function
 
-    def script(self, name: bytes, text: bytes) -> Script:
+    def script(self, name: bytes, text: bytes) -> CompiledScript:
         """Return the script with this SHA-1, ready to run; refuse invalid Lua."""
         script = self._scripts.get(name)
         if script is None:
@@ -198,10 +204,10 @@ class Engine:
             function = self._compile(text)
             if isinstance(function, tuple):
                 why = text_of(function[1])
-                raise Refusal(Failure(f"ERR Error compiling script (new function): {why}"))
+                raise CommandError(Failure(f"ERR Error compiling script (new function): {why}"))
             if len(self._scripts) >= COMPILED:
                 self._scripts.clear()
-            script = self._scripts[name] = Script(
+            script = self._scripts[name] = CompiledScript(
                 name,
                 function,
                 None if flags is None else "no-writes" in flags,
@@ -210,7 +216,7 @@ class Engine:
         return script
 
     def run(
-        self, db: Keyspace, script: Script, keys: int, args: Sequence[bytes], reads: bool
+        self, db: Keyspace, script: CompiledScript, keys: int, args: Sequence[bytes], reads: bool
     ) -> Reply:
         """Return the result of `script` for `args`, of which the first `keys` are keys.
 
@@ -253,14 +259,14 @@ class Engine:
         """Execute the text of a library; refuse an invalid one."""
         run = self._compile_library(text[text.index(b"\n") :])
         if isinstance(run, tuple):
-            raise Refusal(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
+            raise CommandError(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
         self._begin(None, True)
         returned = self._find_functions(run)
         found, *told = returned if isinstance(returned, tuple) else (returned,)
         if found is None:
-            raise Refusal(Failure(f"ERR Error registering functions: {text_of(told[0])}"))
+            raise CommandError(Failure(f"ERR Error registering functions: {text_of(told[0])}"))
         functions = [
-            Function(name, description or None, frozenset(flags.decode().split(",")))
+            LibraryFunction(name, description or None, frozenset(flags.decode().split(",")))
             for name, description, flags in zip(*[iter(told)] * 3, strict=True)
         ]
         return Library(text, run, {each.name: each for each in functions})
@@ -317,7 +323,7 @@ class Engine:
                     reply = function(self._db, args)
                     if self._notices is not None:
                         self._notices.done(args)
-        except Refusal as refusal:
+        except CommandError as refusal:
             reply = refusal.failure
         except BaseException as error:  # a script could catch it and continue
             self._broken = error
@@ -365,7 +371,7 @@ class Engine:
             self._calls.note(db.number, args)
         return self._execute_any(db, args)
 
-    def _denies(self, caller: User, args: Sequence[bytes]) -> Failure | None:
+    def _denies(self, caller: AclUser, args: Sequence[bytes]) -> Failure | None:
         """Return the reason why `caller` may not execute this command, not even in a script."""
         command = self._commands.find(args)
         assert isinstance(command, Command), "looked at before"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.reply import Failure
 
 FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys")
@@ -26,20 +26,20 @@ def flags_of(text: bytes) -> frozenset[str] | None:
         return None
     line, end, _ = text.partition(b"\n")
     if not end:
-        raise Refusal(Failure("ERR Invalid script shebang"))
+        raise CommandError(Failure("ERR Invalid script shebang"))
     words = words_of(line)
     if not words:
-        raise Refusal(Failure("ERR Invalid engine in script shebang"))
+        raise CommandError(Failure("ERR Invalid engine in script shebang"))
     engine, *options = words
     if engine != "#!lua":
-        raise Refusal(Failure(f"ERR Unexpected engine in script shebang: {engine}"))
+        raise CommandError(Failure(f"ERR Unexpected engine in script shebang: {engine}"))
     flags: list[str] = []
     for option in options:
         name, equals, value = option.partition("=")
         if name != "flags" or not equals:
-            raise Refusal(Failure(f"ERR Unknown lua shebang option: {option}"))
+            raise CommandError(Failure(f"ERR Unknown lua shebang option: {option}"))
         flags += value.split(",") if value else []
     for flag in flags:
         if flag not in FLAGS:
-            raise Refusal(Failure(f"ERR Unexpected flag in script shebang: {flag}"))
+            raise CommandError(Failure(f"ERR Unexpected flag in script shebang: {flag}"))
     return frozenset(flags)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import text_of
 from comitia.machines.redis.scripts.flags import words_of
 from comitia.machines.reply import Failure
@@ -21,7 +21,7 @@ BAD_NAME = (
 _NAME = re.compile(r"\w+", re.ASCII)
 
 
-class Function(NamedTuple):
+class LibraryFunction(NamedTuple):
     """One function, as its library describes it."""
 
     name: bytes
@@ -35,30 +35,32 @@ class Library(NamedTuple):
     text: bytes
     run: Any
     """The Lua function compiled from the text."""
-    functions: Mapping[bytes, Function]
+    functions: Mapping[bytes, LibraryFunction]
 
 
-class Libraries:
+class LibraryRegistry:
     """The texts of libraries by name, and their functions."""
 
     def __init__(self) -> None:
         self.texts: dict[bytes, bytes] = {}
         self._loaded: dict[bytes, Library] = {}
-        self._owners: dict[bytes, tuple[Library, Function]] | None = {}  # by lower-case names
+        self._owners: (
+            dict[bytes, tuple[Library, LibraryFunction]] | None
+        ) = {}  # by lower-case names
 
     def load(self, text: bytes, replace: bool, read: Callable[[bytes], Library]) -> bytes:
         """Add the library in `text`, and return its name; refuse an invalid one."""
         name = name_of(text)
         if name in self.texts and not replace:
-            raise Refusal(Failure(f"ERR Library '{text_of(name)}' already exists"))
+            raise CommandError(Failure(f"ERR Library '{text_of(name)}' already exists"))
         library = read(text)
         if not library.functions:
-            raise Refusal(Failure("ERR No functions registered"))
+            raise CommandError(Failure("ERR No functions registered"))
         owners = self.owners(read)
         for function in library.functions:
             owner, _ = owners.get(function.lower(), (None, None))
             if owner is not None and owner is not self._loaded.get(name):
-                raise Refusal(Failure(f"ERR Function {text_of(function)} already exists"))
+                raise CommandError(Failure(f"ERR Function {text_of(function)} already exists"))
         self.remove(name)
         self.texts[name], self._loaded[name] = text, library
         return name
@@ -87,7 +89,9 @@ class Libraries:
                 self._loaded[name] = read(text)
         return {name: self._loaded[name] for name in self.texts}
 
-    def owners(self, read: Callable[[bytes], Library]) -> Mapping[bytes, tuple[Library, Function]]:
+    def owners(
+        self, read: Callable[[bytes], Library]
+    ) -> Mapping[bytes, tuple[Library, LibraryFunction]]:
         """Return every function by its name in lower case, with its library."""
         if self._owners is None:
             self._owners = {
@@ -99,13 +103,13 @@ class Libraries:
 
     def merge(self, texts: list[bytes], policy: bytes, read: Callable[[bytes], Library]) -> None:
         """Add the libraries of a dump, all or none; `policy` is FLUSH, APPEND or REPLACE."""
-        merged = Libraries()
+        merged = LibraryRegistry()
         if policy != b"FLUSH":
             merged.texts, merged._loaded = dict(self.texts), dict(self.all(read))
             merged._owners = None
         for text in texts:
             if policy != b"REPLACE" and (name := name_of(text)) in merged.texts:
-                raise Refusal(Failure(f"ERR Library {text_of(name)} already exists"))
+                raise CommandError(Failure(f"ERR Library {text_of(name)} already exists"))
             merged.load(text, policy == b"REPLACE", read)
         self.texts, self._loaded, self._owners = merged.texts, merged._loaded, None
 
@@ -119,22 +123,22 @@ def name_of(text: bytes) -> bytes:
     """Return the name in the first line of a library, as in `#!lua name=mine`."""
     line, end, _ = text.partition(b"\n")
     if not line.startswith(b"#!"):
-        raise Refusal(Failure("ERR Missing library metadata"))
+        raise CommandError(Failure("ERR Missing library metadata"))
     words = words_of(line) if end else []
     if not words:
-        raise Refusal(Failure("ERR Invalid library metadata"))
+        raise CommandError(Failure("ERR Invalid library metadata"))
     name: str | None = None
     for word in words[1:]:
         if word[:5].lower() != "name=":
-            raise Refusal(Failure(f"ERR Invalid metadata value given: {word}"))
+            raise CommandError(Failure(f"ERR Invalid metadata value given: {word}"))
         if name is not None:
             why = "name argument was given multiple times"
-            raise Refusal(Failure(f"ERR Invalid metadata value, {why}"))
+            raise CommandError(Failure(f"ERR Invalid metadata value, {why}"))
         name = word[5:]
     if name is None:
-        raise Refusal(Failure("ERR Library name was not given"))
+        raise CommandError(Failure("ERR Library name was not given"))
     if not _NAME.fullmatch(name):
-        raise Refusal(Failure(f"ERR {BAD_NAME}"))
+        raise CommandError(Failure(f"ERR {BAD_NAME}"))
     if words[0].lower() != "#!lua":
-        raise Refusal(Failure(f"ERR Engine '{words[0][2:]}' not found"))
+        raise CommandError(Failure(f"ERR Engine '{words[0][2:]}' not found"))
     return name.encode()

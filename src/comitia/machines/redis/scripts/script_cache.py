@@ -11,19 +11,19 @@ from hashlib import sha1
 from typing import Any
 
 from comitia.machines.redis import snapshot_chunks
-from comitia.machines.redis.scripts.libraries import Libraries
+from comitia.machines.redis.scripts.libraries import LibraryRegistry
 
 EVALUATED = 500
 """The number of texts from EVAL that are kept."""
 
 
-class Texts:
+class ScriptCache:
     """Texts by their SHA-1, in lower case."""
 
     def __init__(self) -> None:
         self._loaded: dict[bytes, bytes] = {}
         self._evaluated: dict[bytes, bytes] = {}  # the last used one comes last
-        self.libraries = Libraries()
+        self.libraries = LibraryRegistry()
 
     def __len__(self) -> int:
         return len(self._loaded) + len(self._evaluated)

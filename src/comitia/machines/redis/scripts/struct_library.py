@@ -19,7 +19,7 @@ MOST = 4000
 _SIZES = {"b": 1, "h": 2, "l": 8, "t": 8, "f": 4, "d": 8, "x": 1}
 
 
-class Unfit(Exception):
+class BadArgument(Exception):
     """The function does not accept these values; the text is the error message."""
 
 
@@ -29,7 +29,7 @@ def told(function: Callable[..., Any]) -> Callable[..., Any]:
     def call(*args: Any) -> Any:
         try:
             return function(*args)
-        except Unfit as unfit:
+        except BadArgument as unfit:
             return None, str(unfit).encode("latin-1")
 
     return call
@@ -66,7 +66,7 @@ def from_float(data: bytes) -> float:
     return number
 
 
-class Format:
+class FormatParser:
     """Reads a format of `struct.pack` letter by letter."""
 
     def __init__(self, text: Any, name: str) -> None:
@@ -86,7 +86,7 @@ class Format:
             return otherwise
         number = int(self._text[begin : self._at][:20])
         if number >= 1 << 31:
-            raise Unfit("integral size overflow")
+            raise BadArgument("integral size overflow")
         return number
 
     def next(self) -> tuple[str, int] | None:
@@ -103,7 +103,9 @@ class Format:
             if letter in "iI":
                 size = self._number(4)
                 if size > LONGEST_INTEGER:
-                    raise Unfit(f"integral size {size} is larger than limit of {LONGEST_INTEGER}")
+                    raise BadArgument(
+                        f"integral size {size} is larger than limit of {LONGEST_INTEGER}"
+                    )
                 return letter, size
             self._set(letter)
         return None
@@ -114,10 +116,10 @@ class Format:
         elif letter == "!":
             self.align = self._number(8)
             if self.align & (self.align - 1) or not self.align:
-                raise Unfit(f"alignment {self.align} is not a power of 2")
+                raise BadArgument(f"alignment {self.align} is not a power of 2")
         elif letter != " ":
             why = f"invalid format option '{letter}'"
-            raise Unfit(f"bad argument #1 to '{self._name}' ({why})")
+            raise BadArgument(f"bad argument #1 to '{self._name}' ({why})")
 
     def gap(self, at: int, letter: str, size: int) -> int:
         """Return how many padding bytes lie between `at` and the value."""
@@ -125,17 +127,19 @@ class Format:
         return 0 if letter == "c" or not size else (size - (at & (size - 1))) & (size - 1)
 
 
-def _expected(position: int, name: str, want: str, value: Any) -> Unfit:
+def _expected(position: int, name: str, want: str, value: Any) -> BadArgument:
     got = {bytes: "string", int: "number", float: "number", bool: "boolean"}.get(type(value))
     got = got or ("nil" if value is None else "table")
-    return Unfit(f"bad argument #{position} to '{name}' ({want} expected, got {got})")
+    return BadArgument(f"bad argument #{position} to '{name}' ({want} expected, got {got})")
 
 
 def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> float:
     """Return a number among `values`, whose first is argument `first`."""
     if place >= len(values):
         missing = "nil" if name == "pack" else "no value"
-        raise Unfit(f"bad argument #{place + first} to '{name}' (number expected, got {missing})")
+        raise BadArgument(
+            f"bad argument #{place + first} to '{name}' (number expected, got {missing})"
+        )
     value = values[place]
     if isinstance(value, bytes):
         try:
@@ -149,7 +153,7 @@ def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> fl
 
 def pack(form: Any, *values: Any) -> Any:
     """struct.pack"""
-    reader, out, place = Format(form, "pack"), bytearray(), 0
+    reader, out, place = FormatParser(form, "pack"), bytearray(), 0
     while (item := reader.next()) is not None:
         letter, size = item
         out += bytes(reader.gap(len(out), letter, size))
@@ -158,14 +162,14 @@ def pack(form: Any, *values: Any) -> Any:
             continue
         if letter in "cs":
             if place >= len(values):
-                raise Unfit(f"bad argument #{place + 2} to 'pack' (string expected, got nil)")
+                raise BadArgument(f"bad argument #{place + 2} to 'pack' (string expected, got nil)")
             value = values[place]
             if isinstance(value, int | float) and not isinstance(value, bool):
                 value = b"%.14g" % value
             if not isinstance(value, bytes):
                 raise _expected(place + 2, "pack", "string", value)
             if len(value) < size:
-                raise Unfit(f"bad argument #{place + 3} to 'pack' (string too short)")
+                raise BadArgument(f"bad argument #{place + 3} to 'pack' (string too short)")
             out += value[: size or len(value)]
             out += b"\0" if letter == "s" else b""
         else:
@@ -201,11 +205,11 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
         raise _expected(2, "unpack", "string", data)
     at = 0 if start is None else whole(_numeric([start], 0, "unpack", 3)) - 1
     if at == -1:
-        raise Unfit("bad argument #3 to 'unpack' (offset must be 1 or greater)")
-    too_short = Unfit("bad argument #2 to 'unpack' (data string too short)")
+        raise BadArgument("bad argument #3 to 'unpack' (offset must be 1 or greater)")
+    too_short = BadArgument("bad argument #2 to 'unpack' (data string too short)")
     if at < 0:
         raise too_short
-    reader = Format(form, "unpack")
+    reader = FormatParser(form, "unpack")
     found: list[Any] = []
     while (item := reader.next()) is not None:
         letter, size = item
@@ -215,13 +219,13 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
         if letter == "s":
             end = data.find(b"\0", at)
             if end < 0:
-                raise Unfit("unfinished string in data")
+                raise BadArgument("unfinished string in data")
             found.append(data[at:end])
             size = end + 1 - at
         elif letter == "c":
             if size == 0:
                 if not found or isinstance(found[-1], bytes):
-                    raise Unfit("format 'c0' needs a previous size")
+                    raise BadArgument("format 'c0' needs a previous size")
                 size = int(found.pop())
                 if not 0 <= size <= len(data) - at:
                     raise too_short
@@ -236,20 +240,20 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
                 number -= 1 << bits
             found.append(float(number))
         if len(found) > MOST:
-            raise Unfit("stack overflow (too many results)")
+            raise BadArgument("stack overflow (too many results)")
         at += size
     return (*found, at + 1)
 
 
 def size_of(form: Any) -> Any:
     """struct.size"""
-    reader, at = Format(form, "size"), 0
+    reader, at = FormatParser(form, "size"), 0
     while (item := reader.next()) is not None:
         letter, size = item
         at += reader.gap(at, letter, size)
         if letter == "s" or (letter == "c" and not size):
             name = "s" if letter == "s" else "c0"
-            raise Unfit(f"bad argument #1 to 'size' (option '{name}' has no fixed size)")
+            raise BadArgument(f"bad argument #1 to 'size' (option '{name}' has no fixed size)")
         at += size
     return at
 

@@ -30,7 +30,7 @@ def found(data: bytes, bit: int, first: int, last: int) -> int:
     return -1
 
 
-class Field:
+class BitField:
     """An integer with this number of bits, signed or unsigned."""
 
     __slots__ = ("_signed", "bits", "least", "most")

@@ -17,8 +17,8 @@ from itertools import accumulate, chain, islice
 from typing import Any, Generic, Self, TypeVar
 from zlib import crc32
 
-from comitia.machines.redis.lazy_free import Parted
-from comitia.machines.redis.rng import Dice
+from comitia.machines.redis.lazy_free import LazilyFreed
+from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.types.container import PIECE, Container
 
 ROW = 512
@@ -29,7 +29,7 @@ _END = 1 << 32
 V = TypeVar("V")
 
 
-class Rows(Parted, Container, Generic[V]):
+class ChunkedDict(LazilyFreed, Container, Generic[V]):
     """Values by name."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts", "small")
@@ -72,7 +72,7 @@ class Rows(Parted, Container, Generic[V]):
         """Return the rows; Python code runs between them, which a signal handler can interrupt."""
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
-    def pick(self, dice: Dice) -> tuple[bytes, V]:
+    def pick(self, dice: DeterministicRng) -> tuple[bytes, V]:
         """Return a random element, each with the same probability."""
         rows = self._rows
         for _ in range(TRIES if len(rows) > 1 else 0):

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, chain, count
 from typing import Any, Generic, Self, TypeVar
 
-from comitia.machines.redis.lazy_free import Parted, bury
+from comitia.machines.redis.lazy_free import LazilyFreed, bury
 
 ROW = 512
 
@@ -29,7 +29,7 @@ class _Row(list[Any]):
     owner: int
 
 
-class Series(Parted, Generic[T]):
+class ChunkedList(LazilyFreed, Generic[T]):
     """Items in order, by position."""
 
     __slots__ = ("_count", "_owner", "_rows")

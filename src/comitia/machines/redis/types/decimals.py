@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from fractions import Fraction
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.reply import Failure
 
 NOT_A_FLOAT = Failure("ERR value is not a valid float")
@@ -40,7 +40,7 @@ def decimal(
     match = _FLOAT.fullmatch(data) if len(data) <= _DIGITS else None
     if match is not None and abs(int(match[3] or 0)) <= _DIGITS:
         return _rounded(Fraction(data.decode()))
-    raise Refusal(infinite if _INFINITE.fullmatch(data) else invalid)
+    raise CommandError(infinite if _INFINITE.fullmatch(data) else invalid)
 
 
 def both(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
@@ -55,7 +55,7 @@ def added(one: Fraction, other: Fraction) -> bytes:
     """Return the sum as text; refuse one that is too large."""
     total = _rounded(one + other)
     if abs(total) >= 10**_DIGITS:
-        raise Refusal(NOT_FINITE)
+        raise CommandError(NOT_FINITE)
     return written(total)
 
 

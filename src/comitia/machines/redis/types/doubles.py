@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from math import isinf, isnan
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.types.decimals import NOT_A_FLOAT
 from comitia.machines.reply import Failure
 
@@ -31,9 +31,9 @@ def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
     """Return the number in an argument; refuse invalid, too large and too small ones."""
     number = _number(data)
     if isnan(number) or (isinf(number) and not _INFINITE.fullmatch(data)):
-        raise Refusal(failure)
+        raise CommandError(failure)
     if number == 0 and re.split(b"[ep]", data.lower())[0].strip(b"+-0x."):
-        raise Refusal(failure)  # not zero, but too close to it for any floating-point number
+        raise CommandError(failure)  # not zero, but too close to it for any floating-point number
     return number
 
 

@@ -49,7 +49,7 @@ def cell(longitude: float, latitude: float, step: int = FINEST, north: float = N
 
 
 @dataclass(frozen=True, slots=True)
-class Area:
+class CellBounds:
     """The area that a cell covers."""
 
     west: float
@@ -58,11 +58,11 @@ class Area:
     north: float
 
 
-def area(bits: int, step: int) -> Area:
+def area(bits: int, step: int) -> CellBounds:
     """Return the area of a cell."""
     size = 1 << step
     up, right = _gathered(bits), _gathered(bits >> 1)
-    return Area(
+    return CellBounds(
         -EAST + right / size * (EAST + EAST),
         -EAST + (right + 1) / size * (EAST + EAST),
         -NORTH + up / size * (NORTH + NORTH),
@@ -100,7 +100,7 @@ def distance(one: Place, other: Place) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class SearchShape:
     """A circle around a place, or a box, whose `radius` then reaches its corners."""
 
     center: Place
@@ -154,7 +154,7 @@ class Shape:
             shift = 2 * (FINEST - step)
             yield bits << shift, bits + 1 << shift
 
-    def _bounds(self) -> Area:
+    def _bounds(self) -> CellBounds:
         width, height = self.box or (2 * self.radius, 2 * self.radius)
         longitude, latitude = self.center
         up = height / 2 / _RADIUS_M / _DEGREE
@@ -162,7 +162,7 @@ class Shape:
         # If that is infinite, every comparison with the longitudes is false.
         narrow = cos(edge * _DEGREE) if isfinite(edge) else nan
         right = width / 2 / _RADIUS_M / narrow / _DEGREE
-        return Area(longitude - right, longitude + right, latitude - up, latitude + up)
+        return CellBounds(longitude - right, longitude + right, latitude - up, latitude + up)
 
     def _step(self) -> int:
         """Return the finest grid whose cells are about as large as the shape."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from comitia.machines.redis.types.chunked_dict import Rows
+from comitia.machines.redis.types.chunked_dict import ChunkedDict
 
 SMALL = 512
 SHORT = 64
 
 
-class Hash(Rows[bytes]):
+class Hash(ChunkedDict[bytes]):
     """Values by field, in the order the fields were added, at least while it is small."""
 
     __slots__ = ()

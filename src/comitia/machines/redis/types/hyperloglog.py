@@ -2,8 +2,9 @@
 registers of 6 bits.
 
 A sketch is a string with the same bytes as in Redis, so clients can copy it between the two: a head
-of 16 bytes, then the registers, either all of them (`Dense`) or as runs (`Sparse`), as long as
-those are shorter.  Hash function and estimate are those of Redis, too.
+of 16 bytes, then the registers, either all of them (`DenseRegisters`) or as runs
+(`SparseRegisters`), as long as those are shorter.  Hash function and estimate are those of Redis,
+too.
 """
 
 from __future__ import annotations
@@ -47,11 +48,11 @@ def place(element: bytes) -> tuple[int, int]:
     return hashed % REGISTERS, (rest & -rest).bit_length()
 
 
-class Corrupted(ValueError):
+class CorruptSketch(ValueError):
     """The string has the head of a sketch, but is damaged."""
 
 
-class Dense:
+class DenseRegisters:
     """All registers, 6 bits each, the first in the lowest bits of the first byte."""
 
     def __init__(self, data: bytes | bytearray) -> None:
@@ -96,7 +97,7 @@ def _either(one: bytes | bytearray, other: bytes | bytearray) -> bytes:
     return (int.from_bytes(one) | int.from_bytes(other)).to_bytes(len(one))
 
 
-class Sparse:
+class SparseRegisters:
     """Runs of registers with the same value, in one or two bytes each."""
 
     def __init__(self, data: bytes = b"\x7f\xff") -> None:
@@ -105,7 +106,7 @@ class Sparse:
         # the position after each run
         self._ends = [*accumulate(map(_COUNTS.__getitem__, self._runs))]
         if self._ends[-1:] != [REGISTERS]:
-            raise Corrupted
+            raise CorruptSketch
 
     def raised(self, register: int, value: int) -> bool | None:
         """Raise a register to `value`, if it is lower; return whether it was.
@@ -158,7 +159,7 @@ class Sparse:
         return b"HYLL\1\0\0\0" + _STALE + b"".join(self._runs)
 
 
-class _Counts(dict[bytes, int]):
+class _RunLengths(dict[bytes, int]):
     """The number of registers in each run, cached."""
 
     def __missing__(self, run: bytes) -> int:
@@ -170,7 +171,7 @@ class _Counts(dict[bytes, int]):
         return count + 1
 
 
-_COUNTS = _Counts()
+_COUNTS = _RunLengths()
 
 
 def _value(run: bytes) -> int:
@@ -198,14 +199,16 @@ def is_sketch(data: bytes) -> bool:
     return data[4] == 1 or len(data) == DENSE
 
 
-def opened(data: bytes | None) -> Dense | Sparse:
+def opened(data: bytes | None) -> DenseRegisters | SparseRegisters:
     """Return the sketch in a string, or an empty one.  Raises Corrupted."""
     if data is None:
-        return Sparse()
-    return Sparse(data[16:]) if data[4] else Dense(data[16:])
+        return SparseRegisters()
+    return SparseRegisters(data[16:]) if data[4] else DenseRegisters(data[16:])
 
 
-def raised(sketch: Dense | Sparse, register: int, value: int) -> tuple[Dense | Sparse, bool]:
+def raised(
+    sketch: DenseRegisters | SparseRegisters, register: int, value: int
+) -> tuple[DenseRegisters | SparseRegisters, bool]:
     """Raise a register; return the sketch, perhaps a new one, and whether the
     register was lower.
     """
@@ -216,14 +219,14 @@ def raised(sketch: Dense | Sparse, register: int, value: int) -> tuple[Dense | S
     return dense, dense.raised(register, value)
 
 
-def filled(registers: bytes) -> Dense:
+def filled(registers: bytes) -> DenseRegisters:
     """Return a dense sketch with these registers."""
     one, two, three, four = (registers[start::4] for start in range(4))
     data = bytearray(REGISTERS * 6 // 8)
     data[0::3] = _either(one, two.translate(_UP_6))
     data[1::3] = _either(two.translate(_BY_2), three.translate(_UP_4))
     data[2::3] = _either(three.translate(_BY_4), four.translate(_UP_2))
-    return Dense(data)
+    return DenseRegisters(data)
 
 
 def estimate(registers: bytes) -> int:

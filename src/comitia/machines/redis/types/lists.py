@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any
 
-from comitia.machines.redis.types.chunked_list import Series
+from comitia.machines.redis.types.chunked_list import ChunkedList
 from comitia.machines.redis.types.container import PIECE, Container
 
 
-class List(Series[bytes], Container):
+class List(ChunkedList[bytes], Container):
     """Elements in order."""
 
     __slots__ = ()

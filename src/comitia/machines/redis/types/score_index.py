@@ -9,7 +9,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable
 from operator import itemgetter
 
-from comitia.machines.redis.lazy_free import Parted
+from comitia.machines.redis.lazy_free import LazilyFreed
 from comitia.machines.sliced_work import sorted_in_runs
 
 ROW = 512
@@ -18,7 +18,7 @@ Entry = tuple[float, bytes]
 _name = itemgetter(1)
 
 
-class Order(Parted):
+class ScoreIndex(LazilyFreed):
     """Entries, each once, from the lowest to the highest; by name where scores are equal."""
 
     __slots__ = ("_lasts", "_rows", "_shared", "count")
@@ -30,17 +30,17 @@ class Order(Parted):
         self._shared: bytearray | None = None  # marks the rows that a copy may share
 
     @classmethod
-    def of(cls, entries: Iterable[Entry]) -> Order:
-        """Return an `Order` of these entries."""
+    def of(cls, entries: Iterable[Entry]) -> ScoreIndex:
+        """Return an `ScoreIndex` of these entries."""
         made, every = cls(), sorted_in_runs(entries)
         made.count = len(every)
         made._rows = [every[start : start + ROW] for start in range(0, len(every), ROW)]
         made._lasts = [row[-1] for row in made._rows]
         return made
 
-    def copy(self) -> Order:
+    def copy(self) -> ScoreIndex:
         """Return an equal copy, which shares the rows until one of the two changes them."""
-        made = Order()
+        made = ScoreIndex()
         made.count = self.count
         made._rows, made._lasts = self._rows.copy(), self._lasts.copy()
         made._shared = bytearray(b"\1") * len(self._rows)

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 from typing import Self
 
 from comitia.machines.redis.arguments import is_integer
-from comitia.machines.redis.types.chunked_dict import Rows
+from comitia.machines.redis.types.chunked_dict import ChunkedDict
 
 SMALL = 512
 
 
-class Set(Rows[None]):
+class Set(ChunkedDict[None]):
     """Members of a set; a small set of integers is in numeric order."""
 
     __slots__ = ()

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf, isnan, nextafter
 
-from comitia.machines.redis.arguments import Refusal, integer, places
+from comitia.machines.redis.arguments import CommandError, integer, places
 from comitia.machines.redis.types.doubles import loose
-from comitia.machines.redis.types.score_index import Order
+from comitia.machines.redis.types.score_index import ScoreIndex
 from comitia.machines.reply import Failure
 
-Range = Callable[[Order], tuple[int, int]]
+Range = Callable[[ScoreIndex], tuple[int, int]]
 """Returns the first position in an order and the one after the last; equal ones for
 an empty range.
 """
@@ -28,7 +28,7 @@ def by_rank(low: bytes, high: bytes) -> Range:
 def backwards(range_: Range) -> Range:
     """Return a range whose ranks are counted from the highest entry."""
 
-    def found(order: Order) -> tuple[int, int]:
+    def found(order: ScoreIndex) -> tuple[int, int]:
         start, stop = range_(order)
         return order.count - stop, order.count - start
 
@@ -39,7 +39,7 @@ def by_score(low: bytes, high: bytes) -> Range:
     """Return the range of these scores; `(` before a score excludes it."""
     least, most = _score(low, above=False), _score(high, above=True)
 
-    def found(order: Order) -> tuple[int, int]:
+    def found(order: ScoreIndex) -> tuple[int, int]:
         start = order.count if least is None else order.below((least,))
         stop = order.count if most is None else order.below((most,))
         return start, max(start, stop)
@@ -56,7 +56,7 @@ def _score(data: bytes, *, above: bool) -> float | None:
     open_ = data[:1] == b"("
     score = loose(data[open_:])
     if isnan(score):
-        raise Refusal(_NO_SCORES)
+        raise CommandError(_NO_SCORES)
     if above == open_:
         return score
     return None if score == inf else nextafter(score, inf)
@@ -66,7 +66,7 @@ def by_name(low: bytes, high: bytes) -> Range:
     """Return the range of these names: `[a`, `(a` to exclude the end, `-` and `+` for all."""
     least, most = _name(low, above=False), _name(high, above=True)
 
-    def found(order: Order) -> tuple[int, int]:
+    def found(order: ScoreIndex) -> tuple[int, int]:
         start = order.count if least is None else order.before(least)
         stop = order.count if most is None else order.before(most)
         return start, max(start, stop)
@@ -87,7 +87,7 @@ def _name(data: bytes, *, above: bool) -> bytes | None:
             return data[1:] + b"\0" * above  # the next possible name
         case b"(":
             return data[1:] + b"\0" * (not above)
-    raise Refusal(_NO_NAMES)
+    raise CommandError(_NO_NAMES)
 
 
 def limited(start: int, stop: int, offset: int, count: int, *, reverse: bool) -> tuple[int, int]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Self
 
-from comitia.machines.redis.types.chunked_dict import Rows
-from comitia.machines.redis.types.score_index import Entry, Order
+from comitia.machines.redis.types.chunked_dict import ChunkedDict
+from comitia.machines.redis.types.score_index import Entry, ScoreIndex
 
 SMALL = 128
 SHORT = 64
 
 
-class SortedSet(Rows[float]):
+class SortedSet(ChunkedDict[float]):
     """Scores by member, and both in order."""
 
     __slots__ = ("order",)
@@ -21,7 +21,7 @@ class SortedSet(Rows[float]):
 
     def __init__(self) -> None:
         super().__init__()
-        self.order = Order()
+        self.order = ScoreIndex()
         """For reading only."""
 
     @classmethod
@@ -73,7 +73,7 @@ class SortedSet(Rows[float]):
 
     def settle(self) -> None:
         """All pieces are loaded: put the members in order."""
-        self.order = Order.of((score, member) for member, score in self.items())
+        self.order = ScoreIndex.of((score, member) for member, score in self.items())
 
     def encoding(self) -> bytes:
         """Return the encoding that Redis would report."""

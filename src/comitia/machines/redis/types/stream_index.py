@@ -12,8 +12,8 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Generic, Self, TypeVar
 
-from comitia.machines.redis.arguments import Refusal
-from comitia.machines.redis.lazy_free import Parted, bury
+from comitia.machines.redis.arguments import CommandError
+from comitia.machines.redis.lazy_free import LazilyFreed, bury
 from comitia.machines.reply import Failure
 
 ROW = 512
@@ -40,7 +40,7 @@ def id_of(data: bytes, sequence: int = 0) -> int:
         sequence = sequence if match[2] is None else int(match[2])
         if ms <= _LOW and sequence <= _LOW:
             return ms << 64 | sequence
-    raise Refusal(INVALID)
+    raise CommandError(INVALID)
 
 
 def lower_end(data: bytes) -> int:
@@ -49,7 +49,7 @@ def lower_end(data: bytes) -> int:
         return bound(data, 0)
     id = id_of(data[1:])
     if id == HIGHEST:
-        raise Refusal(Failure("ERR invalid start ID for the interval"))
+        raise CommandError(Failure("ERR invalid start ID for the interval"))
     return id + 1
 
 
@@ -59,7 +59,7 @@ def upper_end(data: bytes) -> int:
         return bound(data, _LOW)
     id = id_of(data[1:], _LOW)
     if not id:
-        raise Refusal(Failure("ERR invalid end ID for the interval"))
+        raise CommandError(Failure("ERR invalid end ID for the interval"))
     return id - 1
 
 
@@ -70,7 +70,7 @@ def bound(data: bytes, sequence: int = 0) -> int:
     return id_of(data, sequence)
 
 
-class Timeline(Parted, Generic[V]):
+class StreamIndex(LazilyFreed, Generic[V]):
     """Values by ID, from the lowest to the highest."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts")

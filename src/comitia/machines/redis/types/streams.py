@@ -7,7 +7,7 @@ from itertools import count, islice
 from typing import Any, Self
 
 from comitia.machines.redis.types.container import PIECE, Container
-from comitia.machines.redis.types.stream_index import Timeline
+from comitia.machines.redis.types.stream_index import StreamIndex
 
 Fields = tuple[bytes, ...]
 """Alternating names and values."""
@@ -34,10 +34,10 @@ class Consumer:
 
     def __init__(self, owner: int, seen_ms: int) -> None:
         self.owner, self.seen_ms = owner, seen_ms
-        self.pending: Timeline[None] = Timeline()
+        self.pending: StreamIndex[None] = StreamIndex()
 
 
-class Delivered(Timeline[Pending]):
+class PendingEntries(StreamIndex[Pending]):
     """The delivered entries that are not acknowledged."""
 
     __slots__ = ()
@@ -56,7 +56,7 @@ class Delivered(Timeline[Pending]):
                     self._shared[index] = False
 
 
-class Group:
+class ConsumerGroup:
     """Consumers that receive each entry once, and their unacknowledged entries."""
 
     __slots__ = ("_consumers", "_owner", "last", "pending", "read")
@@ -66,13 +66,13 @@ class Group:
         """The last entry that was delivered."""
         self.read = read
         """The number of entries ever added up to that one, or `UNKNOWN`."""
-        self.pending = Delivered()
+        self.pending = PendingEntries()
         self._consumers: dict[bytes, Consumer] = {}
         self._owner = next(_owners)
 
-    def copy(self) -> Group:
+    def copy(self) -> ConsumerGroup:
         """Return an equal copy, which shares consumers until one of the two changes them."""
-        made = Group(self.last, self.read)
+        made = ConsumerGroup(self.last, self.read)
         made.pending, made._consumers = self.pending.copy(), self._consumers.copy()
         self._owner = next(_owners)
         return made
@@ -131,7 +131,7 @@ class Group:
             return 0
         count = len(consumer.pending)
         if count == len(self.pending):
-            self.pending = Delivered()
+            self.pending = PendingEntries()
         elif 8 * count > len(self.pending):
             self.pending.take_from(name)
         else:
@@ -140,7 +140,7 @@ class Group:
         return count
 
 
-class Stream(Timeline[Fields], Container):
+class Stream(StreamIndex[Fields], Container):
     """Entries in the order they were added.
 
     An empty stream is kept, so that no ID is used twice.
@@ -158,7 +158,7 @@ class Stream(Timeline[Fields], Container):
         """The number of entries ever added."""
         self.deleted = 0
         """The highest ID that was deleted, not counting trimmed entries."""
-        self.groups: dict[bytes, Group] = {}
+        self.groups: dict[bytes, ConsumerGroup] = {}
         self._room = 0  # the size of the last row
 
     def __bool__(self) -> bool:
@@ -289,7 +289,7 @@ class Stream(Timeline[Fields], Container):
                     self._insert(len(self._rows), _unpacked(start), row)
                     self._count += len(row)
                 case "group", [name, last, read]:
-                    self.groups[name] = Group(_unpacked(last), read)
+                    self.groups[name] = ConsumerGroup(_unpacked(last), read)
                 case "consumer", [name, seen_ms]:
                     self._newest().see(name, seen_ms)
                 case "pending", [id, [name, delivered_ms, times]]:
@@ -297,7 +297,7 @@ class Stream(Timeline[Fields], Container):
                 case _:
                     raise ValueError(f"no stream has a {kind!r}")
 
-    def _newest(self) -> Group:
+    def _newest(self) -> ConsumerGroup:
         return next(reversed(self.groups.values()))
 
     def encoding(self) -> bytes:

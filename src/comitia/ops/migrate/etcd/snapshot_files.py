@@ -16,7 +16,7 @@ from typing import Final
 from comitia.cli.support.migration_report import MigrationError
 from comitia.system.fsync import sync, sync_directory
 from comitia.wire.etcd import bolt, snapshot_file
-from comitia.wire.etcd.protobuf import Malformed
+from comitia.wire.etcd.protobuf import DecodeError
 from comitia.wire.etcd.snapshot_file import COMPACTED, KEY_VALUE, LEASE, REVISION
 
 HASH_BYTES: Final = 32
@@ -40,9 +40,9 @@ def read(path: Path) -> tuple[EtcdSnapshot, bytes]:
     """Return the content of a file, and its hash.  Raises Stopped, OSError."""
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         try:
-            database = bolt.Reader(content)
+            database = bolt.BoltReader(content)
             return _snapshot(database, path), _verified(content)
-        except (bolt.Damaged, Malformed, struct.error) as error:
+        except (bolt.CorruptBoltFile, DecodeError, struct.error) as error:
             raise MigrationError(f"{path} is damaged: {error}; save the snapshot again") from error
 
 
@@ -52,11 +52,11 @@ def _verified(content: mmap.mmap) -> bytes:
     with memoryview(content) as view:
         digest = hashlib.sha256(view[:size]).digest()
     if content[size:] not in (digest, b""):
-        raise bolt.Damaged("its content does not match its SHA-256")
+        raise bolt.CorruptBoltFile("its content does not match its SHA-256")
     return digest
 
 
-def _snapshot(database: bolt.Reader, path: Path) -> EtcdSnapshot:
+def _snapshot(database: bolt.BoltReader, path: Path) -> EtcdSnapshot:
     if b"key" not in database or b"meta" not in database:
         raise MigrationError(f"{path} is a database of bbolt, but not that of etcd 3")
     snapshot = EtcdSnapshot()

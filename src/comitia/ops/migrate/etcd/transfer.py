@@ -17,7 +17,7 @@ from comitia.machines.etcd.leases import SHORTEST_S
 from comitia.ops.migrate.differences import Differences, key_name, listing
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
 from comitia.wire.etcd.messages import METHODS
-from comitia.wire.etcd.protobuf import Malformed, Values
+from comitia.wire.etcd.protobuf import DecodeError, Values
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
 
 PART_BYTES: Final = 256 << 10
@@ -98,7 +98,7 @@ class EtcdEndpoints:
                 self._reached = True
                 return method.response.from_json(answer)
             code, message = answer["code"], answer["message"]
-        except (ValueError, Malformed, LookupError, TypeError) as error:
+        except (ValueError, DecodeError, LookupError, TypeError) as error:
             raise ConnectionError(f"it answers {response.status} {text[:60]!r}") from error
         self._reached = True
         if code == EXPIRED_TOKEN and self._token:

@@ -11,17 +11,17 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from comitia.machines.redis.arguments import Refusal
+from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import LEVEL, Command
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.databases import COUNT, Databases
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
-from comitia.machines.redis.rdb.reader import Entry, Library, Script
-from comitia.machines.redis.rdb.values import Foreign
+from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
+from comitia.machines.redis.rdb.values import UnsupportedValue
 from comitia.machines.reply import Failure
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
 
-Item = Entry | Library | Script
+Item = RdbEntry | RdbLibrary | RdbScript
 Args = Sequence[bytes]
 
 ADVICE: Final = "a saved file (dump.rdb) may have its value"
@@ -79,11 +79,11 @@ class AofReplay:
 
     def keep(self, item: Item) -> None:
         """Add an item of a saved file."""
-        if isinstance(item, Library):
+        if isinstance(item, RdbLibrary):
             self.execute([b"FUNCTION", b"LOAD", b"REPLACE", item.text])
-        elif isinstance(item, Script) or item.database >= COUNT:
+        elif isinstance(item, RdbScript) or item.database >= COUNT:
             self._apart.append(item)
-        elif isinstance(item.value, Foreign):
+        elif isinstance(item.value, UnsupportedValue):
             self._spoil(self._databases[item.database], [item.key], str(item.value))
         else:
             db = self._databases[item.database]
@@ -101,16 +101,16 @@ class AofReplay:
         elif self._outside >= 0:
             self.failed[f"database {self._outside}: there are {COUNT}"] += 1
         elif name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
-            self._apart.append(Script(args[2]))
+            self._apart.append(RdbScript(args[2]))
             self._run(name, args)
         elif (rewrite := REWRITES.get(name)) is None:
             self._run(name, args)
         else:
             try:
                 commands = rewrite(self._db, args)
-            except Foreign as foreign:
+            except UnsupportedValue as foreign:
                 self._spoil(self._db, args[1:2], f"{foreign}; {ADVICE}")
-            except (Refusal, ValueError, LookupError):  # a wrong type, or a form unknown here
+            except (CommandError, ValueError, LookupError):  # a wrong type, or a form unknown here
                 self._fail(name, args, "cannot be executed here")
             else:
                 for command in commands:
@@ -154,16 +154,16 @@ class AofReplay:
     def items(self) -> Iterator[Item]:
         """Yield the resulting items."""
         yield from self._apart
-        yield from map(Library, self._databases.texts.libraries.texts.values())
+        yield from map(RdbLibrary, self._databases.texts.libraries.texts.values())
         for db in self._databases:
             for index in range(SHARDS):
                 for key in db.visible(index):
                     value = db.value(key)
                     assert value is not None
                     if type(value) is UnknownValue:
-                        yield Entry(db.number, key, Foreign(value.decode()), None)
+                        yield RdbEntry(db.number, key, UnsupportedValue(value.decode()), None)
                     else:
-                        yield Entry(db.number, key, value, db.deadline(key))
+                        yield RdbEntry(db.number, key, value, db.deadline(key))
 
 
 def _keys_of(args: Args) -> Sequence[bytes]:

@@ -12,7 +12,7 @@ from typing import Final
 
 from comitia.machines.redis.arguments import is_integer
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.rdb.values import EXPIRING_FIELDS, Foreign
+from comitia.machines.redis.rdb.values import EXPIRING_FIELDS, UnsupportedValue
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.stream_index import id_of
 from comitia.machines.redis.types.streams import Stream
@@ -31,7 +31,7 @@ def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
 
 def _foreign(what: str) -> Rewrite:
     def rewrite(db: Keyspace, args: Args) -> Sequence[Args]:
-        raise Foreign(what)
+        raise UnsupportedValue(what)
 
     return rewrite
 
@@ -82,7 +82,7 @@ def _expire(db: Keyspace, args: Args) -> Sequence[Args]:
 def _hsetex(db: Keyspace, args: Args) -> Sequence[Args]:
     pairs, options = _counted(args, 2, b"FIELDS", 2)
     if options & _DEADLINES:
-        raise Foreign(EXPIRING_FIELDS)
+        raise UnsupportedValue(EXPIRING_FIELDS)
     if not options <= {b"KEEPTTL", b"FNX", b"FXX", b"NX", b"XX"}:
         raise ValueError("an unknown option")
     fields = db.look(args[1], Hash)
@@ -111,13 +111,13 @@ def _trimming(db: Keyspace, args: Args) -> Sequence[Args]:
         elif option in _POLICIES:
             stream, size = db.look(args[1], Stream), 1
             if option != b"KEEPREF" and stream is not None and stream.groups:
-                raise Foreign(f"a stream that is trimmed with {option.decode()}")
+                raise UnsupportedValue(f"a stream that is trimmed with {option.decode()}")
         else:
             break
         at += size
     if idempotent and args[at] == b"*":  # the server logs the ID of each entry that it has added
         if db.look(args[1], Stream) is None:
-            raise Foreign("a stream that detects repeated entries")
+            raise UnsupportedValue("a stream that detects repeated entries")
         return ()
     return [[*kept, *args[at:]]]
 

@@ -18,7 +18,7 @@ import hiredis
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.databases import COUNT
-from comitia.machines.redis.rdb.reader import Entry, Library, Script
+from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
@@ -78,10 +78,10 @@ class RedisComparison:
     async def run(self, items: Iterable[Item | None], tell: Callable[[], None]) -> Differences:
         """Compare all `items`; `tell` is called at times.  Raises Stopped, errors of `items`."""
         try:
-            batch: list[tuple[Entry, Probe]] = []
+            batch: list[tuple[RdbEntry, Probe]] = []
             size = 0
             for item in items:
-                if isinstance(item, Entry):
+                if isinstance(item, RdbEntry):
                     for probe in self._probes(item):
                         if batch and (size > BATCH_BYTES or batch[0][0].database != item.database):
                             await self._probe(batch)
@@ -101,7 +101,7 @@ class RedisComparison:
                 self._client.close()
         return self.found
 
-    def _probes(self, entry: Entry) -> Iterator[Probe]:
+    def _probes(self, entry: RdbEntry) -> Iterator[Probe]:
         self._keys[entry.database].add(entry.key)
         if (why := why_unsupported(entry)) is not None:
             self.found.missing[name_of(entry)] = why
@@ -111,7 +111,7 @@ class RedisComparison:
         yield Probe(_DEADLINE, [b"PEXPIRETIME", entry.key], deadline_ms)
         yield from _of_value(entry.key, entry.value)
 
-    async def _probe(self, batch: list[tuple[Entry, Probe]]) -> None:
+    async def _probe(self, batch: list[tuple[RdbEntry, Probe]]) -> None:
         commands = [probe.command for _, probe in batch]
         *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
         found, now_ms = self.found, cluster_time_ms(now)
@@ -132,8 +132,8 @@ class RedisComparison:
             else:
                 found.different[name] = "its value" if failed else probe.aspect
 
-    async def _text(self, item: Library | Script) -> None:
-        if isinstance(item, Script):
+    async def _text(self, item: RdbLibrary | RdbScript) -> None:
+        if isinstance(item, RdbScript):
             digest = sha1(item.text, usedforsecurity=False).hexdigest().encode()
             if await self._ask(0, [b"SCRIPT", b"EXISTS", digest]) != [[1]]:
                 self.found.missing[name_of(item)] = ""
@@ -150,7 +150,7 @@ class RedisComparison:
         if isinstance(listed, hiredis.ReplyError):  # a cluster without scripts
             return {}
         texts = [_fields(each)[b"library_code"] for each in listed]
-        return {name_of(Library(text)): text for text in texts}
+        return {name_of(RdbLibrary(text)): text for text in texts}
 
     async def _find_extra(self) -> None:
         for name in await self._library_texts():

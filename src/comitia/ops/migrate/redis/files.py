@@ -18,8 +18,8 @@ from typing import Final
 
 from comitia.cli.support.migration_report import MigrationError
 from comitia.machines.redis.commands import DATA
-from comitia.machines.redis.rdb.encoding import Content
-from comitia.machines.redis.rdb.reader import Damaged, Newer, Saved, is_saved
+from comitia.machines.redis.rdb.encoding import ByteSource
+from comitia.machines.redis.rdb.reader import CorruptRdb, RdbFile, UnsupportedRdb, is_saved
 from comitia.ops.migrate.redis.aof_replay import AofReplay, Item
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
 from comitia.wire.redis.parser import ProtocolError, split_inline
@@ -54,7 +54,7 @@ class RedisFiles:
         """Close the files."""
         self._open.close()
 
-    def _mapped(self, file: Path) -> Content:
+    def _mapped(self, file: Path) -> ByteSource:
         if not file.stat().st_size:
             return b""
         with file.open("rb") as opened:
@@ -70,12 +70,12 @@ class RedisFiles:
             return
         first = self._mapped(self.files[0])
         if len(self.files) == 1 and is_saved(first) and not _has_aof_marker(first[:_HEADER_BYTES]):
-            saved = Saved(first)
+            saved = RdbFile(first)
             try:
                 for item in saved:
                     self.read = saved.at
                     yield item
-            except Damaged as damaged:
+            except CorruptRdb as damaged:
                 self._damaged(self.files[0], damaged)
             return
         replay, before = AofReplay(time.time_ns() // 1_000_000), 0
@@ -84,7 +84,7 @@ class RedisFiles:
                 for at in _replayed(self._mapped(file), replay):
                     self.read = before + at
                     yield None
-            except Damaged as damaged:
+            except CorruptRdb as damaged:
                 self._damaged(file, damaged)
                 self.damage += "\nlater commands were not executed, so any key may be outdated"
                 break
@@ -92,10 +92,10 @@ class RedisFiles:
         self._replay, self.failed = replay, replay.failed
         yield from replay.items()
 
-    def _damaged(self, file: Path, damaged: Damaged) -> None:
+    def _damaged(self, file: Path, damaged: CorruptRdb) -> None:
         if not damaged.at and file == self.files[0]:
             raise NotRedisFiles(f"{file} is not a file of Redis: {damaged}")
-        if isinstance(damaged, Newer):
+        if isinstance(damaged, UnsupportedRdb):
             self.damage = (
                 f"{file} is intact, but cannot be read beyond byte {damaged.at:,}: {damaged}; "
                 "delete such keys at the source, and save the file again"
@@ -135,12 +135,12 @@ def _listed(manifest: Path) -> list[Path]:
     return found
 
 
-def _replayed(content: Content, replay: AofReplay) -> Iterator[int]:
+def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
     """Execute one file; yield the progress now and then.  Raises Damaged."""
     at = 0
     commands = None
     if is_saved(content):
-        saved = Saved(content)
+        saved = RdbFile(content)
         for number, item in enumerate(saved):
             replay.keep(item)
             if number % 1000 == 0:
@@ -149,7 +149,7 @@ def _replayed(content: Content, replay: AofReplay) -> Iterator[int]:
     elif _is_inline(content):
         commands = _inline_commands(content)
     elif content[:1] not in (b"*", b"#", b""):
-        raise Damaged(0, "it begins neither as a saved file nor as an append-only one")
+        raise CorruptRdb(0, "it begins neither as a saved file nor as an append-only one")
     queued: list[Sequence[bytes]] | None = None  # since MULTI
     done = at
     for number, (command, end) in enumerate(commands or _commands(content, at)):
@@ -169,10 +169,10 @@ def _replayed(content: Content, replay: AofReplay) -> Iterator[int]:
         if number % 1000 == 0:
             yield end
     if queued is not None:
-        raise Damaged(done, "a transaction has no end; it is left out, as Redis does")
+        raise CorruptRdb(done, "a transaction has no end; it is left out, as Redis does")
 
 
-def _commands(content: Content, at: int) -> Iterator[tuple[list[bytes], int]]:
+def _commands(content: ByteSource, at: int) -> Iterator[tuple[list[bytes], int]]:
     """Yield the commands from `at` on, each with its end.  Raises Damaged."""
     size = len(content)
     begin = at
@@ -190,18 +190,18 @@ def _commands(content: Content, at: int) -> Iterator[tuple[list[bytes], int]]:
             if content[begin : begin + 1] == b"#" and (end := _line_end(content, begin)) > 0:
                 begin = end  # a timestamp
                 continue
-            raise Damaged(begin, str(error)) from error
+            raise CorruptRdb(begin, str(error)) from error
         yield args, at
         begin = at
 
 
-def _is_inline(content: Content) -> bool:
+def _is_inline(content: ByteSource) -> bool:
     """Return whether `content` begins with a command as people type it, for `redis-cli --pipe`."""
     name = b"".join(content[:64].split()[:1]).upper()
     return name in (b"SELECT", b"MULTI", *REWRITES) or DATA.get(name) is not None
 
 
-def _inline_commands(content: Content) -> Iterator[tuple[list[bytes], int]]:
+def _inline_commands(content: ByteSource) -> Iterator[tuple[list[bytes], int]]:
     """Yield commands that stand on one line each, with their ends.  Raises Damaged."""
     begin, size = 0, len(content)
     while begin < size:
@@ -212,18 +212,18 @@ def _inline_commands(content: Content) -> Iterator[tuple[list[bytes], int]]:
         try:
             words = split_inline(content[begin:end].rstrip(b"\r\n"))
         except ProtocolError as error:
-            raise Damaged(begin, str(error)) from error
+            raise CorruptRdb(begin, str(error)) from error
         if words:
             yield words, end
         begin = end
 
 
-def _line_end(content: Content, at: int) -> int:
+def _line_end(content: ByteSource, at: int) -> int:
     """Return the end of the line at `at`, or 0 if it is incomplete."""
     return (content[at : at + _HEADER_BYTES].find(b"\n") + 1 or -at) + at
 
 
-def _number(content: Content, at: int, kind: bytes) -> tuple[int, int]:
+def _number(content: ByteSource, at: int, kind: bytes) -> tuple[int, int]:
     """Return the number in the line at `at`, and the start of the next line."""
     line = content[at : at + 24]
     end = line.find(b"\r\n")

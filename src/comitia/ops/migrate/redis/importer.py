@@ -20,8 +20,8 @@ from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.large_values import counting, last_step, steps
 from comitia.machines.redis.rdb.encoding import sealed
-from comitia.machines.redis.rdb.reader import Entry, Library, Script
-from comitia.machines.redis.rdb.values import Foreign, dumped, version_of
+from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
+from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, version_of
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
@@ -83,7 +83,7 @@ class RedisImporter:
             if item is None:
                 yield []
                 continue
-            if isinstance(item, Entry):
+            if isinstance(item, RdbEntry):
                 if (why := why_unsupported(item)) is not None:
                     self._tally.leave_out(name_of(item), why)
                     continue
@@ -144,7 +144,7 @@ class RedisImporter:
 
     async def _send(self, client: RedisConnection, items: list[Item], first: bool) -> list[Item]:
         """Send `items` together; return those to repeat.  Raises Again, Stopped, OSError."""
-        database = next((item.database for item in items if isinstance(item, Entry)), 0)
+        database = next((item.database for item in items if isinstance(item, RdbEntry)), 0)
         select = [b"SELECT", b"%d" % database]
         if _is_large(items[0]):
             (selected,) = await client.ask(select)
@@ -166,15 +166,15 @@ class RedisImporter:
 
     def _command(self, item: Item) -> Command:
         """Return the command that moves one item."""
-        if isinstance(item, Library):
+        if isinstance(item, RdbLibrary):
             return [b"FUNCTION", b"LOAD", *([b"REPLACE"] if self._replace else []), item.text]
-        if isinstance(item, Script):
+        if isinstance(item, RdbScript):
             return [b"SCRIPT", b"LOAD", item.text]
         value, deadline_ms = item.value, item.deadline_ms
         if isinstance(value, bytes):
             lives = [] if deadline_ms is None else [b"PXAT", b"%d" % deadline_ms]
             return [b"SET", item.key, value, *lives, *([] if self._replace else [b"NX"])]
-        assert not isinstance(value, Foreign)
+        assert not isinstance(value, UnsupportedValue)
         content = dumped(value)
         return [
             b"RESTORE", item.key, b"%d" % (deadline_ms or 0), sealed(content, version_of(content)),
@@ -183,7 +183,7 @@ class RedisImporter:
 
     async def _build(self, client: RedisConnection, entry: Item) -> Any:
         """Build a large container; return the last reply."""
-        assert isinstance(entry, Entry) and isinstance(entry.value, Container)
+        assert isinstance(entry, RdbEntry) and isinstance(entry.value, Container)
         if not self._replace:
             (there,) = await client.ask([b"EXISTS", entry.key])
             if there == 1:
@@ -223,7 +223,7 @@ class RedisImporter:
         if isinstance(reply, hiredis.ReplyError) and not there:
             check_reply(reply)
             self._tally.leave_out(name_of(item), str(reply))
-        elif not isinstance(item, Entry):
+        elif not isinstance(item, RdbEntry):
             self._tally.counts["others"] += not there
         elif first and (there or reply in (None, 0)):
             self._tally.counts["there_already"] += 1
@@ -257,9 +257,9 @@ def cluster_time_ms(reply: Any) -> int:
     return 1000 * int(reply[0]) + int(reply[1]) // 1000 if isinstance(reply, list) else 0
 
 
-def why_unsupported(entry: Entry) -> str | None:
+def why_unsupported(entry: RdbEntry) -> str | None:
     """Return why the cluster cannot accept this key, if it cannot."""
-    if isinstance(entry.value, Foreign):
+    if isinstance(entry.value, UnsupportedValue):
         return str(entry.value)
     if entry.database >= COUNT:
         return f"it is in database {entry.database}, and there are {COUNT}"
@@ -270,15 +270,15 @@ def why_unsupported(entry: Entry) -> str | None:
 
 def name_of(item: Item) -> str:
     """Return the name of an item in reports."""
-    if isinstance(item, Entry):
+    if isinstance(item, RdbEntry):
         return key_name(item.key, item.database)
-    if isinstance(item, Script):
+    if isinstance(item, RdbScript):
         return f"script {sha1(item.text, usedforsecurity=False).hexdigest()}"
     named = re.match(rb"#!.*?\bname=\W?(\w+)", item.text, re.IGNORECASE)
     return f"library {named[1].decode() if named else 'without a name'}"
 
 
-def _size(item: Entry) -> int:
+def _size(item: RdbEntry) -> int:
     """Return the approximate size of the command that moves the item."""
     value = item.value
     return value.size() // 3 if isinstance(value, Container) else len(value)  # type: ignore[arg-type]
@@ -287,7 +287,9 @@ def _size(item: Entry) -> int:
 def _is_large(item: Item) -> bool:
     """Return whether the item must be built step by step."""
     return (
-        isinstance(item, Entry) and isinstance(item.value, Container) and _size(item) > LARGE_BYTES
+        isinstance(item, RdbEntry)
+        and isinstance(item.value, Container)
+        and _size(item) > LARGE_BYTES
     )
 
 

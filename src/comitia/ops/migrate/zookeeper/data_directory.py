@@ -16,8 +16,8 @@ from comitia.wire.zookeeper.data_files import (
     LOG,
     SNAPSHOT,
     UNKNOWN_ACL,
-    Damaged,
-    Database,
+    CorruptDataFile,
+    RecoveredTree,
     transactions,
 )
 
@@ -92,19 +92,19 @@ def read(
     return database.nodes
 
 
-def _newest(snapshots: list[tuple[int, Path]]) -> tuple[Database, int, str]:
+def _newest(snapshots: list[tuple[int, Path]]) -> tuple[RecoveredTree, int, str]:
     """Return the newest sound snapshot, its zxid, and lines about the damage of newer ones."""
     damage = ""
     for zxid, file in reversed(snapshots):
         try:
-            return Database(file.read_bytes()), zxid, damage
-        except Damaged as damaged:  # the server may have stopped while it wrote this one
+            return RecoveredTree(file.read_bytes()), zxid, damage
+        except CorruptDataFile as damaged:  # the server may have stopped while it wrote this one
             damage += f"{file} is damaged: {damaged}\n"
     raise MigrationError(damage.rstrip())
 
 
 def _replay(
-    database: Database, zxid: int, logs: list[tuple[int, Path]], tell: Callable[[], None]
+    database: RecoveredTree, zxid: int, logs: list[tuple[int, Path]], tell: Callable[[], None]
 ) -> int:
     """Apply all transactions above `zxid`; return the last one's."""
     first = max((at for at, (begins, _) in enumerate(logs) if begins <= zxid + 1), default=0)
@@ -124,14 +124,14 @@ def _replay(
                     )
                 database.apply(transaction)
                 zxid = transaction.zxid
-        except Damaged as damaged:
+        except CorruptDataFile as damaged:
             raise MigrationError(
                 f"{file} is damaged: {damaged}; use another server's files"
             ) from damaged
     return zxid
 
 
-def _check(database: Database) -> None:
+def _check(database: RecoveredTree) -> None:
     """Raise Stopped if the nodes are no tree, as when a fuzzy snapshot lacks its transactions."""
     nodes = database.nodes
     for path, node in nodes.items():

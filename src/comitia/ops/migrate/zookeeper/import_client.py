@@ -15,7 +15,7 @@ import msgspec
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
-from comitia.machines.zookeeper.records import INT, RESULT, Refused, string
+from comitia.machines.zookeeper.records import INT, RESULT, KeeperError, string
 from comitia.system.addresses import Address
 
 PART_BYTES: Final = 256 << 10
@@ -61,7 +61,7 @@ class ImportClient:
     def close(self) -> None:
         """End the session."""
         if self._socket is not None:
-            with suppress(OSError, Refused):
+            with suppress(OSError, KeeperError):
                 self._exchange(records.CLOSE, b"")
             self._drop()
 
@@ -93,7 +93,7 @@ class ImportClient:
     def _send(self, operation: int, nodes: list[Znode]) -> bytes:
         try:
             return self.ask(operation, string(_encode(nodes)))
-        except Refused as refused:
+        except KeeperError as refused:
             if refused.code == records.QUOTA_EXCEEDED:
                 raise MigrationError(
                     "the tree exceeds the cluster's quota: raise zookeeper_quota_bytes on all "
@@ -138,7 +138,7 @@ class ImportClient:
             for digest in self._digests:
                 self._exchange(records.AUTH, bytes(4) + string(b"digest") + string(digest.encode()))
             (self.limit,) = INT.unpack(self._exchange(LIMIT, b""))
-        except Refused as refused:
+        except KeeperError as refused:
             self._drop()
             why = _REFUSALS.get(refused.code, f"it answers with error {refused.code}")
             raise MigrationError(f"{at} takes no import: {why}") from refused
@@ -149,7 +149,7 @@ class ImportClient:
         reply = self._frame()
         self.zxid, error = RESULT.unpack_from(reply, 4)
         if error:
-            raise Refused(error)
+            raise KeeperError(error)
         return reply[4 + RESULT.size :]
 
     def _frame(self, most: int = 1 << 31) -> bytes:

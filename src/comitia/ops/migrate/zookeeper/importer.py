@@ -21,7 +21,7 @@ from comitia.cli.support.migration_report import MigrationReport
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper import bulk_import, records
 from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERIFY, Znode
-from comitia.machines.zookeeper.records import INT, OWNER, STAT, Refused, read_string, string
+from comitia.machines.zookeeper.records import INT, OWNER, STAT, KeeperError, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, parent_of
 from comitia.ops.migrate.differences import Differences
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
@@ -266,7 +266,7 @@ class TreeImporter:
         """Name the children of a node that only the cluster has, unless they are ephemeral."""
         try:
             reply = self._link.ask(records.GET_CHILDREN, string(parent) + b"\0")
-        except Refused as refused:
+        except KeeperError as refused:
             if refused.code != records.NO_NODE:
                 why = "this client may not list them (--digest-file)"
                 found.extra[f"{surplus:,} children of {name_of(parent)}"] = why
@@ -281,7 +281,7 @@ class TreeImporter:
                 continue
             try:
                 stat = STAT.unpack(self._link.ask(records.EXISTS, string(path) + b"\0"))
-            except Refused:
+            except KeeperError:
                 continue  # a client has deleted it meanwhile
             if not stat[OWNER]:
                 found.extra[name_of(path)] = "with nodes below it" if stat[records.CHILDREN] else ""
