@@ -64,7 +64,7 @@ def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
     def levels() -> dict[str, int]:
         found = {}
         for package in (commands, redis):
-            for path in Path(package.__path__[0]).glob("[a-z]*.py"):
+            for path in Path(package.__path__[0]).rglob("[a-z]*.py"):
                 table = runpy.run_path(str(path)).get("commands")
                 if isinstance(table, CommandTable):
                     found |= {each.name: each.level for each in table.everything()}

@@ -98,8 +98,9 @@ class _Proxy(ModuleType):
     def __delattr__(self, name: str) -> None:
         delattr(_current(self), name)
 
-    def __dir__(self) -> list[str]:
-        return dir(_current(self))
+    @property
+    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
+        return vars(_current(self))  # for `dir`, and for tools that undo a patch
 
 
 def _current(proxy: ModuleType) -> ModuleType:
