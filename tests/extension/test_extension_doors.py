@@ -221,7 +221,7 @@ class Connection:
         door = SimpleNamespace(
             backend=self, machine=self.machine, intake=SimpleNamespace(full=False, size=0)
         )
-        door.host, door.budget, door.strangers = None, ClientBudget(), {}
+        door.cluster, door.budget, door.strangers = None, ClientBudget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()
         services = Services(door)

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from comitia.node.admin.passwords import Passwords
 from comitia.node.config import Config, ConfigError, load, password_in
 from comitia.node.port_protection import Unprotected, check_protected
+from comitia.service.auth import PasswordFile
 
 OPEN = {"redis": "0.0.0.0:7001", "peer": "10.0.0.1:7101"}
 
@@ -65,7 +65,7 @@ def test_a_password_is_a_line_of_a_file_or_a_variable(tmp_path: Path) -> None:
 def test_a_file_of_passwords_is_read_again_and_a_wrong_one_changes_nothing(tmp_path: Path) -> None:
     path, accepted = tmp_path / "password", []
     path.write_text("old")
-    passwords = Passwords(str(path), lambda *found: accepted.append(found))
+    passwords = PasswordFile(str(path), lambda *found: accepted.append(found))
     with path.open("a") as file:
         file.write("\nnew\r\n")
     passwords.renew()

@@ -13,9 +13,9 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import Intake
+from comitia.service.auth import Authenticator
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_backend import OUTDATED, MachineBackend
-from comitia.service.server import Server
 
 OPEN = [b"OPEN", b"a", b"1000", b"-"]
 
@@ -28,7 +28,7 @@ def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.Monk
         cluster, told = Cluster(lambda: Multiplexer(Redis(), {b"LOCKS": LockMachine})), []
         cluster.knows[3] = 0
         service = cluster.hosts[1].service
-        behind = MachineBackend(service, b"LOCKS", needs=LEVEL, guard=Server(service, {}))
+        behind = MachineBackend(service, b"LOCKS", needs=LEVEL, guard=Authenticator())
         behind.write([OPEN], 1, told.append)
         await asyncio.sleep(0)
         assert told == [[OUTDATED]]

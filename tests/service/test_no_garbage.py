@@ -79,9 +79,9 @@ from comitia.frontends.registry import server_factory
 members = []
 
 async def starts_again():
-    while not members or getattr(members[-1]().front.application, "host", None) is None:
+    while not members or getattr(members[-1]().server.application, "host", None) is None:
         await asyncio.sleep(0.01)
-    service, done = members[-1]().front.application, asyncio.Event()
+    service, done = members[-1]().server.application, asyncio.Event()
     service.write([[b"SET", b"k", b"v", b"EX", b"1000"]], 9, lambda replies: done.set())
     await done.wait()
     hosts = [weakref.ref(service.host)]

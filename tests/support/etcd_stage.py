@@ -260,7 +260,7 @@ class Stage:
         self.run(self.members.pop(id).close())
 
     def door(self, id=1):
-        return self.members[id].front.doors["etcd"]
+        return self.members[id].server.listeners["etcd"]
 
     def leader(self):
         def agreed():

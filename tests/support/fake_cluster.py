@@ -60,8 +60,13 @@ class FakeHost:
         return min(self.cluster.knows.values())
 
     @property
-    def doors(self) -> dict[NodeId, Address]:
-        return {id: Address("127.0.0.1", 7000 + id) for id in sorted(self.cluster.up | {self.id})}
+    def reachable(self) -> set[NodeId]:
+        return self.cluster.up - {self.id}
+
+    def served_by(self, frontend: str) -> dict[NodeId, Address | None]:
+        running = sorted(self.cluster.up | {self.id})
+        closed = self.cluster.without_redis
+        return {id: None if id in closed else Address("127.0.0.1", 7000 + id) for id in running}
 
     def wake(self) -> None:
         self.woken = True
@@ -98,6 +103,7 @@ class Cluster:
         self.leader: NodeId | None = 1
         self.members = {1, 2, 3}
         self.up = {1, 2, 3}
+        self.without_redis: set[NodeId] = set()
         self.now_ms = 1_000_000
         self.knows = dict.fromkeys(self.members, Redis.knows)  # what each has told
         self.log: list[bytes] = []

@@ -13,7 +13,6 @@ from comitia.bft.gateway import Gateway
 from comitia.bft.messages import Member
 from comitia.frontends.redis.listener import RedisListener
 from comitia.kernel import Codec, NodeId, replace
-from comitia.node.admin.passwords import Passwords
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.listen_addresses import listening
@@ -27,6 +26,7 @@ from comitia.node.transport.peer_status import Report
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
+from comitia.service.auth import PasswordFile
 from comitia.service.member_process import stop_signal_event
 from comitia.system.addresses import Address
 from comitia.system.systemd import notify
@@ -172,7 +172,7 @@ async def run(settings: Settings, redis: Address) -> None:
         door.access.set_password(settings.password.encode())
     renewing = []
     if settings.password_file:
-        secret = Passwords(
+        secret = PasswordFile(
             settings.password_file, lambda *all: door.access.set_password(*map(str.encode, all))
         )
         renewing.append(asyncio.create_task(secret.keep_renewed()))

@@ -25,7 +25,7 @@ import msgspec
 from comitia.embedded.decorators import Command as Mark
 from comitia.embedded.serialization import UNREADABLE
 from comitia.machines.state_machine import Command
-from comitia.node.host import Host
+from comitia.node.application import HostAPI
 from comitia.service.backend import ignore_replies
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
@@ -104,7 +104,7 @@ class Comparing:
         self._over = True  # whether it was dealt with
         self._ask_s, self._tries = 0.0, 0
 
-    def look(self, host: Host) -> None:
+    def look(self, host: HostAPI) -> None:
         """Do the work that is due; called about twice a second."""
         machine, moment, now_s = self._machine, self._machine.moment, time.monotonic()
         guard = machine.guard
@@ -133,7 +133,7 @@ class Comparing:
                 question = _encode([COMPARE, b"%d" % moment.number])
                 self._service.inquiries.ask(question, partial(self._told, host, moment))
 
-    def answer(self, host: Host, question: list[bytes]) -> bytes:
+    def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
         """Answer another member: send the digest, or begin to write the object into the log."""
         moment = self._machine.moment
         if moment is None or b"%d" % moment.number != question[1]:
@@ -142,7 +142,7 @@ class Comparing:
             self._write(moment)
         return _encode((host.id, moment.number, moment.digest))
 
-    def _told(self, host: Host, moment: Moment, answers: list[bytes]) -> None:
+    def _told(self, host: HostAPI, moment: Moment, answers: list[bytes]) -> None:
         others = {*host.view.voters, *host.view.learners} - {host.id}
         told = [_decode(answer) for answer in answers if answer]
         ready = [id for id, number, digest in told if number == moment.number and digest]

@@ -90,9 +90,7 @@ class ObjectService(ReplicatedService):
         self.executed: Executed | None = None
 
     def _way_s(self) -> float:
-        host = self.host
-        assert isinstance(host, Host)
-        return min(host.links.rtt_ms.values(), default=0.0) / 1000
+        return self.host.round_trip_ms / 1000
 
     def apply(self, slot: Slot, value: bytes) -> None:
         if self.member and self.executed is not None:

@@ -23,7 +23,7 @@ from comitia.embedded.divergence import COMPARE, Comparing
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.serialization import Field, Look
-from comitia.node.host import Host
+from comitia.node.application import HostAPI
 from comitia.service.replicated import ReplicatedService
 
 AGAIN_S = 0.1
@@ -58,17 +58,15 @@ class Agreement:
     def covers(self, look: Look) -> bool:
         """Return whether the others could read everything that `look` found."""
         host = self._host
-        if self._arrivals != host.links.arrivals:  # a member may run other code than before
-            self._arrivals = host.links.arrivals
+        if self._arrivals != host.connections_made:  # a member may run other code than before
+            self._arrivals = host.connections_made
             self._known.clear()
             self.lacking.clear()
         return look.met <= self._known or not self._others
 
     @property
-    def _host(self) -> Host:
-        host = self._service.host
-        assert isinstance(host, Host)
-        return host
+    def _host(self) -> HostAPI:
+        return self._service.host
 
     @property
     def _others(self) -> set[int]:

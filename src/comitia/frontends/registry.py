@@ -1,4 +1,4 @@
-"""Chooses the service for each protocol: the only place that decides it."""
+"""The list of front ends, and the choice of the server that each consensus protocol gets."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from comitia import protocols
-from comitia.frontends.redis import RedisFrontend
+from comitia.frontends.redis.frontend import RedisFrontend, redis_listener
 from comitia.kernel import Protocol, Replica
 from comitia.machines import quota_baseline
 from comitia.machines.multiplexer import Multiplexer
@@ -17,22 +17,29 @@ from comitia.machines.redis import Redis
 from comitia.machines.state_machine import StateMachine
 from comitia.node.config import TIMEOUT_MS
 from comitia.service.command_stats import MultiplexedNaming
+from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.replicated import ReplicatedService
-from comitia.service.server import Frontend
+from comitia.service.server import Server
 
 Reads = Literal["lease", "index", "stale"]
 REGISTERS = ("abd", "caspaxos")
+"""The protocols that serve clients from registers, without a log."""
 
 
 class FrontendSpec(NamedTuple):
-    """A front door beside the Redis port, and its machine, which shares the log."""
+    """How to build one front end: its state machine, which shares the log, and its listener."""
 
     machine: Callable[[], StateMachine]
-    door: Callable[[MachineBackend, Any], Frontend]
-    """Makes the door from the backend for its commands and from the machine."""
+    door: Callable[[MachineBackend, Any], Listener[Any]]
+    """Makes the listener from the backend for its commands and from the state machine."""
     needs: int
-    """The feature level that introduced them: members below it have no such machine."""
+    """The feature level that introduced the state machine: older members do not have it."""
+
+
+def _redis_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
+    # Its commands need no prefix, so it writes to the service directly and saves a call.
+    return redis_listener(backend.service, backend.guard, backend.quotas)
 
 
 def _zookeeper_machine() -> StateMachine:
@@ -41,10 +48,10 @@ def _zookeeper_machine() -> StateMachine:
     return ZooKeeper()
 
 
-def _zookeeper_door(backend: MachineBackend, machine: Any) -> Frontend:
-    from comitia.frontends.zookeeper import listener as door
+def _zookeeper_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
+    from comitia.frontends.zookeeper.listener import Door
 
-    return door.Door(backend, machine)
+    return Door(backend, machine)
 
 
 def _etcd_machine() -> StateMachine:
@@ -53,28 +60,31 @@ def _etcd_machine() -> StateMachine:
     return Etcd()
 
 
-def _etcd_door(backend: MachineBackend, machine: Any) -> Frontend:
+def _etcd_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
     from comitia.frontends.etcd.listener import EtcdDoor
 
     return EtcdDoor(backend, machine)
 
 
 FRONTENDS: dict[str, FrontendSpec] = {
-    "zookeeper": FrontendSpec(_zookeeper_machine, _zookeeper_door, needs=2),
-    "etcd": FrontendSpec(_etcd_machine, _etcd_door, needs=2),
+    "redis": FrontendSpec(Redis, _redis_listener, needs=0),
+    "zookeeper": FrontendSpec(_zookeeper_machine, _zookeeper_listener, needs=2),
+    "etcd": FrontendSpec(_etcd_machine, _etcd_listener, needs=2),
 }
-"""By name, as in the configuration and the log."""
+"""All front ends, by the name that they have in the configuration and in the log."""
+PRIMARY = "redis"
+"""The front end of the multiplexer's primary state machine; the stored format fixes this choice."""
 
 
 def secondary_machines() -> dict[bytes, Callable[[], StateMachine]]:
-    """Return what makes each machine that shares a log with the databases, by its name there."""
-    doors = {name.encode(): each.machine for name, each in FRONTENDS.items()}
-    return doors | {quota_baseline.NAME: quota_baseline.QuotaBaseline}
+    """Return a factory for each state machine besides the primary one, by its name in the log."""
+    found = {name.encode(): each.machine for name, each in FRONTENDS.items() if name != PRIMARY}
+    return found | {quota_baseline.NAME: quota_baseline.QuotaBaseline}
 
 
 def server_factory(
     protocol: Protocol, reads: Reads = "lease", timeout_ms: int = TIMEOUT_MS
-) -> tuple[Protocol, Callable[[], RedisFrontend]]:
+) -> tuple[Protocol, Callable[[], Server]]:
     """Return `protocol` in the form that a host needs, and the function that makes its Redis
     service.
 
@@ -106,27 +116,30 @@ def server_factory(
         # A member that may lie must not decide that a session has ended.
         machine = partial(Redis, LEVEL, timed=False)
         return protocol, lambda: RedisFrontend(Answering(machine(), reads, timeout_ms))
-    return protocol, lambda: _of_log(reads, timeout_ms)
+    return protocol, lambda: _multiplexed_server(reads, timeout_ms)
 
 
-def _of_log(reads: Reads, timeout_ms: int) -> RedisFrontend:
-    """Return the front of a log with the databases, and a machine for each further door."""
-    if not FRONTENDS:
-        return RedisFrontend.of_log(reads, timeout_ms)
-    machine = Multiplexer(Redis(), secondary_machines())
-    service = ReplicatedService(machine, reads, timeout_ms)
-    front = RedisFrontend(service)
-    service.measures.vocabulary = MultiplexedNaming(service.measures.vocabulary, machine.others)
-    for name, each in FRONTENDS.items():
-        quota = front.quotas.by_name.get(name) if front.quotas else None
-        behind = MachineBackend(service, name.encode(), each.needs, front, quota)
-        front.doors[name] = each.door(behind, machine.others[name.encode()])
-    return front
+def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
+    """Return a server with all front ends, whose state machines share one log."""
+    multiplexer = Multiplexer(FRONTENDS[PRIMARY].machine(), secondary_machines())
+    service = ReplicatedService(multiplexer, reads, timeout_ms)
+    server = Server(service)
+    for name, spec in FRONTENDS.items():
+        prefix = b"" if name == PRIMARY else name.encode()
+        backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
+        server.listeners[name] = spec.door(backend, multiplexer.machine(prefix))
+    service.measures.vocabulary = MultiplexedNaming(service.measures.vocabulary, multiplexer.others)
+    return server
+
+
+def frontends_of(protocol: Protocol) -> tuple[str, ...]:
+    """Return the names of the front ends that members of `protocol` can serve."""
+    return tuple(FRONTENDS) if keeps_log(protocol) and protocol.keys is None else ("redis",)
 
 
 def further_doors(protocol: Protocol) -> tuple[str, ...]:
-    """Return the names of the doors that members of `protocol` open beside the Redis port."""
-    return tuple(FRONTENDS) if keeps_log(protocol) and protocol.keys is None else ()
+    """Return the front ends of `protocol` that have a secondary state machine."""
+    return tuple(name for name in frontends_of(protocol) if name != PRIMARY)
 
 
 def min_cluster_size(protocol: Protocol) -> int:

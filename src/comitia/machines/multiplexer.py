@@ -72,6 +72,10 @@ class Multiplexer:
         time_ms: Millis = getattr(self.first, "time_ms", 0)
         return time_ms
 
+    def machine(self, name: bytes) -> StateMachine:
+        """Return the state machine of this name; the primary one has the empty name."""
+        return self.others[name] if name else self.first
+
     def _each(self) -> list[tuple[bytes, StateMachine]]:
         """Return the machines that were used, always in the same order."""
         return [(name, self.others[name]) for name in sorted(self.used)] if self.used else []

@@ -9,14 +9,13 @@ turn, or on slow disks between turns.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Protocol
 
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.flow_control import Intake
 from comitia.node.transport.peer_status import Memory
-from comitia.system.addresses import Address
 from comitia.system.service_reports import Reporter, Usage
 
 
@@ -114,6 +113,10 @@ class HostAPI(Protocol):
     """The host's methods for its service."""
 
     @property
+    def id(self) -> NodeId:
+        """Return the ID of the node."""
+
+    @property
     def node(self) -> Node:
         """Return the node, which the service may read but never change."""
 
@@ -144,13 +147,16 @@ class HostAPI(Protocol):
         """
 
     @property
-    def doors(self) -> Mapping[NodeId, Address | None]:
-        """Return the addresses for Redis clients: see `served_by`."""
+    def reachable(self) -> Collection[NodeId]:
+        """Return the other nodes that are connected and have sent a status report."""
 
-    def served_by(self, door: str) -> Mapping[NodeId, Address | None]:
-        """Return the addresses at which clients reach the front door of this name: at this node,
-        and at each one that it can send to; None for a node that only serves its own machine there.
-        """
+    @property
+    def connections_made(self) -> int:
+        """Return a count that grows whenever a peer connects, as it does after a restart."""
+
+    @property
+    def round_trip_ms(self) -> float:
+        """Return the round-trip time to the nearest peer; 0 without any."""
 
     @property
     def has_reserve(self) -> bool:

@@ -119,7 +119,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The file with the password of clients and operators; without it, the variable
     COMITIA_PASSWORD gives the password.
 
-    The file may hold several passwords, one per line: see `comitia.node.admin.passwords`.
+    The file may hold several passwords, one per line: see `comitia.service.auth`.
     """
     unprotected: bool = False
     """Whether other machines may connect although a port has no encryption or asks for no password;

@@ -186,14 +186,23 @@ class Condition:
         return tuple((id, str(place.peer), known[id]) for id, place in places if place is not None)
 
     @property
-    def doors(self) -> dict[NodeId, Address | None]:
-        """Return the addresses for Redis clients: see `served_by`."""
-        return self.served_by("redis")
+    def reachable(self) -> list[NodeId]:
+        """Return the other nodes that are connected and have sent a status report."""
+        return [id for id in self.links.connected if id in self.links.reports]
+
+    @property
+    def connections_made(self) -> int:
+        """Return a count that grows whenever a peer connects, as it does after a restart."""
+        return self.links.arrivals
+
+    @property
+    def round_trip_ms(self) -> float:
+        """Return the round-trip time to the nearest peer; 0 without any."""
+        return min(self.links.rtt_ms.values(), default=0.0)
 
     def served_by(self, door: str) -> dict[NodeId, Address | None]:
         """Return the addresses of a front door: at this node, and at those that it can send to."""
-        reports = self.links.reports
-        told = {id: reports[id] for id in self.links.connected if id in reports}
+        told = {id: self.links.reports[id] for id in self.reachable}
         doors = {
             id: report.served if door == "redis" else dict(report.doors).get(door)
             for id, report in told.items()

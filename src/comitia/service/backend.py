@@ -18,6 +18,9 @@ from comitia.node.flow_control import Intake
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 
+DEFAULT_SETTINGS = Config()
+"""The value of each setting that an operator has not set."""
+
 
 def ignore_replies(replies: Sequence[Reply] | FailedOutcomes) -> None:
     """A `ReplyCallback` for commands whose replies no client awaits."""
@@ -64,6 +67,31 @@ class Backend(Protocol):
 
     def stored(self) -> Mapping[str, str]:
         """Return how much this member stores, as far as it knows, by database."""
+
+
+class RefusingBackend:
+    """A `Backend` that executes nothing, and answers every command with the same refusal."""
+
+    level = usable = 0
+    intake = Intake()  # stays empty
+
+    def __init__(self, outcome: NotExecuted) -> None:
+        self.outcome = outcome
+
+    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
+        replies = FailedOutcomes([self.outcome] * len(commands), self.outcome)
+        asyncio.get_running_loop().call_soon(done, replies)
+
+    read = write
+
+    def sync(self, done: ReplyCallback) -> None:
+        self.write((), 0, done)
+
+    def facts(self) -> Mapping[str, str | int]:
+        return {}
+
+    def stored(self) -> Mapping[str, str]:
+        return {}
 
 
 class BaseService(Application):

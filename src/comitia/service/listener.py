@@ -7,16 +7,19 @@ import resource
 import socket
 import ssl
 import time
-from collections.abc import Callable
-from typing import Generic, TypeVar
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Generic, TypeVar
 
-from comitia.node.application import HostAPI
 from comitia.node.flow_control import Intake
 from comitia.node.tls.listener import Entrance
 from comitia.service.client_budget import ClientBudget
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system.logging import Journal
 from comitia.system.service_reports import Reporter, Summary
+
+if TYPE_CHECKING:
+    from comitia.node.host import Host
 
 C = TypeVar("C", bound=ClientConnection)
 
@@ -60,6 +63,7 @@ class Listener(Reporter, Generic[C]):
         self.port = 0
         self.since_s = time.monotonic()
         self._server: asyncio.Server | Entrance | None = None
+        self._cluster: ClusterInfo | None = None
         self._closed = False
         self._last_id = 0
         intake.on_room(lambda: self.budget.scheduler.wake())
@@ -72,6 +76,10 @@ class Listener(Reporter, Generic[C]):
         totals = {"failures": self.failures, "rejected_clients": self.rejected}
         return Summary(local={"clients": len(self.connections)}, totals=totals)
 
+    def other_services(self) -> Mapping[str, Reporter]:
+        """Return further services whose clients use this port, by name, for operators."""
+        return {}
+
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
         """Clients speak TLS from the start; if it is `optional`, they may also connect without."""
         self.tls, self.tls_optional = tls, optional
@@ -79,11 +87,31 @@ class Listener(Reporter, Generic[C]):
     async def wait(self, listen: socket.socket) -> None:
         """The member does not serve yet: clients on `listen` wait until `open`."""
 
-    def attend(self, host: HostAPI) -> None:
-        """The member serves, with or without this port: begin the duties that a leader has."""
+    @property
+    def cluster(self) -> ClusterInfo:
+        """The members, the leader and their health; available once the member serves."""
+        assert self._cluster is not None, "the member does not serve yet"
+        return self._cluster
 
-    async def open(self, host: HostAPI, listen: socket.socket) -> None:
-        """The member serves: so does this port."""
+    def join(self, cluster: ClusterInfo) -> None:
+        """The member begins to serve, whether this listener gets a socket or not."""
+        self._cluster = cluster
+        self.start_maintenance()
+
+    def start_maintenance(self) -> None:
+        """Start the background work that the state machine needs, such as eviction or compaction.
+
+        Every member does this, even if the port is off, because it may become the leader.
+        """
+
+    async def open(self, host: Host, listen: socket.socket) -> None:
+        """Serve the clients of `listen` at the member that `host` runs."""
+        if self._cluster is None:
+            self.join(ClusterInfo(host))
+        await self.serve(listen)
+
+    async def serve(self, listen: socket.socket) -> None:
+        """Serve the clients of `listen`; a subclass may prepare itself first, using `cluster`."""
         await self.start(listen)
 
     async def start(self, listen: socket.socket) -> None:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from enum import IntEnum
-from typing import Protocol
 
 from comitia.extension import USED, native
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.flow_control import Intake
+from comitia.service.auth import Authenticator
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
-from comitia.service.quota import Quota
+from comitia.service.quota import Quota, QuotaManager
 from comitia.service.replicated import ReplicatedService
 from comitia.system import service_reports
 
@@ -24,40 +23,6 @@ OUTDATED = NotExecuted(
 )
 
 
-class AccessLevel(IntEnum):
-    """The rights of a user of the cluster at one service."""
-
-    NONE = 0
-    SERVICE = 1
-    """Use the service, as its own permissions allow."""
-    OPERATOR = 2
-    """Everything, at all services and at the routes for operators."""
-
-
-class Guard(Protocol):
-    """Knows the users of a member: see `comitia.service.server.Server`.
-
-    A front door asks for the `right` of a name first, and `verifies` a password only if there is
-    one: so other names, which may mean something in its own protocol, do not count as guesses.
-    """
-
-    @property
-    def protected(self) -> bool:
-        """Return whether clients need a password."""
-
-    def right(self, service: str, user: str) -> AccessLevel:
-        """Return what a user may do at the service of this name, once it has logged in."""
-
-    def verifies(self, user: str, password: str, source: str = "") -> bool:
-        """Return whether the user has this password; raises Guessing."""
-
-    def sasl_keys(self, user: str) -> Sequence[bytes]:
-        """Return the keys of the user's passwords: see `comitia.wire.zookeeper.sasl`."""
-
-    def follow_users(self, changed: Callable[[], None]) -> None:
-        """Call `changed` whenever the users have changed, perhaps while a batch is executed."""
-
-
 class MachineBackend:
     """A `Backend` for one machine of `comitia.machines.multiplexer`."""
 
@@ -66,20 +31,25 @@ class MachineBackend:
         service: ReplicatedService,
         name: bytes,
         needs: int,
-        guard: Guard,
-        quota: Quota | None = None,
+        guard: Authenticator,
+        quotas: QuotaManager | None = None,
     ) -> None:
-        """The log knows the machine by `name`; only members with the features `needs` have it.
+        """`name` is the state machine's name in the log, and empty for the primary one.
 
-        Until all members have them, as during an upgrade, commands are refused: reads too, because
-        they go through the log when keys of another machine have expired.
+        Only members with the feature level `needs` have this state machine.  Until all do, as
+        during an upgrade, its commands are refused.  That includes reads, which go through the log
+        when keys of another state machine have expired.
         """
-        self._service, self._name, self._needs = service, name, needs
-        self._known = False  # the log says that all members have the machine
+        self.service = service
+        """The service that replicates all state machines of the log."""
+        self._name, self._needs = name, needs
+        self._prefix = [name] if name else []
+        self._known = False  # the log says that all members have the state machine
         self.guard = guard
-        """Decides which clients the front door lets in."""
-        self.quota = quota or Quota(name.decode())
-        """The size of the machine's data, and its limit."""
+        """Authenticates the clients of the front end."""
+        self.quotas = quotas
+        self.quota = (quotas and quotas.by_name.get(name.decode())) or Quota(name.decode())
+        """The size of this state machine's data, and its limit."""
         self.when_full: Callable[[Sequence[Command], int, ReplyCallback], None] = self.write_anyway
         """Takes all writes while the quota is full: the front door refuses those that need
         memory, in its own words, and passes the others to `write_anyway`.
@@ -90,27 +60,27 @@ class MachineBackend:
         if self.quota.full:
             self.when_full(commands, size, done)
         elif self._known or self._admits(commands, done):
-            self._service.write(self._named(commands), size, done)
+            self.service.write(self._named(commands), size, done)
 
     def write_anyway(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` through the log, even if the quota is full."""
         if self._known or self._admits(commands, done):
-            self._service.write(self._named(commands), size, done)
+            self.service.write(self._named(commands), size, done)
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, all of which only read."""
         if self._known or self._admits(commands, done):
-            self._service.read(self._named(commands), size, done)
+            self.service.read(self._named(commands), size, done)
 
     def _named(self, commands: Sequence[Command]) -> Sequence[Command]:
         """Return `commands` behind the name of their machine."""
-        packed = USED and native.pack(self._name, commands)
-        return packed or [[self._name, *each] for each in commands]
+        packed = USED and self._prefix and native.pack(self._name, commands)
+        return packed or [[*self._prefix, *each] for each in commands]
 
     def _admits(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
         """Return whether all members have the machine; if not, `commands` are refused."""
-        self._known = self._service.level >= self._needs
-        if self._service.usable >= self._needs:
+        self._known = self.service.level >= self._needs
+        if self.service.usable >= self._needs:
             return True
         asyncio.get_running_loop().call_soon(
             done, FailedOutcomes([OUTDATED] * len(commands), OUTDATED)
@@ -120,7 +90,7 @@ class MachineBackend:
     @property
     def outdated(self) -> bool:
         """Return whether commands are refused because some member lacks the machine."""
-        return self._service.usable < self._needs
+        return self.service.usable < self._needs
 
     def report(self, summary: service_reports.Summary, listens: bool) -> None:
         """Add to `summary` what all such machines have: size, quota, and the wait for an upgrade.
@@ -143,48 +113,48 @@ class MachineBackend:
         Do not call this while a batch is executed, and so not from callbacks for replies or
         changes.
         """
-        return self._service.glance([self._name, *command])
+        return self.service.glance([*self._prefix, *command])
 
     def left_ms(self, lease: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed, as this member times it; None for an
         unknown name.
         """
-        leases = self._service.leases
+        leases = self.service.leases
         return None if leases is None else leases.left_ms(b"%b\0%b" % (self._name, lease))
 
     @property
     def settings(self) -> Config:
         """Return the node's settings; a front door reads them when it opens, or later."""
-        return self._service.settings
+        return self.service.settings
 
     @property
     def leads(self) -> bool:
         """Return whether this member leads, and so proposes all commands that are due by time."""
-        return self._service.leads
+        return self.service.leads
 
     def sync(self, done: ReplyCallback) -> None:
         """Call `done`, without replies, once reads show all that was decided before this call."""
-        self._service.sync(done)
+        self.service.sync(done)
 
     @property
     def level(self) -> int:
         """Return the feature level that reads may use."""
-        return self._service.level
+        return self.service.level
 
     @property
     def usable(self) -> int:
         """Return the feature level that writes may use."""
-        return self._service.usable
+        return self.service.usable
 
     @property
     def intake(self) -> Intake:
         """Return the commands under way of clients at all front doors."""
-        return self._service.intake
+        return self.service.intake
 
     def facts(self) -> Mapping[str, str | int]:
         """Return important facts about the state of the service, by name."""
-        return self._service.facts()
+        return self.service.facts()
 
     def stored(self) -> Mapping[str, str]:
         """Return how much this member stores, by machine."""
-        return self._service.stored()
+        return self.service.stored()

@@ -15,9 +15,10 @@ from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.node.admin.event_log import Events
 from comitia.node.admin.http_server import Api, HttpServer
-from comitia.node.admin.passwords import Passwords, marks
+from comitia.node.admin.passwords import marks
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
+from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import host_of
 from comitia.service.server import Server
@@ -38,16 +39,16 @@ class ServerMember:
     ) -> None:
         """Raises PortTaken, Locked, BookError, KeysError (and CertificateError), ConfigError."""
         self.config, self.protocol = config, protocol
-        self.front = front()
-        self.front.application.settings = config
-        doors = config.opened(self.front.doors)
+        self.server = front()
+        self.server.application.settings = config
+        doors = config.opened(self.server.listeners)
         self.doors = {name: str(at) for name, at in doors.items()}
         self.sockets = {name: listening(name, at) for name, at in self.doors.items()}
         self._peer, self._http_at = listening("peer", config.peer), listening("http", config.http)
-        self.host = host_of(config, protocol, self.front.application)
-        self._passwords = Passwords(config.password_file, self.front.protect)
+        self.host = host_of(config, protocol, self.server.application)
+        self._passwords = PasswordFile(config.password_file, self.server.protect)
         if self.host.certificates is not None:
-            self.front.encrypt(self.host.certificates.clients, config.tls_optional)
+            self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.restarts = True
         self.host.served = {name: config.served_at(name) for name in self.doors}
         self.host.passwords = lambda: marks(self._passwords.found)
@@ -57,7 +58,7 @@ class ServerMember:
 
     async def open(self) -> None:
         """Restore, join and serve.  Raises the exceptions of `Host.start`."""
-        api = Api(self.host, self.doors, self.front.admits)
+        api = Api(self.host, self.doors, self.server.admits)
         api.events = self._events
         certificates = self.host.certificates
         tls = None if certificates is None else certificates.clients
@@ -65,12 +66,12 @@ class ServerMember:
         rings = {id(ring): ring for ring in (self.host.links.keyring, certificates) if ring}
         renewing = [self._passwords.keep_renewed(), *(r.keep_renewed() for r in rings.values())]
         self._renewing = [asyncio.create_task(each) for each in renewing]
-        await self.front.wait(self.sockets)
+        await self.server.wait(self.sockets)
         await self.host.start(self._peer)
         self._events.start()
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
             await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
-        await self.front.open(self.host, self.sockets)
+        await self.server.open(self.host, self.sockets)
         log.info("extension in C", node=self.host.id, state=extension.described())
         log.info("serving", node=self.host.id, http=self.config.http, **self.doors)
 
@@ -80,7 +81,7 @@ class ServerMember:
         for task in self._renewing:
             task.cancel()
         self._events.close()
-        await self.front.close()
+        await self.server.close()
         for listen in self.sockets.values():  # a door that never opened has not closed its port
             listen.close()
         if self._http is not None:

@@ -39,7 +39,7 @@ class PeerQueries:
         returned.
         """
         assert self._host is not None
-        others = set(self._host.doors) - {self._host.node.id}
+        others = set(self._host.reachable)
         self._token += 1
         token = self._token.to_bytes(_TOKEN)
         self._open[token] = (others, [], done)

@@ -43,7 +43,7 @@ def unhealthy(port, query=""):
 
 
 def word(stage, letters):
-    port = stage.members[1].front.doors["zookeeper"].port
+    port = stage.members[1].server.listeners["zookeeper"].port
     with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection:
         connection.sendall(letters)
         return b"".join(iter(lambda: connection.recv(1 << 16), b""))

@@ -20,7 +20,7 @@ def puts(count):
 
 
 def logged(stage):
-    return stage.members[1].front.application.machine.used
+    return stage.members[1].server.application.machine.used
 
 
 def test_too_many_operations_are_refused_before_the_log_and_before_the_rest_is_decoded(

@@ -288,7 +288,7 @@ def test_a_member_with_a_password_wants_that_or_a_certificate(guarded, certifica
     assert stranger.call("HealthCheck") == {"status": 1}
     (connection,) = guarded.door().connections.values()
     assert connection.stranger
-    assert not guarded.members[1].front.application.machine.used  # nothing has reached the log
+    assert not guarded.members[1].server.application.machine.used  # nothing has reached the log
     stranger.token = stranger.call("Authenticate", name="root", password="sesame")["token"]
     assert stranger.put(b"a", bytes(100_000)) == 2
     assert not connection.stranger
@@ -316,7 +316,7 @@ def acl(stage, words):
 def test_a_token_outlives_the_password_on_its_connection(guarded, certificates):
     root = guarded.client(tls=trusting(certificates))
     root.token = root.call("Authenticate", name="root", password="sesame")["token"]
-    guarded.inside(lambda: guarded.members[1].front.protect("new"))
+    guarded.inside(lambda: guarded.members[1].server.protect("new"))
     assert root.put(b"a") == 2
     assert (
         "authentication failed" in root.refusal("Authenticate", name="root", password="sesame")[1]
@@ -407,7 +407,7 @@ def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol, mo
 
         def noting(call, message):
             if call.method.name == "MoveLeader":
-                answered_under.append(call.client.services.door.host.view.leader)
+                answered_under.append(call.client.services.door.cluster.view.leader)
             send(call, message)
 
         def moved():

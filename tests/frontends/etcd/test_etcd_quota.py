@@ -141,7 +141,7 @@ def test_the_alarm_and_the_size_outlive_a_restart(stage, client):
 
 def settled(stage):
     """Wait until the log has recorded what the store held when its quota came into force."""
-    until(lambda: stage.members[1].front.application.machine.others[b"inherited"].held)
+    until(lambda: stage.members[1].server.application.machine.others[b"inherited"].held)
 
 
 @pytest.mark.slow
@@ -159,7 +159,7 @@ def test_a_restart_does_not_make_the_default_grow(tmp_path, memory):
 
 def test_services_with_a_port_share_the_memory(tmp_path, memory):
     with Stage(tmp_path, zookeeper="127.0.0.1:0", **QUICK) as stage:
-        limits = [each.limit for each in stage.members[1].front.quotas.by_name.values()]
+        limits = [each.limit for each in stage.members[1].server.quotas.by_name.values()]
         assert limits == [QUOTA // 2] * 2
 
 
@@ -189,7 +189,7 @@ def test_data_from_before_the_upgrade_may_double_and_no_more(tmp_path, memory, m
 @pytest.mark.slow
 def test_the_least_memory_and_the_least_setting_of_any_member_count(tmp_path):
     with Stage(tmp_path, 3) as stage:
-        small = stage.members[3].front
+        small = stage.members[3].server
         small.quotas.stop()
         small.application.memory = quotas.Memory(LEAST_PART * QUOTA, {}, ())
         until(lambda: quota_of(stage).limit == QUOTA, "the quota of the smallest member")

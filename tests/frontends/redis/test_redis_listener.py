@@ -25,10 +25,9 @@ from served_member import Stage
 
 from comitia.frontends.redis.commands import transaction
 from comitia.frontends.redis.commands.table import TABLE
-from comitia.frontends.redis.pipeline_abort import Refusing
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.service.backend import Backend, ReplyCallback
+from comitia.service.backend import Backend, RefusingBackend, ReplyCallback
 from comitia.wire.redis.encoder import bulk_command
 
 SCRIPTS = {
@@ -237,7 +236,7 @@ def test_a_deep_pipeline_is_answered_in_order(connect: Callable[[], Peer]) -> No
         assert client.reply() == want
 
 
-class Piecemeal(Refusing):
+class Piecemeal(RefusingBackend):
     """Tells replies one by one, each in a turn of its own."""
 
     def __init__(self, backend: Backend) -> None:

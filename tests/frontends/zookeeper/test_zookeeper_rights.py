@@ -274,7 +274,7 @@ def test_nodes_outlive_the_password_of_their_creator(tmp_path: Path) -> None:
         old.do(create("/tables", acl=CREATOR))
         assert old(get_acl("/tables")).body[:-68] == fields([(ALL, "sasl", "default")])
         guarded.client("default:sesame", "kafka:topics").do(create("/topics", acl=CREATOR))
-        guarded.inside(lambda: guarded.member.front.protect("new"))
+        guarded.inside(lambda: guarded.member.server.protect("new"))
         guarded.acl("SETUSER kafka <topics >logs")
         old.do(get("/tables"))
         for secret, own, other in (
@@ -300,7 +300,7 @@ def test_acls_that_store_the_clusters_password_follow_the_new_rules_after_the_up
             both = [entry("default:sesame"), entry("billing:one")]
             assert plain(get_acl("/billing")).body[:-68] in (fields(both), fields(both[::-1]))
             assert plain(create("/early", acl=[(ALL, "sasl", "kafka")])).error == -114
-        guarded.inside(lambda: guarded.member.front.protect("new"))
+        guarded.inside(lambda: guarded.member.server.protect("new"))
         knows_the_old = guarded.client("default:new", "default:sesame")
         for client in (plain, knows_the_old, guarded.client("default:new")):
             replies = client.all(get("/tables"), get("/billing"))
@@ -318,7 +318,7 @@ def test_identities_are_no_guesses_but_wrong_passwords_are(tmp_path: Path) -> No
 
 
 def test_a_service_user_is_no_operator(guarded: Guarded) -> None:
-    front = guarded.member.front
+    front = guarded.member.server
     assert (front.admits("kafka", "topics"), front.admits("admin", "keys")) == (False, True)
 
 

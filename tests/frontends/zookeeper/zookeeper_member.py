@@ -53,7 +53,7 @@ class Alone:
         fronts = server_factory(PROTOCOL, timeout_ms=self.config.timeout_ms)
         self.member = self.inside(lambda: ServerMember(self.config, *fronts))
         self._wait(self.member.open())
-        self.door: Any = self.member.front.doors["zookeeper"]
+        self.door: Any = self.member.server.listeners["zookeeper"]
 
     def stop(self) -> None:
         self._wait(self.member.close())

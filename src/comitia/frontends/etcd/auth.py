@@ -23,7 +23,7 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.mvcc_store import EVERYTHING
 from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, ROOT, TOKEN
 from comitia.machines.varints import delimited
-from comitia.service.machine_backend import AccessLevel
+from comitia.service.auth import AccessLevel
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.etcd.protobuf import Values
 

@@ -23,7 +23,6 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.varints import number, varint
-from comitia.node.admin.fault_tolerance import outside
 from comitia.service.outcome import FailedOutcomes
 from comitia.system.periodic import Regularly
 from comitia.wire.etcd.protobuf import Values
@@ -250,17 +249,16 @@ class Services:
             self._look()
 
     def _look(self) -> None:
-        host, now_s = self.door.host, time.monotonic()
-        view, gate = host.view, host.links.gate
-        cluster = host.cluster_name.encode() + (gate.admission.papers.cluster if gate else b"")
-        cluster_id = int.from_bytes(blake2b(cluster, digest_size=8).digest())
-        self.who = number(1, cluster_id) + number(2, host.id) + number(4, view.epoch)
+        cluster, now_s = self.door.cluster, time.monotonic()
+        view, unique = cluster.view, cluster.name.encode() + cluster.unique_id
+        cluster_id = int.from_bytes(blake2b(unique, digest_size=8).digest())
+        self.who = number(1, cluster_id) + number(2, cluster.id) + number(4, view.epoch)
         self._revision = 0
         if view.leader is not None:
             self._led_s = now_s
         elif now_s - self._led_s > LEADERLESS_S:
             # A member that was removed will never hear of events again.
-            removed = host.id not in (*view.voters, *view.learners) or outside(host) is not None
+            removed = cluster.excluded
             for client in self.door.connections.values():
                 for call in [call for call in client.lasting if call.needs_leader or removed]:
                     call.end(errors.NO_LEADER)

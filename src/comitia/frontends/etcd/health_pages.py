@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
@@ -12,8 +11,6 @@ import msgspec
 from comitia.frontends.etcd.status_report import CLUSTER_VERSION, VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
-from comitia.node.admin.fault_tolerance import full_disk
-from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
 
 if TYPE_CHECKING:
     from comitia.frontends.etcd.dispatch import Services
@@ -36,11 +33,7 @@ class Pages:
     """The pages of one member; they need no credentials, and show no keys."""
 
     def __init__(self, services: Services) -> None:
-        self._services, self._host = services, services.door.host
-
-    @cached_property
-    def _metrics(self) -> Metrics:
-        return Metrics(self._host)
+        self._services, self._cluster = services, services.door.cluster
 
     def serve(self, path: str, query: str, answer: Answer) -> None:
         """Answer a request for anything but a method, at once or later."""
@@ -48,7 +41,7 @@ class Pages:
         if path == "/version":
             answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
         elif path == "/metrics":
-            answer(200, self._metrics.text(), CONTENT_TYPE)
+            answer(200, *self._cluster.metrics())
         elif path == "/health":
             self._services.spawn(self._health(options, answer))
         elif checks := _checks_at(path):
@@ -90,11 +83,11 @@ class Pages:
             corrupt = any(alarm_name(kind) == "CORRUPT" for _, kind in alarms(self._services.door))
             return "alarm activated: CORRUPT" if corrupt else None
         if check == "disk_space":  # the reason has paths, and is for `comitia status`
-            return None if full_disk(self._host) is None else "the disk takes no writes"
-        return errors.STOPPED.text if self._host.failure.done() else None
+            return None if self._cluster.full_disk is None else "the disk takes no writes"
+        return errors.STOPPED.text if self._cluster.stopped else None
 
     async def _read_failure(self) -> str | None:
-        if self._host.view.leader is None:  # a probe would give up before the read does
+        if self._cluster.view.leader is None:  # a probe would give up before the read does
             return errors.NO_LEADER.text
         try:
             await self._services.sync()

@@ -10,8 +10,6 @@ from comitia.frontends.etcd import status_report
 from comitia.frontends.etcd.compactor import Compactor
 from comitia.frontends.etcd.quota import Space
 from comitia.machines.etcd.machine import Etcd
-from comitia.node.application import HostAPI
-from comitia.node.host import Host
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.service_reports import Excerpt, Summary
@@ -38,17 +36,11 @@ class EtcdDoor(Listener["Client"]):
         self.space = Space(backend, machine)
         backend.when_full = self.space.write
 
-    def maintain(self) -> None:
-        """See `comitia.service.server.Maintaining`."""
+    def start_maintenance(self) -> None:
         self._compactor.start()
 
-    async def open(self, host: HostAPI, listen: socket.socket) -> None:
-        assert isinstance(host, Host), (
-            "the door tells clients about members, metrics and the leader"
-        )
-        self.host = host
-        if host.certificates is not None:
-            self.tls = host.certificates.asking(PROTOCOLS)
+    async def serve(self, listen: socket.socket) -> None:
+        self.tls = self.cluster.tls_context(PROTOCOLS) or self.tls
         await self.start(listen)
 
     def connection(self) -> Client:

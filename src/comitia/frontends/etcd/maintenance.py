@@ -15,7 +15,6 @@ from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import GET
 from comitia.machines.varints import delimited, number
-from comitia.node.admin import admin_requests
 from comitia.system.fork import computed
 from comitia.wire.etcd import snapshot_file
 from comitia.wire.etcd.messages import MESSAGES
@@ -40,7 +39,7 @@ class Maintenance:
     """Tells clients about the cluster, in the words of etcd."""
 
     def __init__(self, services: Services) -> None:
-        self._services, self._host = services, services.door.host
+        self._services, self._cluster = services, services.door.cluster
         changes = ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote")
         self.work: dict[str, Work] = {
             "MemberList": self._members,
@@ -62,24 +61,26 @@ class Maintenance:
     async def _members(self, call: Call, request: Values) -> tuple[int, bytes]:
         if request.get("linearizable"):
             await self._services.sync()
-        host, view = self._host, self._host.view
-        scheme = "http" if host.certificates is None else "https"
-        self._addresses |= {id: str(at) for id, at in host.served_by("etcd").items() if at}
-        addresses = {host.id: call.client.local_address} | self._addresses
+        cluster, view = self._cluster, self._cluster.view
+        scheme = "https" if cluster.encrypted else "http"
+        self._addresses |= {
+            id: str(at) for id, at in cluster.client_addresses("etcd").items() if at
+        }
+        addresses = {cluster.id: call.client.local_address} | self._addresses
         members = [
             {
                 "ID": id,
                 "name": f"n{id}",
-                "peerURLs": [f"{scheme}://{p.peer}"] if (p := host.links.book.place(id)) else [],
+                "peerURLs": [f"{scheme}://{peer}"] if (peer := cluster.peer_address(id)) else [],
                 "clientURLs": [f"{scheme}://{addresses[id]}"] if id in addresses else [],
                 "isLearner": id in view.learners,
             }
-            for id in sorted({*view.voters, *view.learners})
+            for id in cluster.members
         ]
         return self._response("MemberListResponse", {"members": members})
 
     async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
-        view = self._host.view
+        view = self._cluster.view
         size = self._services.backend.quota.size + 1  # tools divide by it
         raised = alarms(self._services.door)
         troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
@@ -87,12 +88,12 @@ class Maintenance:
             "version": VERSION,
             "dbSize": size,
             "leader": view.leader or 0,
-            "raftIndex": max(view.committed, self._host.applied),
+            "raftIndex": max(view.committed, self._cluster.applied),
             "raftTerm": view.epoch,
-            "raftAppliedIndex": self._host.applied,
+            "raftAppliedIndex": self._cluster.applied,
             "errors": troubles + ([] if view.leader else [errors.NO_LEADER.text]),
             "dbSizeInUse": size,
-            "isLearner": self._host.id in view.learners,
+            "isLearner": self._cluster.id in view.learners,
         }
         return self._response("StatusResponse", status)
 
@@ -154,27 +155,17 @@ class Maintenance:
 
     async def _move_leader(self, call: Call, request: Values) -> tuple[int, bytes]:
         await self._as_root(call)
-        host, target = self._host, request.get("targetID", 0)
-        if host.view.leader != host.id:
+        cluster, target = self._cluster, request.get("targetID", 0)
+        if cluster.view.leader != cluster.id:
             raise EtcdError(errors.NOT_LEADER)
-        if target not in host.view.voters:
+        if target not in cluster.view.voters:
             raise EtcdError(errors.BAD_TRANSFEREE)
         for _ in range(ATTEMPTS):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(ATTEMPT_S):
-                    await self._make_leader(target)
+                    await cluster.transfer_leadership(target)
                 return self._response("MoveLeaderResponse", {})
         raise EtcdError(errors.TIMED_OUT)
-
-    async def _make_leader(self, target: int) -> None:
-        """Return once `target` leads; ask it again if this member has won the election instead."""
-        host, asked_in = self._host, None
-        while host.view.leader != target:
-            if host.view.leader == host.id and host.view.epoch != asked_in:
-                asked_in = host.view.epoch
-                with contextlib.suppress(admin_requests.Refused):  # it lags, or another was asked
-                    await host.operations.transfer(target)
-            await asyncio.sleep(admin_requests.LOOK_S)
 
 
 async def _change_members(call: Call, request: Values) -> Any:

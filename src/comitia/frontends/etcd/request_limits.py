@@ -7,7 +7,7 @@ from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import LONG
 from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.transactions import MOST_OPERATIONS
-from comitia.node.config import Config
+from comitia.service.backend import DEFAULT_SETTINGS
 from comitia.service.machine_backend import MachineBackend
 from comitia.wire.etcd.messages import METHODS, RpcMethod
 from comitia.wire.etcd.protobuf import ANY, TooManyElements, Values
@@ -25,7 +25,8 @@ class Limits:
         self.request_bytes = backend.settings.etcd_max_request_bytes
         self.txn_ops = backend.settings.etcd_max_txn_ops
         self._uncounted = 2 * min(self.txn_ops, MOST_OPERATIONS)  # each has two bytes or more
-        self._load_bytes = max(self.request_bytes, Config().etcd_max_request_bytes) + OVERHEAD
+        usual = DEFAULT_SETTINGS.etcd_max_request_bytes
+        self._load_bytes = max(self.request_bytes, usual) + OVERHEAD
         self.json_bytes = 2 * self._load_bytes
         """The most bytes of a request as JSON: base64 takes more room."""
 

@@ -13,7 +13,6 @@ from comitia.machines.etcd.key_value import key_of, numbers_of, value_of
 from comitia.machines.etcd.machine import NOSPACE
 from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
 from comitia.machines.etcd.users import OPERATOR
-from comitia.node.admin.fault_tolerance import full_disk
 from comitia.system.service_reports import (
     EXAMINED,
     MOST,
@@ -48,7 +47,7 @@ def alarms(door: EtcdDoor) -> list[tuple[int, int]]:
 
     That one cannot be written to the log, and ends by itself.
     """
-    member = full_disk(door.host)
+    member = door.cluster.full_disk
     return sorted(door.machine.alarms | (set() if member is None else {(member, NOSPACE)}))
 
 
@@ -67,8 +66,9 @@ def complete(summary: Summary, door: EtcdDoor, services: Services | None) -> Sum
 
 def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
     """Yield the metrics of etcd that have a meaning here, except those that every node has."""
-    host, store, quota = door.host, door.machine.store, door.backend.quota
+    cluster, store, quota = door.cluster, door.machine.store, door.backend.quota
     watches = services.watches.count if services else 0
+    learns = cluster.id in cluster.view.learners
     for name, text, value in (
         ("mvcc_db_total_size_in_bytes", "Memory of the keys and their history", quota.size),
         ("mvcc_db_total_size_in_use_in_bytes", "The same: no gaps exist", quota.size),
@@ -77,13 +77,13 @@ def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
         ("debugging_mvcc_current_revision", "The newest revision", store.revision),
         ("debugging_mvcc_compact_revision", "The revision of the last compaction", store.compacted),
         ("server_proposals_pending", "As comitia_commands_in_flight", door.intake.commands),
-        ("server_is_learner", "Whether this member is a learner", host.id in host.view.learners),
+        ("server_is_learner", "Whether this member is a learner", learns),
     ):
         yield GaugeMetricFamily(f"etcd_{name}", text, value)
     if quota.limit:  # alerts divide by it
         yield GaugeMetricFamily("etcd_server_quota_backend_bytes", "The quota", quota.limit)
     for label, version in (
-        ("server_id", f"{host.id:x}"),
+        ("server_id", f"{cluster.id:x}"),
         ("server_version", VERSION),
         ("cluster_version", CLUSTER_VERSION.rpartition(".")[0]),
     ):

@@ -32,12 +32,12 @@ from comitia.frontends.redis.commands.transaction import Transaction
 from comitia.frontends.redis.member_addresses import Nodes
 from comitia.frontends.redis.permissions import Plain
 from comitia.frontends.redis.pipeline import Portion
-from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, Refusing, silence_s, told
+from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, silence_s, told
 from comitia.machines.redis.acl import AclUser
 from comitia.machines.redis.databases import addressing
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
-from comitia.service.backend import Backend
+from comitia.service.backend import Backend, RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
@@ -104,13 +104,15 @@ class Connection(connection.ClientConnection):
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
         self._held = 0  # bytes of messages among them
         self._portion = Portion()  # being answered, if its commands go one by one
-        self._refusing: Refusing | None = None  # replaces the backend; meanwhile replies wait
+        self._refusing: RefusingBackend | None = (
+            None  # replaces the backend; meanwhile replies wait
+        )
         self._refused_s = 0.0  # since when
 
     @property
     def nodes(self) -> Nodes:
         """Return the members, with the addresses for clients that use this one."""
-        return Nodes(self.door.host, Address.parse(self.local_address or "127.0.0.1:0"))
+        return self.door.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
     # -- see `comitia.service.connection` --
 
@@ -345,7 +347,7 @@ class Connection(connection.ClientConnection):
         """Some of `replies` report abandoned commands: send them once the client waits."""
         self.door.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
-            self._refusing = Refusing(behind)
+            self._refusing = RefusingBackend(behind)
             self.intake = self._refusing.intake
             self._refused_s = time.monotonic()
             if self._backlog:

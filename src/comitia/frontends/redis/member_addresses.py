@@ -1,8 +1,8 @@
 """The addresses of the members and the leader, for ROLE, INFO and SENTINEL.
 
 Every member gives the same answer, in the words of Redis: the leader is the master, the others are
-its replicas.  All of them accept all commands.  Without a leader, the first running member counts
-as the master.
+its replicas.  All of them accept all commands.  If the protocol has no leader, or the leader has
+no Redis port, the first running member with such a port counts as the master.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from hashlib import sha1
 
-from comitia.kernel import NodeId, Replica
-from comitia.node.application import HostAPI
+from comitia.kernel import NodeId
+from comitia.service.cluster_info import ClusterInfo
 from comitia.system.addresses import Address
 
 ALIAS = "mymaster"
@@ -21,28 +21,32 @@ ALIAS = "mymaster"
 class Nodes:
     """The members as one of them knows them, for a client that reached it by address `here`."""
 
-    def __init__(self, host: HostAPI | None, here: Address) -> None:
-        """Without a `host`, as at a gateway, only the member that was asked is known."""
-        self.cluster = ALIAS if host is None else host.cluster_name
-        self.id: NodeId = 1 if host is None else host.node.id
+    def __init__(self, cluster: ClusterInfo | None, here: Address) -> None:
+        """Without `cluster`, as at a gateway, only the member that was asked is known."""
+        self.cluster = ALIAS if cluster is None else cluster.name
+        self.id: NodeId = 1 if cluster is None else cluster.id
         """The member that was asked."""
         self.doors: Mapping[NodeId, Address] = {self.id: here}
         """The addresses of the running members for clients."""
         self.leader: NodeId | None = self.id
         """The master; None while it is unknown."""
-        self.slot = 0 if host is None else host.applied
+        self.slot = 0 if cluster is None else cluster.applied
         """How far the member that was asked has come in the log."""
         self.copies = 0
         """The least number of other members that store every acknowledged write."""
-        if host is not None:
-            self.copies = (host.view.quorum or len(host.view.voters) // 2 + 1) - 1
-        if host is None or (doors := host.doors)[self.id] is None:
+        if cluster is None:
+            return
+        view, running = cluster.view, cluster.client_addresses("redis")
+        self.copies = (view.quorum or len(view.voters) // 2 + 1) - 1
+        if running[self.id] is None:
             return  # clients of this machine have no other
-        view = host.view
         members = {*view.voters, *view.learners, self.id}
-        self.doors = {id: at for id, at in doors.items() if id in members and at is not None}
-        self.leader = view.leader if isinstance(host.node, Replica) else min(self.doors)
-        if self.leader not in self.doors:
+        self.doors = {id: at for id, at in running.items() if id in members and at is not None}
+        if view.leader in self.doors:
+            self.leader = view.leader
+        elif view.leader in running or not cluster.has_log:
+            self.leader = min(self.doors)
+        else:
             self.leader = None
 
     @property

@@ -18,17 +18,13 @@ import asyncio
 import socket
 import struct
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from comitia.machines.reply import Failure, Reply
-from comitia.machines.state_machine import Command
-from comitia.node.flow_control import Intake
 from comitia.service.outcome import (
-    FailedOutcomes,
     NotExecuted,
     Outcome,
     Reason,
-    ReplyCallback,
     Unknown,
 )
 from comitia.wire.redis import outcomes
@@ -91,33 +87,3 @@ NOT_LOADED = NotExecuted(
     Reason.LOADING, "this member does not serve yet; `comitia status` says why; try again"
 )
 LOADING = error_of(NOT_LOADED)
-
-
-class Refusing:
-    """A `Backend` that executes nothing."""
-
-    level = usable = 0
-    intake = Intake()
-    """No command is ever under way."""
-
-    def __init__(self, outcome: NotExecuted) -> None:
-        self.outcome = outcome
-
-    def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Refuse `commands`."""
-        replies = FailedOutcomes([self.outcome] * len(commands), self.outcome)
-        asyncio.get_running_loop().call_soon(done, replies)
-
-    read = write
-
-    def sync(self, done: ReplyCallback) -> None:
-        """Refuse this, too."""
-        self.write((), 0, done)
-
-    def facts(self) -> Mapping[str, str | int]:
-        """Return no facts: none are known yet."""
-        return {}
-
-    def stored(self) -> Mapping[str, str]:
-        """Return nothing, too."""
-        return {}

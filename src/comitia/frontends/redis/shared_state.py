@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from comitia import extension
@@ -13,20 +13,21 @@ from comitia.frontends.redis.blocked_clients import Room
 from comitia.frontends.redis.client_cache import Tracking
 from comitia.frontends.redis.client_pause import Pause
 from comitia.frontends.redis.command_parsing import RedisVocabulary
-from comitia.frontends.redis.event_dispatch import telling
+from comitia.frontends.redis.event_dispatch import databases_of, telling
 from comitia.frontends.redis.maxmemory import Bounds
+from comitia.frontends.redis.member_addresses import Nodes
 from comitia.frontends.redis.memory_usage import used_bytes
 from comitia.frontends.redis.permissions import Access, plain
-from comitia.frontends.redis.pipeline_abort import NOT_LOADED, Refusing
+from comitia.frontends.redis.pipeline_abort import NOT_LOADED
 from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.databases import COUNT
-from comitia.node.application import HostAPI
-from comitia.service.backend import Backend, BaseService
+from comitia.service.backend import Backend, BaseService, RefusingBackend
 from comitia.service.command_stats import CommandStats
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
-from comitia.system.service_reports import Summary
+from comitia.system.addresses import Address
+from comitia.system.service_reports import Reporter, Summary
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.connection import Connection
@@ -47,8 +48,6 @@ class Doorway(Listener["Connection"]):
         self.backend, self.databases = backend, databases
         self.packs = extension.USED and type(backend) is ReplicatedService
         """Whether the backend takes packed commands: see `comitia.extension`."""
-        self.host: HostAPI | None = None
-        """The host of the member behind this door; a gateway has none."""
         self.loading = False
         """Whether the backend is still being restored."""
         self._restored = backend
@@ -85,11 +84,12 @@ class Doorway(Listener["Connection"]):
         self.load(True)
         await self.start(listen)
 
-    async def open(self, host: HostAPI, listen: socket.socket) -> None:
-        """The member serves: serve clients, including those that have waited."""
-        self.host = host
+    def start_maintenance(self) -> None:
         if self.bounds is not None:
             self.bounds.start()
+
+    async def serve(self, listen: socket.socket) -> None:
+        """Serve clients, including those that have waited."""
         if self.loading:
             self.load(False)
         else:
@@ -102,6 +102,16 @@ class Doorway(Listener["Connection"]):
 
     def summary(self) -> Summary:
         return status_report.complete(super().summary(), self)
+
+    def other_services(self) -> Mapping[str, Reporter]:
+        service = self._restored
+        if isinstance(service, ReplicatedService) and databases_of(service).coordination.timed:
+            return {"locks": status_report.Locks(databases_of(service), service.measures)}
+        return {}
+
+    def nodes(self, here: Address) -> Nodes:
+        """Return the members, for a client that has reached this one at `here`."""
+        return Nodes(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
         """Begin or stop refusing the commands that need memory."""
@@ -124,7 +134,7 @@ class Doorway(Listener["Connection"]):
     def load(self, loading: bool) -> None:
         """Refuse the commands that need the backend while it is `loading`."""
         self.loading = loading
-        self.backend = Refusing(NOT_LOADED) if loading else self._restored
+        self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
     def welcome(self, connection: Connection, transport: asyncio.Transport) -> None:
         """A client has connected."""

@@ -22,7 +22,6 @@ from comitia.frontends.redis.member_addresses import Nodes
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.key_listeners import Publication
 from comitia.machines.reply import Push, Reply
-from comitia.node.application import HostAPI
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, Reason
 from comitia.system.addresses import Address
@@ -79,9 +78,8 @@ class Behind(Protocol):
     def telling(self) -> Telling | None:
         """Return the source of messages, if there is one."""
 
-    @property
-    def host(self) -> HostAPI | None:
-        """Return the host of this member, if there is one."""
+    def nodes(self, here: Address) -> Nodes:
+        """Return the members, for a client that has reached this one at `here`."""
 
 
 class Question(msgspec.Struct, array_like=True):
@@ -236,7 +234,7 @@ class Subscriptions:
     # -- the leader --
 
     def _nodes(self) -> Nodes:
-        return Nodes(self._door.host, Address("127.0.0.1", self._door.port))
+        return self._door.nodes(Address("127.0.0.1", self._door.port))
 
     def _look(self) -> None:
         """Notify subscribers when another member leads."""

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
 from comitia.machines.zookeeper.records import AUTH_FAILED, KeeperError
-from comitia.service.machine_backend import AccessLevel
+from comitia.service.auth import AccessLevel
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.zookeeper.sasl import DigestHandshake
 

@@ -11,20 +11,17 @@ On the same occasions a member upgrades the tree, once all members have feature 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
 from comitia.machines.reply import Reply
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.records import INT, STAT, VERSION
 from comitia.machines.zookeeper.tree import CONFIG, parts_of
-from comitia.node.application import HostAPI
 from comitia.service.backend import ignore_replies
+from comitia.service.cluster_info import ClusterInfo
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes
 from comitia.system.periodic import Regularly
-
-if TYPE_CHECKING:
-    from comitia.node.host import Host
 
 LOOK_S: Final = 1.0
 
@@ -37,9 +34,9 @@ class Ensemble:
         self._looking = Regularly(lambda: LOOK_S, self._look)
         self._compared = False
 
-    def start(self, host: HostAPI) -> None:
+    def start(self, cluster: ClusterInfo) -> None:
         """The member serves."""
-        self._host = cast("Host", host)
+        self._cluster = cluster
         self._looking.start()
 
     def stop(self) -> None:
@@ -80,12 +77,12 @@ class Ensemble:
 
     def _servers(self, old: list[str]) -> list[str]:
         """Return a line for each member; one that is down keeps its `old` address for clients."""
-        view, served = self._host.view, self._host.served_by("zookeeper")
+        view, served = self._cluster.view, self._cluster.client_addresses("zookeeper")
         known = {line.partition(";")[0].rpartition(":")[0]: line.partition(";")[2] for line in old}
         lines = []
-        for id in sorted({*view.voters, *view.learners}):
-            if (place := self._host.links.book.place(id)) is not None:
-                server = f"server.{id}={place.peer}:0"  # there is no port for elections
+        for id in self._cluster.members:
+            if (peer := self._cluster.peer_address(id)) is not None:
+                server = f"server.{id}={peer}:0"  # there is no port for elections
                 role = "participant" if id in view.voters else "observer"
                 clients = served[id] if id in served else known.get(server)
                 lines.append(f"{server}:{role};{clients}" if clients else f"{server}:{role}")

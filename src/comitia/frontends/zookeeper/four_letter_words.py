@@ -11,16 +11,15 @@ import resource
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from time import monotonic
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.zookeeper.reads import PAGE, Answer
-from comitia.node.admin.fault_tolerance import full_disk, trouble
+from comitia.service.cluster_info import ClusterInfo
 
 if TYPE_CHECKING:
     from comitia.frontends.zookeeper.connection import Client
     from comitia.frontends.zookeeper.listener import Door
-    from comitia.node.host import Host
 
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
 """Clients choose their requests by the number, and some insist on a date."""
@@ -57,9 +56,8 @@ def _text(path: bytes) -> str:
 
 
 def _mode(door: Door) -> str:
-    assert door.host is not None
-    view = door.host.view
-    if door.host.node.id not in view.voters:
+    view = door.cluster.view
+    if door.cluster.id not in view.voters:
         return "observer"
     if len(view.voters) == 1 and not view.learners:
         return "standalone"
@@ -68,7 +66,6 @@ def _mode(door: Door) -> str:
 
 def figures(door: Door) -> dict[str, object]:
     """Return the figures of `mntr`, without the prefix of their names."""
-    assert door.host is not None
     tree, clients = door.machine.tree, door.connections.values()
     least_ms, mean_ms, most_ms = door.latency.in_ms()
     found: dict[str, object] = {
@@ -87,22 +84,22 @@ def figures(door: Door) -> dict[str, object]:
         "approximate_data_size": tree.size,
         "global_sessions": len(door.machine.sessions),
         "connection_rejected": door.rejected,
-        "quorum_size": len(door.host.view.voters),
+        "quorum_size": len(door.cluster.view.voters),
         "uptime": int(1000 * (monotonic() - door.since_s)),
         "open_file_descriptor_count": len(os.listdir("/dev/fd")),
         "max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
     }
     if found["server_state"] == "leader":
-        found |= _followers(cast("Host", door.host))
+        found |= _followers(door.cluster)
     return found
 
 
-def _followers(host: Host) -> dict[str, int]:
+def _followers(cluster: ClusterInfo) -> dict[str, int]:
     """Return the figures of a leader, by which alerts and Solr judge the whole ensemble."""
-    voters, learners = {*host.view.voters} - {host.id}, {*host.view.learners}
-    synced = {id for id in voters | learners if trouble(host, id) is None}
+    voters, learners = {*cluster.view.voters} - {cluster.id}, {*cluster.view.learners}
+    synced = {id for id in voters | learners if cluster.is_healthy(id)}
     return {
-        "learners": len((voters | learners).intersection(host.links.connected)),
+        "learners": len((voters | learners).intersection(cluster.connected)),
         "synced_followers": len(synced & voters),
         "synced_observers": len(synced & learners),
         "pending_syncs": 0,
@@ -202,7 +199,7 @@ _PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
     b"srvr": _srvr,
     b"conf": _conf,
     b"wchs": _wchs,
-    b"isro": lambda door: ["rw" if full_disk(cast("Host", door.host)) is None else "ro"],
+    b"isro": lambda door: ["rw" if door.cluster.full_disk is None else "ro"],
 }
 _PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
     b"stat": _stat,

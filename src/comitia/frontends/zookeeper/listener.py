@@ -24,7 +24,6 @@ from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE
 from comitia.machines.zookeeper.records import LONG
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
-from comitia.node.application import HostAPI
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
@@ -52,7 +51,6 @@ class Door(Listener["Client"]):
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         backend.when_full = partial(write_when_full, backend, machine)
-        self.host: HostAPI | None = None
         self.mark = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""
         self.watches: Watches[Client] = Watches()
@@ -78,14 +76,13 @@ class Door(Listener["Client"]):
         """Follow the tree while the log is replayed: returning clients may have missed that."""
         self._follow()
 
-    def attend(self, host: HostAPI) -> None:
-        self.ensemble.start(host)
+    def start_maintenance(self) -> None:
+        self.ensemble.start(self.cluster)
 
-    async def open(self, host: HostAPI, listen: socket.socket) -> None:
-        self.host = host
-        self.mark = blake2b(host.cluster_name.encode(), digest_size=4).digest()
+    async def serve(self, listen: socket.socket) -> None:
+        self.mark = blake2b(self.cluster.name.encode(), digest_size=4).digest()
         self._follow()
-        await super().open(host, listen)
+        await self.start(listen)
 
     async def close(self) -> None:
         await super().close()

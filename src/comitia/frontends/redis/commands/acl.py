@@ -23,7 +23,7 @@ from comitia.machines.redis.acl import (
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.node.config import DOORS
+from comitia.service import auth
 from comitia.service.replicated import ReplicatedService
 from comitia.wire.zookeeper.sasl import keys_of
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
-SERVICES = tuple(name for name in DOORS if name != "redis")
+SERVICES = tuple(name for name in auth.SERVICES if name != "redis")
 """A rule such as `+@zookeeper` lets a user log in at that service."""
 
 _BITS = Failure(

@@ -1,0 +1,182 @@
+"""Authentication and access levels, shared by all front ends and the HTTP routes for operators.
+
+The password file gives the operators' passwords.  A front end that manages users of its own, as
+Redis does with ACL, becomes the `UserSource` of the member's `Authenticator`; it need not listen
+for that.  Without one, every client that knows a password is an operator.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from hmac import compare_digest
+from typing import Final, Protocol
+
+from comitia.node.config import DOORS, ConfigError, invisible_in, passwords_in
+from comitia.system.logging import Journal
+from comitia.system.login_throttle import LoginThrottle
+from comitia.system.periodic import pause
+
+SERVICES: Final = DOORS
+"""The names of the built-in services, to which a user can be given access."""
+RELOAD_S: Final = 5.0
+"""How often the password file is read again."""
+
+log = Journal("comitia.passwords")
+
+
+class AccessLevel(IntEnum):
+    """What a user of the cluster may do at one service."""
+
+    NONE = 0
+    SERVICE = 1
+    """Use the service, as far as the service's own permissions allow."""
+    OPERATOR = 2
+    """Do everything, at all services and at the HTTP routes for operators."""
+
+
+class UserSource(Protocol):
+    """A database of users: see `Authenticator` for the methods of the same names."""
+
+    def set_passwords(self, passwords: Sequence[str]) -> None:
+        """Replace the operators' passwords by those of the password file."""
+
+    @property
+    def protected(self) -> bool: ...
+
+    def right(self, service: str, user: str) -> AccessLevel: ...
+
+    def verifies(self, user: str, password: str, source: str) -> bool: ...
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]: ...
+
+
+class OperatorsOnly:
+    """The default `UserSource`: a client that knows a password is an operator, under any name."""
+
+    def __init__(self) -> None:
+        self._passwords: list[bytes] = []
+        self._throttle = LoginThrottle()
+
+    def set_passwords(self, passwords: Sequence[str]) -> None:
+        self._passwords = [password.encode() for password in passwords]
+
+    @property
+    def protected(self) -> bool:
+        return bool(self._passwords)
+
+    def right(self, service: str, user: str) -> AccessLevel:
+        return AccessLevel.OPERATOR
+
+    def verifies(self, user: str, password: str, source: str) -> bool:
+        given = password.encode()
+        self._throttle.check(source, user.encode(), given)
+        matches = [compare_digest(given, each) for each in self._passwords]
+        if any(matches) or not matches:
+            return True
+        self._throttle.wrong(source, user.encode(), given)
+        return False
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        return ()
+
+
+class Authenticator:
+    """Checks the passwords and access levels of a member's users.
+
+    A front end asks for the `right` of a name first, and calls `verifies` only if the name has one.
+    Other names may mean something in its own protocol, and must not count as failed logins.
+    """
+
+    def __init__(self) -> None:
+        self._source: UserSource = OperatorsOnly()
+        self._passwords: Sequence[str] = ()
+        self._callbacks: list[Callable[[], None]] = []
+
+    def set_source(self, source: UserSource) -> None:
+        """Look users up in `source`, which calls `users_changed` after each change."""
+        self._source = source
+        if self._passwords:
+            source.set_passwords(self._passwords)
+
+    def set_passwords(self, *passwords: str) -> None:
+        """Require one of these passwords from operators."""
+        self._passwords = passwords
+        self._source.set_passwords(passwords)
+
+    @property
+    def protected(self) -> bool:
+        """Whether a client without a password may do less than everything."""
+        return self._source.protected
+
+    def right(self, service: str, user: str) -> AccessLevel:
+        """Return what `user` may do at the service of this name, once it has logged in."""
+        return self._source.right(service, user)
+
+    def verifies(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether `user` has this password.
+
+        Raises TooManyAttempts after too many wrong passwords from the address `source`.
+        """
+        return self._source.verifies(user, password, source)
+
+    def admits_operator(self, user: str, password: str, source: str = "") -> bool:
+        """Return whether `user` has this password and is an operator.  Raises TooManyAttempts."""
+        verified = self.verifies(user, password, source)
+        return verified and self.right("", user) is AccessLevel.OPERATOR
+
+    def sasl_keys(self, user: str) -> Sequence[bytes]:
+        """Return the SASL keys of the user's passwords: see `comitia.wire.zookeeper.sasl`."""
+        return self._source.sasl_keys(user)
+
+    def follow_users(self, changed: Callable[[], None]) -> None:
+        """Call `changed` after each change of the users, possibly in the middle of a batch."""
+        self._callbacks.append(changed)
+
+    def users_changed(self) -> None:
+        """Notify the front ends that follow the users."""
+        for changed in self._callbacks:
+            changed()
+
+
+class PasswordFile:
+    """The operators' passwords, from a file or, without one, from COMITIA_PASSWORD.
+
+    The file may hold several passwords, one per line, and is read again regularly.  So a password
+    can be rotated without locking anybody out: members accept both while clients switch.
+    """
+
+    def __init__(self, path: str, on_change: Callable[..., None]) -> None:
+        """`on_change` receives all passwords: at once if there are any, and after each change.
+
+        Raises ConfigError.
+        """
+        self._path, self._on_change = path, on_change
+        self.found = passwords_in(path, os.environ)
+        if self.found:
+            self._notify()
+
+    def _notify(self) -> None:
+        if warning := invisible_in(self.found):
+            log.warning("check the password", reason=warning)
+        self._on_change(*self.found)
+
+    def renew(self) -> None:
+        """Read the file again; if it is unusable, log an error and keep the old passwords."""
+        try:
+            found = passwords_in(self._path, os.environ)
+        except ConfigError as error:
+            log.error("passwords not renewed", reason=f"{error}; those before still count")
+            return
+        if found != self.found:
+            self.found = found
+            self._notify()
+            log.info("passwords renewed", count=len(found))
+
+    async def keep_renewed(self) -> None:
+        """Call `renew` regularly, until cancelled."""
+        while self._path:
+            await asyncio.sleep(pause(RELOAD_S))
+            self.renew()

@@ -1,0 +1,139 @@
+"""The cluster as one member sees it: members, leader, health and metrics, for front ends.
+
+Clients of Redis, etcd and ZooKeeper all ask such questions.  This class is the only way from a
+front end to the running node; add to it whatever a new front end needs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
+
+from comitia.kernel import NodeId, Replica, Slot, View
+from comitia.node.admin import admin_requests, fault_tolerance
+from comitia.system.addresses import Address
+
+if TYPE_CHECKING:
+    from comitia.node.admin.metrics import Metrics
+    from comitia.node.host import Host
+
+
+class ClusterInfo:
+    """Answers from the member's current state, without a message to any other member."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._metrics: Metrics | None = None
+        self.id: NodeId = host.id
+        """The ID of this member."""
+        self.name = host.cluster_name
+        """The cluster's name."""
+
+    @property
+    def unique_id(self) -> bytes:
+        """The ID that the cluster got at bootstrap; empty if this member has none yet."""
+        gate = self._host.links.gate
+        return gate.admission.papers.cluster if gate else b""
+
+    # -- members --
+
+    @property
+    def view(self) -> View:
+        """The protocol's view: voters, learners, leader, epoch and commit index."""
+        return self._host.view
+
+    @property
+    def members(self) -> list[NodeId]:
+        """The IDs of all voters and learners, in ascending order."""
+        view = self.view
+        return sorted({*view.voters, *view.learners})
+
+    @property
+    def connected(self) -> Collection[NodeId]:
+        """The other nodes to which this member has a connection."""
+        return self._host.links.connected
+
+    def peer_address(self, id: NodeId) -> Address | None:
+        """Return the address at which other members reach member `id`; None if it is unknown."""
+        place = self._host.links.book.place(id)
+        return None if place is None else place.peer
+
+    def client_addresses(self, frontend: str) -> Mapping[NodeId, Address | None]:
+        """Return the address of a front end at this member and at each connected one.
+
+        The address is None where the front end is off, or only reachable on the member's computer.
+        """
+        return self._host.served_by(frontend)
+
+    # -- the log and its leader --
+
+    @property
+    def has_log(self) -> bool:
+        """Whether the protocol replicates a log; ABD and CASPaxos have neither log nor leader."""
+        return isinstance(self._host.node, Replica)
+
+    @property
+    def applied(self) -> Slot:
+        """The last slot of the log that this member has applied."""
+        return self._host.applied
+
+    async def transfer_leadership(self, target: NodeId) -> None:
+        """Ask `target` to take over from this member, and wait until it leads.
+
+        The request is repeated each time this member wins an election instead.  The caller must
+        set a timeout.
+        """
+        asked_in = None
+        while (view := self.view).leader != target:
+            if view.leader == self.id and view.epoch != asked_in:
+                asked_in = view.epoch
+                with contextlib.suppress(admin_requests.Refused):  # it lags, or another was asked
+                    await self._host.operations.transfer(target)
+            await asyncio.sleep(admin_requests.LOOK_S)
+
+    # -- health --
+
+    @property
+    def stopped(self) -> bool:
+        """Whether this member has stopped because of a failure."""
+        return self._host.failure.done()
+
+    @property
+    def excluded(self) -> bool:
+        """Whether this node takes no part in the cluster: it was removed, or not admitted yet."""
+        return self.id not in self.members or fault_tolerance.outside(self._host) is not None
+
+    def is_healthy(self, id: NodeId) -> bool:
+        """Return whether member `id` answers, has caught up with the log, and can write."""
+        return fault_tolerance.trouble(self._host, id) is None
+
+    @property
+    def full_disk(self) -> NodeId | None:
+        """The member whose full disk stops writes through this one: itself, its leader, or None."""
+        return fault_tolerance.full_disk(self._host)
+
+    def metrics(self) -> tuple[bytes, str]:
+        """Return all metrics of this member in Prometheus' text format, and the content type."""
+        from comitia.node.admin.metrics import CONTENT_TYPE, Metrics  # slow to import
+
+        if self._metrics is None:
+            self._metrics = Metrics(self._host)
+        return self._metrics.text(), CONTENT_TYPE
+
+    # -- TLS --
+
+    @property
+    def encrypted(self) -> bool:
+        """Whether this member has a certificate, so that its listeners speak TLS."""
+        return self._host.certificates is not None
+
+    def tls_context(self, protocols: list[str]) -> ssl.SSLContext | None:
+        """Return a server context that offers `protocols` by ALPN; None without a certificate.
+
+        Clients may present a certificate of the cluster's authority.
+        """
+        certificates = self._host.certificates
+        return None if certificates is None else certificates.asking(protocols)
