@@ -139,7 +139,7 @@ def clients_of_three_members(seed: int):
             cluster.run(3)
     cluster.run(20)
     services = [host.service for host in cluster.hosts.values()]
-    measures = [service.measures for service in services]
+    measures = [service.stats for service in services]
     return {
         "replies": [wire.received for wire in wires],
         "log": cluster.log,

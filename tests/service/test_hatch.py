@@ -84,7 +84,7 @@ def test_two_front_doors_share_a_member_and_its_log(tmp_path: Path) -> None:
             assert [await one.hear(), await one.hear()] == ["changed jam 3 1", "changed jam 4 2"]
             assert await redis.ask("GET jam") == "$1"
             assert await redis.hear() == "1"
-            counted = dict(made.server.application.measures.by_name())
+            counted = dict(made.server.application.stats.by_name())
             assert counted["hatch.put"].calls == 2
             made.host.compaction.begin()
             while made.host.compaction.running:

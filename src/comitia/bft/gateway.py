@@ -209,7 +209,7 @@ class Gateway:
 
     def _order(self, gathered: PendingBatch) -> None:
         """Give reads a place in the order, without which they could not be answered."""
-        gathered.tell_by(self._tell_reader)
+        gathered.wrap_callbacks(self._tell_reader)
         self._waiting.append(gathered)
         self.intake.waiting += len(gathered.commands)
         self._wake()
@@ -410,7 +410,7 @@ class Gateway:
         """
         late_ms = _now_ms() - gathered.since_ms - self.intake.deadline_ms
         if late_ms > 0 and len(self._replicas.connected) >= self._roster.quorum:
-            requests = (gathered.before + gathered.size) * len(self._roster.members)
+            requests = (gathered.bytes_ahead + gathered.size) * len(self._roster.members)
             late_ms -= (requests + self._poll.size) // BYTES_A_MS
         return late_ms > 0
 
@@ -434,7 +434,7 @@ class Gateway:
         self, gathered: PendingBatch, outcome: NotExecuted | Unknown, behind: NotExecuted
     ) -> None:
         self.intake.answered(len(gathered.commands), gathered.size)
-        gathered.give_up(outcome, behind)
+        gathered.fail(outcome, behind)
 
 
 def _now_ms() -> int:

@@ -131,7 +131,7 @@ class Comparing:
             self._over = self._tries == 0
             if host.view.leader == host.id:
                 question = _encode([COMPARE, b"%d" % moment.number])
-                self._service.inquiries.ask(question, partial(self._told, host, moment))
+                self._service.peer_queries.ask(question, partial(self._told, host, moment))
 
     def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
         """Answer another member: send the digest, or begin to write the object into the log."""
@@ -165,7 +165,7 @@ class Comparing:
             self._write(moment)
         else:
             question = [COMPARE, b"%d" % moment.number, b"%d" % source]
-            self._service.inquiries.ask(_encode(question), lambda answers: None)
+            self._service.peer_queries.ask(_encode(question), lambda answers: None)
 
     def _write(self, moment: Moment) -> None:
         """Let all members continue with this one's object."""

@@ -53,7 +53,7 @@ class Agreement:
         self._arrivals = 0
         self._waiting: dict[Met, list[Ask]] = {}
         self.comparing = Comparing(machine, service)
-        service.inquiries.answer = self._answer
+        service.peer_queries.answer = self._answer
 
     def covers(self, look: Look) -> bool:
         """Return whether the others could read everything that `look` found."""
@@ -81,7 +81,7 @@ class Agreement:
             return
         self._waiting[met] = [ask]
         question = _encode(list(ask.command))
-        self._service.inquiries.ask(question, partial(self._told, met, look.strange))
+        self._service.peer_queries.ask(question, partial(self._told, met, look.strange))
 
     def _answer(self, question: bytes) -> bytes:
         words, look = _decode_question(question), Look()

@@ -128,7 +128,7 @@ def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
         prefix = b"" if name == PRIMARY else name.encode()
         backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
         server.listeners[name] = spec.door(backend, multiplexer.machine(prefix))
-    service.measures.vocabulary = MultiplexedNaming(service.measures.vocabulary, multiplexer.others)
+    service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.others)
     return server
 
 

@@ -103,7 +103,7 @@ class BaseService(Application):
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
         self.settings = Config()
         """The node's settings: the defaults, until a member sets its own before it starts."""
-        self.measures = CommandStats()
+        self.stats = CommandStats()
         """Counts the clients' commands, and their durations."""
         self.no_writes: NotExecuted | None = None
         """The error for clients that write while the disk accepts no more data."""

@@ -43,7 +43,7 @@ class CommandNaming:
     """Those of them that name a further machine: see `MultiplexedNaming`."""
     bundle = b""
     """The name of a command that carries others."""
-    unsaid: frozenset[str] = frozenset()
+    hidden: frozenset[str] = frozenset()
     """Names of internal commands between members, which are never shown."""
     short: frozenset[str] = frozenset()
     """Names of commands that never take long: others in a slow piece of a batch get its time."""
@@ -68,7 +68,7 @@ class MultiplexedNaming(CommandNaming):
         """`first` reads the commands that begin with none of the `further` machines' names."""
         self._first, self.machines = first, frozenset(further)
         self.prefixes = first.prefixes | self.machines
-        self.bundle, self.unsaid, self.short = first.bundle, first.unsaid, first.short
+        self.bundle, self.hidden, self.short = first.bundle, first.hidden, first.short
 
     def bare(self, command: Command) -> Command:
         if command[0] in self.machines:
@@ -150,10 +150,10 @@ class CommandStats:
     """The figures of one member, since its start or the last reset."""
 
     def __init__(self, vocabulary: CommandNaming | None = None) -> None:
-        self.vocabulary = vocabulary or CommandNaming()
+        self.naming = vocabulary or CommandNaming()
         self.slow_us = SLOW_US
         """A command is slow from this many microseconds on; if negative, none is."""
-        self.slowest: deque[SlowLogEntry] = deque(maxlen=SLOW_LOG_LENGTH)
+        self.slow_log: deque[SlowLogEntry] = deque(maxlen=SLOW_LOG_LENGTH)
         self.spike_ms = 0
         """A command counts for LATENCY from this many milliseconds on; if 0, none does."""
         self.spikes: dict[str, deque[tuple[int, int]]] = {}
@@ -199,7 +199,7 @@ class CommandStats:
         each_s = took_s / len(commands)
         if type(commands) is not Packed:
             self._count_each(commands, each_s)
-        elif self.vocabulary.machines.isdisjoint(names := commands.names()):
+        elif self.naming.machines.isdisjoint(names := commands.names()):
             for name, calls in names.items():  # none of them has a prefix, or is a bundle
                 self.count(name, calls, each_s)
         elif len(names) == 1:
@@ -214,14 +214,14 @@ class CommandStats:
             if Failure in kinds:
                 for command, reply in zip(commands, replies, strict=True):
                     if isinstance(reply, Failure):
-                        self.failed(self.vocabulary.bare(command)[0], reply)
+                        self.failed(self.naming.bare(command)[0], reply)
         if reads:
             self.reads += len(commands)
             self.misses += misses
 
     def _count_each(self, commands: Sequence[Command], each_s: float) -> None:
         """Count `commands` and those that they carry."""
-        names, vocabulary = set(map(_name, commands)), self.vocabulary
+        names, vocabulary = set(map(_name, commands)), self.naming
         if len(names) == 1 and names <= vocabulary.machines:
             words = [*map(_word, commands)]
             for word in set(words):
@@ -281,8 +281,8 @@ class CommandStats:
 
     def _blame(self, asked: Sequence[tuple[Command, object]], took_s: float) -> None:
         """Note these slow commands, with their senders."""
-        vocabulary = self.vocabulary
-        asked = [each for each in asked if vocabulary.name(each[0]) not in vocabulary.unsaid]
+        vocabulary = self.naming
+        asked = [each for each in asked if vocabulary.name(each[0]) not in vocabulary.hidden]
         if not asked:
             return
         short = vocabulary.short
@@ -292,7 +292,7 @@ class CommandStats:
             for command, asker in suspects:
                 self._last_id += 1
                 kept = self._trimmed(vocabulary.bare(command))
-                self.slowest.appendleft(
+                self.slow_log.appendleft(
                     SlowLogEntry(self._last_id - 1, time(), took_us, kept, asker)
                 )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
@@ -310,8 +310,8 @@ class CommandStats:
 
     def _trimmed(self, command: Command) -> tuple[bytes, ...]:
         """Return the part of `command` to keep, in the format of redis-server."""
-        if command[0] == self.vocabulary.bundle:
-            carried = self.vocabulary.carried(command)
+        if command[0] == self.naming.bundle:
+            carried = self.naming.carried(command)
             command = [command[0], *(word for each in carried for word in each)]
         kept = [
             arg if len(arg) <= BYTES else b"%b... (%d more bytes)" % (arg[:BYTES], len(arg) - BYTES)

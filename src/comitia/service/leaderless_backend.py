@@ -179,10 +179,10 @@ class LeaderlessBackend(BaseService):
     def _count(self, together: PendingCall) -> None:
         """Count the answered commands of `together`, whose time cannot be divided among members."""
         replies = cast(list[Reply], together.replies)
-        self.measures.answered(together.commands, replies, 0, reads=False)
-        if self.measures.watch is not None:
+        self.stats.answered(together.commands, replies, 0, reads=False)
+        if self.stats.monitor is not None:
             asker = getattr(together.done, "__self__", None)
-            self.measures.watch([(command, asker) for command in together.commands])
+            self.stats.monitor([(command, asker) for command in together.commands])
 
     # -- the host's side: see `Application` --
 

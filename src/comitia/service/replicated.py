@@ -86,7 +86,7 @@ class ReplicatedService(BaseService):
         self._outside = False  # not a member: see `_is_outside`
         self._upgrading = False  # another member may lack features of this one
         self._stopped = False  # for lack of room, some writes are not in batches yet
-        self.inquiries = PeerQueries(b"Q", b"A")
+        self.peer_queries = PeerQueries(b"Q", b"A")
         """Questions between members about their clients."""
         self.recalls = PeerQueries(b"L", b"T")
         """Questions about the time that leases have left: see `comitia.service.lease_recovery`."""
@@ -107,7 +107,7 @@ class ReplicatedService(BaseService):
         super().attach(host)
         self._node, self.member = host.node, host.node.id
         self._outbox.attach(host)
-        self.inquiries.attach(host)
+        self.peer_queries.attach(host)
         self.recalls.attach(host)
 
     def detach(self) -> None:
@@ -241,7 +241,7 @@ class ReplicatedService(BaseService):
 
     def _fail(self, gathered: PendingBatch, outcome: NotExecuted | Unknown) -> None:
         self._answering(gathered)
-        gathered.give_up(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
+        gathered.fail(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
 
     # -- the host's side: see `Application` --
 
@@ -320,21 +320,21 @@ class ReplicatedService(BaseService):
         if not reads.commands:
             self._answering(reads)(())
             return
-        timed = self.measures.timed(reads, self._answering(reads))
+        timed = self.stats.timed(reads, self._answering(reads))
         replies = self.machine.read(reads.commands, self.host.now_ms(), timed.tell)
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
         self._executed(timed, replies, reads=True)
 
     def _executed(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
-        self.measures.executed(timed, replies, reads)
+        self.stats.executed(timed, replies, reads)
         self.intake.worked(timed.gathered.size, timed.times[-1] - timed.times[0])
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """Handle another member's batch, its message about one of ours, or an inquiry."""
         if not self.member:
             return  # lost, as messages may be
-        if self.inquiries.takes(payload):
-            self.inquiries.on_message(src, payload)
+        if self.peer_queries.takes(payload):
+            self.peer_queries.on_message(src, payload)
         elif self.recalls.takes(payload):
             self.recalls.on_message(src, payload)
         else:
@@ -383,7 +383,7 @@ class ReplicatedService(BaseService):
         if not gathered.commands:
             self._expiry.moved(gathered.since_ms)
         self.intake.wrote = True
-        return self.measures.timed(gathered, self._answering(gathered))
+        return self.stats.timed(gathered, self._answering(gathered))
 
     def after_turn(self) -> None:
         """Execute the reads whose slot has been applied."""

@@ -147,7 +147,7 @@ def test_a_long_read_takes_many_turns_and_no_compaction_fails_it(
     expected = client.call(method, **fields) | {"TTL": 0}
     small_pages(monkeypatch, 10)
     monkeypatch.setattr("comitia.service.sliced_reads.TURN_S", 0)
-    long_reads = stage.door().budget.slices
+    long_reads = stage.door().budget.sliced_reads
     work = long_reads._work
 
     def disturbed():
@@ -174,7 +174,7 @@ def test_a_read_that_its_client_cancels_keeps_no_revision(stage, client, monkeyp
     until(lambda: len(kept._copies))
     assert client.put(b"a") == 2
     call.cancel()
-    until(lambda: not kept._copies and not stage.door().budget.slices._running)
+    until(lambda: not kept._copies and not stage.door().budget.sliced_reads._running)
 
 
 def test_a_range_that_has_grown_since_the_member_judged_it_short_arrives_whole(

@@ -40,7 +40,7 @@ class Reads:
 
     async def run(self, steps: SlicedWork[T]) -> T:
         """Return the result of `steps`, which take turns with those of all other long reads."""
-        return await self._services.door.budget.slices.run(steps)
+        return await self._services.door.budget.sliced_reads.run(steps)
 
     # -- ranges --
 

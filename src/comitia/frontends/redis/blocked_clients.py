@@ -228,8 +228,8 @@ class Room:
                 break
         for waiter, failure in refused:
             name = waiter.args[0]
-            self._door.measures.count(name, 1, 0.0)  # the backend does not know the keys
-            self._door.measures.failed(name, failure)
+            self._door.stats.count(name, 1, 0.0)  # the backend does not know the keys
+            self._door.stats.failed(name, failure)
             self._finish(waiter, [failure])
 
     def _served(self, waiter: Waiter) -> int | Failure:

@@ -18,7 +18,7 @@ class RedisVocabulary(CommandNaming):
 
     prefixes = _DATABASES | {b"AS", b"TIGHT"}
     bundle = b"EXEC"
-    unsaid = frozenset({"USER", "NOUSER", "LEVEL", "NOTIFY", "LIMIT", "QUOTA", "USED"})
+    hidden = frozenset({"USER", "NOUSER", "LEVEL", "NOTIFY", "LIMIT", "QUOTA", "USED"})
     short = frozenset({each.name for each in DATA if "fast" in each.flags}) | {
         "SET", "SETEX", "PSETEX", "WATCH", "UNWATCH", "AWAIT", "LEVEL",
     }  # fmt: skip

@@ -56,9 +56,9 @@ class Telling:
         return self._service.askers
 
     @property
-    def inquiries(self) -> PeerQueries:
+    def peer_queries(self) -> PeerQueries:
         """Questions between members about their clients."""
-        return self._service.inquiries
+        return self._service.peer_queries
 
     def glance(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, however old it is.

@@ -55,7 +55,7 @@ def sections(
         "Latencystats": _latencies(door),
         "Errorstats": {
             f"errorstat_{code}": f"count={count}"
-            for code, count in sorted(door.measures.errors.items())
+            for code, count in sorted(door.stats.errors.items())
         },
         "Cluster": {"cluster_enabled": 0},
         "Comitia": dict(door.backend.facts()),
@@ -107,7 +107,7 @@ def _memory(door: Doorway) -> dict[str, object]:
 
 
 def _stats(door: Doorway) -> dict[str, object]:
-    measures = door.measures
+    measures = door.stats
     return {
         "total_connections_received": door.accepted,
         "total_commands_processed": measures.total,
@@ -136,7 +136,7 @@ def _cpu() -> dict[str, object]:
 def _commands(door: Doorway) -> dict[str, object]:
     """Return the figures of each command: calls by scripts count as well, but not their time."""
     found = {
-        name: (each.calls, each.seconds, each.failed) for name, each in door.measures.by_name()
+        name: (each.calls, each.seconds, each.failed) for name, each in door.stats.by_name()
     }
     for name, calls in door.telling.calls.counts.items() if door.telling is not None else ():
         lower = name.decode("latin-1").lower()
@@ -157,6 +157,6 @@ def _latencies(door: Doorway) -> dict[str, object]:
         f"latency_percentiles_usec_{name}": ",".join(
             f"p{percent:g}={figures.below_us(percent):.3f}" for percent in (50, 99, 99.9)
         )
-        for name, figures in door.measures.by_name()
+        for name, figures in door.stats.by_name()
         if door.table.get(name.encode("latin-1")) is not None
     }

@@ -180,10 +180,10 @@ def own(connection: Connection, command: Command, args: Sequence[bytes]) -> Answ
     except CommandError as refusal:
         answer = refusal.failure
     if not isinstance(answer, Submit):  # otherwise the backend counts the commands it executes
-        measures, name = connection.door.measures, command.name.lower().encode()
+        measures, name = connection.door.stats, command.name.lower().encode()
         measures.count(name, 1, perf_counter() - begun_s)
         if isinstance(answer, Failure):
             measures.failed(name, answer)
-        if measures.watch is not None:
-            measures.watch([(addressing(connection.database, args), connection)])
+        if measures.monitor is not None:
+            measures.monitor([(addressing(connection.database, args), connection)])
     return answer

@@ -67,11 +67,11 @@ class Doorway(Listener["Connection"]):
         """The clients that keep copies."""
         self.pause = Pause()
         """The pause of clients, if somebody ordered one."""
-        self.measures: CommandStats = (
-            backend.measures if isinstance(backend, BaseService) else CommandStats()
+        self.stats: CommandStats = (
+            backend.stats if isinstance(backend, BaseService) else CommandStats()
         )
         """Counts the clients' commands, and their durations."""
-        self.measures.vocabulary = RedisVocabulary()
+        self.stats.naming = RedisVocabulary()
         self.monitors: dict[int, Connection] = {}
         """The clients that monitor all commands."""
         self.begun_bytes = used_bytes()
@@ -106,7 +106,7 @@ class Doorway(Listener["Connection"]):
     def other_services(self) -> Mapping[str, Reporter]:
         service = self._restored
         if isinstance(service, ReplicatedService) and databases_of(service).coordination.timed:
-            return {"locks": status_report.Locks(databases_of(service), service.measures)}
+            return {"locks": status_report.Locks(databases_of(service), service.stats)}
         return {}
 
     def nodes(self, here: Address) -> Nodes:
@@ -161,7 +161,7 @@ class Doorway(Listener["Connection"]):
     def hide(self, connection: Connection) -> None:
         """Stop showing commands to this client."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
-            self.measures.watch = None
+            self.stats.monitor = None
             if self.telling is not None:
                 self.telling.calls.watch(False)
 

@@ -20,7 +20,7 @@ SHORT = "memory runs out, and commands that store more are refused: delete keys,
 def complete(summary: Summary, door: Doorway) -> Summary:
     """Add the figures of Redis to those of its port."""
     summary.local["blocked_clients"] = len(door.room) + len(door.pause)
-    summary.totals = _requests(door.measures, of_locks=False) | summary.totals
+    summary.totals = _requests(door.stats, of_locks=False) | summary.totals
     summary.totals["requests"] += door.failures
     if door.bounds is not None:  # registers have no member that knows all keys
         summary.stored["keys"] = door.keys
@@ -51,7 +51,7 @@ def _requests(measures: CommandStats, of_locks: bool) -> dict[str, int]:
     for name, figures in measures.commands.items():
         group = name.partition(b".")[0]
         locks = group.upper() == b"COORDINATION"
-        if group not in measures.vocabulary.machines and locks == of_locks:
+        if group not in measures.naming.machines and locks == of_locks:
             counted.append(figures)
     return {
         "requests": sum(each.calls for each in counted),

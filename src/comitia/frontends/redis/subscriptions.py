@@ -107,7 +107,7 @@ class Subscriptions:
         self._failed = 0  # failed checks in a row
         self._master: Address | None = None  # the previous leader
         if self.telling is not None:
-            self.telling.inquiries.answer = self._answer
+            self.telling.peer_queries.answer = self._answer
 
     def __bool__(self) -> bool:
         return any(self._all.values())
@@ -277,4 +277,4 @@ class Subscriptions:
         if self.telling is None:
             asyncio.get_running_loop().call_soon(told, [])
         else:
-            self.telling.inquiries.ask(msgspec.msgpack.encode(question), told)
+            self.telling.peer_queries.ask(msgspec.msgpack.encode(question), told)

@@ -224,7 +224,7 @@ class Client(ClientConnection):
 
     async def _long_word(self, steps: SlicedWork[bytes]) -> None:
         async with self.door.long_replies:
-            text = await self.door.budget.slices.run(steps)
+            text = await self.door.budget.sliced_reads.run(steps)
         if len(text) > PIECE and self._timer is not None:  # it may take as long as it reads
             self._timer.cancel()
             self.door.note_stranger(self.id, False)
@@ -479,7 +479,7 @@ class Client(ClientConnection):
     async def _long_read(self, xid: int, operation: int, steps: SlicedWork[bytes]) -> None:
         door, sets_watches = self.door, operation in (records.SET_WATCHES, records.SET_WATCHES2)
         async with nullcontext() if sets_watches else door.long_replies:
-            frame = await door.budget.slices.run(self._framed(xid, steps, sets_watches))
+            frame = await door.budget.sliced_reads.run(self._framed(xid, steps, sets_watches))
         events, self._behind, self._task = self._behind or (), None, None
         self._reply(frame)
         for event in events:

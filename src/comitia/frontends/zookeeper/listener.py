@@ -121,7 +121,7 @@ class Door(Listener["Client"]):
         steps = self.watches.forget(client)
         if len(self.watches.held.get(client, ())) > PAGE:
             next(steps)
-            self.start_task(self.budget.slices.run(steps))
+            self.start_task(self.budget.sliced_reads.run(steps))
         else:
             run_to_completion(steps)
 

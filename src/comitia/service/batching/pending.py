@@ -106,7 +106,7 @@ class PendingBatch:
             self.commands, self.size, self.awaited = kept, size, bool(self._waiting)
         self.sifted = len(self._waiting)
 
-    def tell_by(
+    def wrap_callbacks(
         self, tell: Callable[[ReplyCallback, Sequence[Reply] | FailedOutcomes], None]
     ) -> None:
         """Pass all replies to the clients through `tell`."""

@@ -72,15 +72,15 @@ class Own(NamedTuple):
 
 
 def _keep_slow(door: Doorway, count: int) -> None:
-    door.measures.slowest = deque(islice(door.measures.slowest, count), maxlen=count)
+    door.stats.slow_log = deque(islice(door.stats.slow_log, count), maxlen=count)
 
 
 def _spike(door: Doorway, ms: int) -> None:
-    door.measures.spike_ms = ms
+    door.stats.spike_ms = ms
 
 
 def _slow(door: Doorway, us: int) -> None:
-    door.measures.slow_us = us
+    door.stats.slow_us = us
 
 
 def _keep_copies(door: Doorway, count: int) -> None:
@@ -101,10 +101,10 @@ def _clients(door: Doorway, count: int) -> None:
 
 
 OWN: Final = {
-    b"latency-monitor-threshold": Own(lambda door: door.measures.spike_ms, _spike),
+    b"latency-monitor-threshold": Own(lambda door: door.stats.spike_ms, _spike),
     b"maxclients": Own(lambda door: door.max_clients, _clients, 1, (1 << 32) - 1),
-    b"slowlog-log-slower-than": Own(lambda door: door.measures.slow_us, _slow, -1),
-    b"slowlog-max-len": Own(lambda door: door.measures.slowest.maxlen, _keep_slow),
+    b"slowlog-log-slower-than": Own(lambda door: door.stats.slow_us, _slow, -1),
+    b"slowlog-max-len": Own(lambda door: door.stats.slow_log.maxlen, _keep_slow),
     b"tracking-table-max-keys": Own(lambda door: door.tracking.most, _keep_copies),
 }
 
@@ -247,7 +247,7 @@ def config_set(connection: Connection, args: Args) -> Answer:
 def config_resetstat(connection: Connection, args: Args) -> Answer:
     """CONFIG RESETSTAT"""
     connection.door.accepted = connection.door.rejected = 0
-    connection.door.measures.reset()
+    connection.door.stats.reset()
     if connection.door.telling is not None:
         connection.door.telling.calls.counts.clear()
     return OK

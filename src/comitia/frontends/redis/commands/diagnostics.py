@@ -46,9 +46,9 @@ def slowlog_get(connection: Connection, args: Args) -> Answer:
     count = integer(args[2], wrong) if len(args) == 3 else GIVEN
     if count < -1:
         return wrong
-    found = [*connection.door.measures.slowest]
+    found = [*connection.door.stats.slow_log]
     return [
-        [each.id, int(each.at_s), each.took_us, list(each.args), *_who(each.asker)]
+        [each.id, int(each.at_s), each.took_us, list(each.args), *_who(each.sender)]
         for each in (found if count == -1 else found[:count])
     ]
 
@@ -65,7 +65,7 @@ def _who(asker: object) -> tuple[bytes, bytes]:
 )  # fmt: skip
 def slowlog_len(connection: Connection, args: Args) -> Answer:
     """SLOWLOG LEN"""
-    return len(connection.door.measures.slowest)
+    return len(connection.door.stats.slow_log)
 
 
 @commands.command(
@@ -74,7 +74,7 @@ def slowlog_len(connection: Connection, args: Args) -> Answer:
 )  # fmt: skip
 def slowlog_reset(connection: Connection, args: Args) -> Answer:
     """SLOWLOG RESET"""
-    connection.door.measures.slowest.clear()
+    connection.door.stats.slow_log.clear()
     return OK
 
 
@@ -88,7 +88,7 @@ commands.help("LATENCY", since="2.8.13")
 )  # fmt: skip
 def latency_latest(connection: Connection, args: Args) -> Answer:
     """LATENCY LATEST"""
-    measures = connection.door.measures
+    measures = connection.door.stats
     return [
         [event.encode(), *spikes[-1], measures.highest[event]]
         for event, spikes in measures.spikes.items()
@@ -101,7 +101,7 @@ def latency_latest(connection: Connection, args: Args) -> Answer:
 )  # fmt: skip
 def latency_history(connection: Connection, args: Args) -> Answer:
     """LATENCY HISTORY event"""
-    return [list(each) for each in connection.door.measures.spikes.get(text_of(args[2]), ())]
+    return [list(each) for each in connection.door.stats.spikes.get(text_of(args[2]), ())]
 
 
 @commands.command(
@@ -110,7 +110,7 @@ def latency_history(connection: Connection, args: Args) -> Answer:
 )  # fmt: skip
 def latency_reset(connection: Connection, args: Args) -> Answer:
     """LATENCY RESET [event ...]"""
-    measures = connection.door.measures
+    measures = connection.door.stats
     wanted = [text_of(arg) for arg in args[2:]] or [*measures.spikes]
     found = [event for event in wanted if measures.spikes.pop(event, None)]
     for event in found:
@@ -126,7 +126,7 @@ def latency_histogram(connection: Connection, args: Args) -> Answer:
     """LATENCY HISTOGRAM [command ...]"""
     wanted = {text_of(arg.lower()) for arg in args[2:]}
     table, told = connection.door.table, dict[bytes, Reply]()
-    for name, figures in connection.door.measures.by_name():
+    for name, figures in connection.door.stats.by_name():
         if table.get(name.encode("latin-1")) is None or (wanted and name not in wanted):
             continue
         total, below = 0, dict[int, Reply]()
@@ -143,7 +143,7 @@ def latency_histogram(connection: Connection, args: Args) -> Answer:
 )  # fmt: skip
 def latency_doctor(connection: Connection, args: Args) -> Answer:
     """LATENCY DOCTOR"""
-    measures = connection.door.measures
+    measures = connection.door.stats
     lines = []
     if not measures.spike_ms:
         lines.append(
@@ -173,7 +173,7 @@ def latency_doctor(connection: Connection, args: Args) -> Answer:
 def monitor(connection: Connection, args: Args) -> Answer:
     """MONITOR"""
     connection.door.monitors[connection.id] = connection
-    connection.door.measures.watch = partial(show, connection.door)
+    connection.door.stats.monitor = partial(show, connection.door)
     if connection.door.telling is not None:
         connection.door.telling.calls.watch(True)
     return OK
