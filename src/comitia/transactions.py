@@ -45,9 +45,8 @@ from comitia import kernel
 from comitia.errors import Error
 from comitia.kernel import Request
 from comitia.node.application import Application
-from comitia.node.assembly import assemble
+from comitia.node.config import Config, ConfigError
 from comitia.node.listen_addresses import listening
-from comitia.node.transport.address_book import Place
 from comitia.protocols.commit import CONSUS, TRANSACTIONS
 from comitia.protocols.commit.consus.messages import Look, Transact
 from comitia.protocols.commit.consus.state import CONFLICT
@@ -60,7 +59,7 @@ from comitia.protocols.commit.messages import (
     Task,
     Willing,
 )
-from comitia.system.addresses import Address
+from comitia.service.member import ClusterMember
 from comitia.system.logging import Journal
 
 PART_BYTES = 16 << 20
@@ -117,20 +116,34 @@ class TransactionProcess(Application):
         members: Mapping[int, str],
         directory: Path | str,
         cluster: str,
+        tls: Path | str | None,
         options: Mapping[str, Any],
     ) -> None:
         super().__init__()
         if node not in members:
             raise ValueError(f"{node!r} is none of the members {sorted(members)}")
-        addresses = {id: Address.parse(at) for id, at in members.items()}
-        options = {name: _checked(name, value) for name, value in options.items()}
+        config = Config(
+            cluster=cluster,
+            node=node,
+            protocol=protocol.name,
+            data=str(directory),
+            members={str(id): at for id, at in sorted(members.items())},
+            tls=str(tls or ""),
+            options={name: _checked(name, value) for name, value in options.items()},
+        )
         Journal.to_logging = True
-        made = protocol.make(node, tuple(sorted(addresses)), **options)
-        places = [Place(id, at) for id, at in sorted(addresses.items())]
         with contextlib.ExitStack() as opened:
             self._listen: socket.socket = opened.enter_context(listening("members", members[node]))
-            self.host = assemble(made, protocol, cluster, Path(directory), places, self)
+            try:
+                self._member = ClusterMember(
+                    config, protocol, self, operated=False, fixed_members=True
+                )
+            except ConfigError as error:
+                if isinstance(error.__cause__, TypeError):  # options are keyword arguments here
+                    raise error.__cause__ from None
+                raise
             opened.pop_all()
+        self.host = self._member.host
         self._tokens = itertools.count(1)
         self._awaited: dict[int, asyncio.Future[Any]] = {}
         self._asked: list[Request] = []  # for the next turn
@@ -142,11 +155,11 @@ class TransactionProcess(Application):
         Raises the exceptions of `Host.start`; no resource stays open then.
         """
         try:
-            await self.host.start(self._listen)
+            await self._member.start(self._listen)
         except BaseException:
             self._closed = True
             self._listen.close()
-            await self.host.close()
+            await self._member.close()
             raise
 
     async def close(self) -> None:
@@ -158,7 +171,7 @@ class TransactionProcess(Application):
             if not answer.done():
                 answer.set_exception(NotCommitted("the process stops"))
         await self._stop_tasks()
-        await self.host.close()
+        await self._member.close()
 
     async def _stop_tasks(self) -> None:
         """End the tasks that this process has started besides its host."""
@@ -215,6 +228,8 @@ class Participant(TransactionProcess):
         directory: Path | str,
         owner: ResourceManager,
         cluster: str = "transactions",
+        *,
+        tls: Path | str | None = None,
         **options: Any,
     ) -> None:
         """`members`: the addresses of all processes by number, the same everywhere; `directory`
@@ -226,7 +241,7 @@ class Participant(TransactionProcess):
         self._at: dict[tuple[int, int], asyncio.Task[None]] = {}
         self._on_begin: dict[int, Callable[[str], object]] = {}  # by the token of a `Start`
         self._put_off: list[Request] = []  # by a full disk
-        super().__init__(TRANSACTIONS, node, members, directory, cluster, options)
+        super().__init__(TRANSACTIONS, node, members, directory, cluster, tls, options)
 
     async def start(self) -> None:
         """Start the process, and let the owner finish what it has left."""
@@ -336,6 +351,8 @@ class DataCentre(TransactionProcess):
         members: Mapping[int, str],
         directory: Path | str,
         cluster: str = "consus",
+        *,
+        tls: Path | str | None = None,
         **options: Any,
     ) -> None:
         """`members`: the addresses of all centres by number, the same everywhere; `directory`
@@ -343,7 +360,7 @@ class DataCentre(TransactionProcess):
 
         Raises PortTaken, Locked, BookError, ValueError.
         """
-        super().__init__(CONSUS, node, members, directory, cluster, options)
+        super().__init__(CONSUS, node, members, directory, cluster, tls, options)
 
     def begin(self) -> Transaction:
         """Return a new transaction.  It holds nothing until it commits, so it may be dropped."""

@@ -9,13 +9,13 @@ from stock import Stock
 
 import comitia
 from comitia.embedded.proxy import access_to
-from comitia.embedded.rounds import Gathering
+from comitia.service.batching.rounds import CallerRounds
 
 
 def test_who_was_answered_may_ask_again_before_the_next_round():
     async def main():
         taken = asyncio.Event()
-        gathering = Gathering(taken.set, lambda: False)
+        gathering = CallerRounds(taken.set, lambda: False)
         assert gathering.due(1)
         gathering.taken(2)
         assert not gathering.due(100), "a round is under way"
@@ -32,7 +32,7 @@ def test_who_was_answered_may_ask_again_before_the_next_round():
 def test_a_round_that_takes_too_long_is_not_waited_for():
     async def main():
         taken = asyncio.Event()
-        gathering = Gathering(taken.set, lambda: False)
+        gathering = CallerRounds(taken.set, lambda: False)
         gathering.taken(1)
         await taken.wait()
         assert gathering.due(1)
@@ -42,7 +42,7 @@ def test_a_round_that_takes_too_long_is_not_waited_for():
 
 def test_between_distant_members_nobody_waits_for_others():
     async def main():
-        gathering = Gathering(lambda: None, lambda: True)
+        gathering = CallerRounds(lambda: None, lambda: True)
         gathering.taken(5)
         assert gathering.due(1)
 

@@ -22,7 +22,7 @@ def after_rounds(commands: dict[int, int], cycle_s=CYCLE_S, round_s=ROUND_S) -> 
     for now_s in (cycle_s * number for number in range(-100, 1)):
         for member in commands:
             paced.came(member, now_s)
-        paced.proposed(now_s)
+        paced.proposed(1, now_s)
         for member, count in commands.items():
             paced.decided(member, count, now_s + round_s)
     return paced
@@ -58,7 +58,7 @@ def test_a_member_that_falls_silent_delays_one_batch_by_one_round() -> None:
     paced = after_rounds({1: 20, 2: 20})
     paced.came(1, CYCLE_S)
     assert paced.begins_s() == pytest.approx(CYCLE_S + ROUND_S)
-    paced.proposed(2 * CYCLE_S)
+    paced.proposed(1, 2 * CYCLE_S)
     paced.came(1, 3 * CYCLE_S)
     assert paced.begins_s() < 3 * CYCLE_S
 
@@ -75,7 +75,7 @@ def test_a_quick_member_does_not_wait_for_a_slower_one_that_is_not_due() -> None
         members = (1, 2) if tick % 3 == 0 else (1,)
         for member in members:
             paced.came(member, tick * ROUND_S)
-        paced.proposed(tick * ROUND_S)
+        paced.proposed(1, tick * ROUND_S)
         for member in members:
             paced.decided(member, 20, (tick + 1) * ROUND_S)
     paced.came(1, ROUND_S)
@@ -88,7 +88,8 @@ def test_the_leader_proposes_a_held_batch_when_another_comes_or_its_time_is_over
     now_s = [CYCLE_S]
     monkeypatch.setattr(proposals, "time", type("Clock", (), {"monotonic": lambda: now_s[0]}))
     monkeypatch.setattr("comitia.service.batching.pending.time", proposals.time)
-    monkeypatch.setattr(proposals, "SOON_S", 0.0)
+    monkeypatch.setattr("comitia.service.batching.coalescing.time", proposals.time)
+    monkeypatch.setattr("comitia.service.batching.coalescing.SOON_S", 0.0)
 
     async def main() -> None:
         cluster = Cluster()

@@ -12,9 +12,10 @@ from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.reply import OK
 from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import MAX_UNDER_WAY, Intake
-from comitia.service import key_expiry, proposals
+from comitia.service import key_expiry
 from comitia.service import replicated as service_module
 from comitia.service.backend import NO_MEMBER
+from comitia.service.batching import coalescing
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import NotExecuted, Reason
 from comitia.service.proposals import MAX_PROPOSED
@@ -26,7 +27,7 @@ def no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tests call `tick` themselves, and what a batch waits for is not the machine's speed."""
     monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
     monkeypatch.setattr(key_expiry.KeyExpiry, "_look_later", lambda self: None)
-    monkeypatch.setattr(proposals, "SOON_S", 0.0)
+    monkeypatch.setattr(coalescing, "SOON_S", 0.0)
 
 
 def digests(cluster: Cluster) -> set[bytes]:
@@ -103,7 +104,7 @@ def test_a_turn_with_much_to_say_makes_several_batches_in_order() -> None:
 def test_what_comes_while_a_quick_batch_is_under_way_shares_the_next_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(proposals, "SOON_S", 60.0)
+    monkeypatch.setattr(coalescing, "SOON_S", 60.0)
     cluster = Cluster()
     clients = [Client(cluster.hosts[1]) for _ in range(3)]
     cluster.slow = []
@@ -121,14 +122,14 @@ def test_what_comes_while_a_quick_batch_is_under_way_shares_the_next_one(
 def test_nothing_waits_for_a_batch_that_is_not_answered_soon(
     monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
-    monkeypatch.setattr(proposals, "SOON_S", 60.0)
+    monkeypatch.setattr(coalescing, "SOON_S", 60.0)
     cluster = Cluster()
     client = Client(cluster.hosts[1])
     cluster.slow = []
     client.write("INCR n")
     cluster.run(1)
     if why == "batches take long":
-        client.service._outbox._pace_s = 61.0
+        client.service._outbox.coalescing.latency_s = 61.0
     else:
         client.service._outbox.batches[0].sent_s -= 61.0
     client.write("INCR n")

@@ -11,6 +11,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import decode_batch
 from comitia.machines.state_machine import StateMachine
+from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 
@@ -46,9 +47,8 @@ class FakeHost:
         self.applied = 0
         self.requests: deque[Request] = deque()
         self.woken = False
-        self.service = ReplicatedService(machine(), **options)
+        self.service = ReplicatedService(machine(), pacing=ProposalRule(), **options)  # never waits
         self.service.attach(self)
-        self.service._outbox.pacing.begins_s = lambda: 0.0  # no test depends on the machine's speed
 
     @property
     def view(self) -> View:

@@ -41,16 +41,15 @@ from comitia.machines.sessions import Batch, encode_batch
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import Intake
+from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
+from comitia.service.batching.polling import ClientPolling
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.replicated import BEHIND, UNKNOWN
 
 AGAIN_S = 0.2
 """How long a request waits before it is sent again; doubled each time, up to `LONGEST_S`."""
 LONGEST_S = 2.0
-WORTH = 1 / 4
-"""Clients that were just answered may take this part of a batch's time to send new commands."""
-PAUSE_S = 0.0005
 
 NOBODY = NotExecuted(
     Reason.NO_QUORUM, "too few replicas are reached to tell a lie from the truth; try again"
@@ -113,7 +112,7 @@ class Gateway:
         self._again: asyncio.TimerHandle | None = None
         self._pause_s, self._weight = AGAIN_S, 0
         """How long a request waits before it is repeated, and its bytes, for all replicas."""
-        self._began_s = self._settled_s = self._took_s = 0.0  # the duration of the last batch
+        self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
         self.answered = self.repeated = self.given_up = 0
 
     @property
@@ -182,7 +181,7 @@ class Gateway:
         if not self._due:
             return
         heard, self._heard = self._heard, False
-        if self.intake.gathers(heard):
+        if self._polling.continues(heard):
             self._wake()
             return
         # With fewer clocks than this, a liar's could be the middle one.
@@ -190,17 +189,12 @@ class Gateway:
             if self._reading.due:
                 self._read()
             if self._under_way is None and self._waiting:
-                if self._is_worth_waiting():
+                if self._linger.waits():
                     self._scheduled = True
                     asyncio.get_running_loop().call_later(PAUSE_S, self._turn)
                     return
                 self._begin(self._waiting.popleft())
             self.intake.awaited = 0
-
-    def _is_worth_waiting(self) -> bool:
-        """Return whether more commands will arrive soon.  A late one waits for a whole batch."""
-        since_s = time.monotonic() - self._settled_s
-        return self.intake.waiting < self.intake.awaited and since_s < WORTH * self._took_s
 
     def _read(self) -> None:
         assert self._reading.waiting is not None
@@ -217,7 +211,7 @@ class Gateway:
     def _begin(self, gathered: PendingBatch) -> None:
         self._under_way = gathered
         self.intake.waiting -= len(gathered.commands)
-        self._began_s = time.monotonic()
+        self._linger.sent()
         if self._entered and self._sequence + 1 < 1 << SEQUENCES:
             self._ask(gathered.commands)
         else:
@@ -346,8 +340,7 @@ class Gateway:
 
     def _settle(self, replies: Sequence[Reply]) -> None:
         self.answered += 1
-        self._settled_s = time.monotonic()
-        self._took_s = self._settled_s - self._began_s
+        self._linger.answered()
         gathered = self._end()
         self._answer(gathered, replies)
         if not gathered.commands:

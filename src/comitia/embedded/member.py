@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -30,7 +30,6 @@ from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.ipc import server
 from comitia.embedded.machine import NOT, NOTHING, ObjectMachine
 from comitia.embedded.mutation_check import Guard
-from comitia.embedded.rounds import Gathering, Rounds
 from comitia.embedded.schema_check import Agreement
 from comitia.embedded.serialization import Look
 from comitia.embedded.stall_detection import Stalls
@@ -45,14 +44,13 @@ from comitia.node.listen_addresses import listening
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
+from comitia.service.batching.coalescing import Coalescing
+from comitia.service.batching.rounds import CallerRounds, LeaderRounds
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
-from comitia.service.member import host_of
+from comitia.service.member import ClusterMember
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Journal
-
-if TYPE_CHECKING:
-    from comitia.node.admin.http_server import HttpServer
 
 SEGMENT_BYTES = 1 << 20
 """The size of each of the log's files, of which there are at least two: most objects are small."""
@@ -83,14 +81,21 @@ class ObjectService(ReplicatedService):
     """Replicates an object."""
 
     def __init__(self, machine: ObjectMachine) -> None:
-        super().__init__(machine, deadline_ms=DAY_MS)  # each call has a deadline of its own
-        self.intake.polls = False  # see `Gathering`
-        self._outbox = self.rounds = Rounds(self.sessions, self._way_s)
+        # Calls arrive in rounds, so the rules that collect the commands of clients are off.
+        self._coalescing = Coalescing(enabled=False)
+        super().__init__(
+            machine,
+            deadline_ms=DAY_MS,  # each call has a deadline of its own
+            coalescing=self._coalescing,
+            pacing=LeaderRounds(self.is_distant),
+        )
+        self.polling.enabled = False
         self._object = machine
         self.executed: Executed | None = None
 
-    def _way_s(self) -> float:
-        return self.host.round_trip_ms / 1000
+    def is_distant(self) -> bool:
+        """Return whether the network takes most of a round."""
+        return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
         if self.member and self.executed is not None:
@@ -129,7 +134,7 @@ class Member:
         self._config, self._operated = config, operated
         self._asked: deque[Ask] = deque()  # queries
         self._wanted: deque[Ask] = deque()  # commands
-        self._gathering = Gathering(self._take, lambda: self._service.rounds.distant)
+        self._rounds = CallerRounds(self._take, self._service.is_distant)
         self._agreement = Agreement(machine, self._service, self._again, self._tell)
         self._open: dict[Ask, None] = {}  # the calls without an answer
         self._look_s = math.inf  # when the first of them is late
@@ -153,7 +158,7 @@ class Member:
         """Get an answer for `ask`."""
         if ask.way == "command":
             self._wanted.append(ask)
-            due = self._gathering.due(len(self._wanted))
+            due = self._rounds.due(len(self._wanted))
         else:
             self._asked.append(ask)
             due = True
@@ -231,24 +236,24 @@ class Member:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._on_error)
         config = self._config
-        host = self._host = self._assembled()
+        member = self._assembled()
+        host = self._host = member.host
         host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
         host.storage.paces_threads = False
         async with contextlib.AsyncExitStack() as opened:
             opened.push_async_callback(self._part)
             ports = opened.enter_context(contextlib.ExitStack())  # released even without a start
-            opened.push_async_callback(host.close)
-            opened.push_async_callback(host.handover.leave)
+            opened.push_async_callback(member.close)
             listen = None
             if config.members:
                 listen = ports.enter_context(listening("peer", config.peer))
             if self._operated:
-                operators = _serve_operators(host, listening("http", config.http))
-                opened.push_async_callback(operators.close)
-            await self._serve(host, listen)
+                member.serve_operators(listening("http", config.http))
+            await self._serve(member, listen)
 
-    async def _serve(self, host: Host, listen: socket.socket | None) -> None:
-        """Start `host` and serve until it fails or is closed."""
+    async def _serve(self, member: ClusterMember, listen: socket.socket | None) -> None:
+        """Start `member` and serve until it fails or is closed."""
+        host = member.host
         restored = asyncio.Event()
 
         def on_settled() -> None:
@@ -258,7 +263,7 @@ class Member:
                 restored.set()
 
         host.on_settled = on_settled
-        starting = asyncio.ensure_future(self._start(host, listen))
+        starting = asyncio.ensure_future(self._start(member, listen))
         loaded = asyncio.ensure_future(restored.wait())
         closing = asyncio.ensure_future(self._closing.wait())
         caring: asyncio.Task[None] | None = None
@@ -289,14 +294,16 @@ class Member:
             if self._door is not None:
                 self._door.close()
 
-    def _assembled(self) -> Host:
+    def _assembled(self) -> ClusterMember:
         options: dict[str, Any] = {**(TOGETHER if self._config.members else ALONE)}
         config = msgspec.structs.replace(self._config, options=options)
-        return host_of(config, PROTOCOL, self._service, self._operated, SEGMENT_BYTES)
+        return ClusterMember(
+            config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
+        )
 
-    async def _start(self, host: Host, listen: socket.socket | None) -> None:
-        await host.start(listen)
-        self._service.attach(host)
+    async def _start(self, member: ClusterMember, listen: socket.socket | None) -> None:
+        await member.start(listen)
+        self._service.attach(member.host)
         self._leases.start()
         if self._config.members:
             self._service.sync(lambda _: self._recall.start())
@@ -305,14 +312,12 @@ class Member:
         self._take()
 
     async def _care(self, host: Host) -> None:
-        """Activate the methods of a new version once all members run it; load new certificates.
+        """Activate the methods of a new version once all members run it.
 
         Save the object when a command ran out of memory, and compare it with the others'.
         """
         while True:
             await asyncio.sleep(CARE_S)
-            if host.certificates is not None:
-                host.certificates.renew()
             if self.machine.starved and not host.compaction.running:
                 self.machine.starved = False
                 host.compaction.begin()
@@ -370,7 +375,7 @@ class Member:
             kind, why = self._ended
             for ask in asked:
                 ask.end(kind(why))
-        elif self._asked or self._gathering.due(len(self._wanted)):
+        elif self._asked or self._rounds.due(len(self._wanted)):
             self._take()
 
     def _take(self) -> None:
@@ -378,10 +383,10 @@ class Member:
         self._waking = False  # first, so that later callers wake the loop again
         if self._asked:
             self._hand_in(self._asked)
-        if self._wanted and self._gathering.due(len(self._wanted)):
-            self._gathering.taken(self._hand_in(self._wanted))
+        if self._wanted and self._rounds.due(len(self._wanted)):
+            self._rounds.taken(self._hand_in(self._wanted))
             more = self._wanted and self._serving and not self._service.intake.full
-            if more and self._gathering.due(len(self._wanted)):
+            if more and self._rounds.due(len(self._wanted)):
                 self._loop.call_soon(self._take)  # later callers may not have woken it
 
     def _hand_in(self, asked: deque[Ask]) -> int:
@@ -442,7 +447,7 @@ class Member:
 
     def _done(self, ask: Ask, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
         if ask.way == "command":
-            self._gathering.answered(len(self._wanted))
+            self._rounds.answered(len(self._wanted))
         self._tell(ask, told(replies))
 
     def _look(self) -> None:
@@ -502,14 +507,6 @@ class Member:
 
 def _number(file: Any) -> int:
     return file if isinstance(file, int) else int(file.fileno())
-
-
-def _serve_operators(host: Host, listen: socket.socket) -> HttpServer:
-    """Let operators' commands such as `comitia status` and `comitia members` reach this member."""
-    from comitia.node.admin.http_server import Api, HttpServer  # its libraries import slowly
-
-    tls = None if host.certificates is None else host.certificates.clients
-    return HttpServer(Api(host, {}), listen, tls)
 
 
 def told(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:

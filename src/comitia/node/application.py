@@ -48,6 +48,13 @@ class Application:
         """Return the feature level that stored data may require; peers below it are refused."""
         return 0
 
+    def awaits_clients(self, heard: bool) -> bool:
+        """Return whether the host should read its sockets once more before it takes `requests`.
+
+        `heard` is true if this turn began with messages of peers, which may have answered clients.
+        """
+        return False
+
     def requests(self) -> Iterable[Request]:
         """Return the requests for the node in this turn, and forget them.
 

@@ -1,17 +1,13 @@
-"""The commands that clients of one member have under way, and three rules for them.
+"""The commands that clients of one member have under way, and two rules for them.
 
 - *Flow control*: the commands under way are limited by their bytes and by their work, so that a new
   command never waits behind much.  Beyond the limit, clients wait for their turn.
-- *Batching*: answered clients send new commands at once, so a turn reads them until all have done
-  so, or are silent: their commands share an entry, a message to each peer, and a sync
-  (docs/adr/0006).
 - *Giving up*: commands that have waited longer than `deadline_ms` are given up.
 """
 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 
 from comitia.node.config import TIMEOUT_MS
@@ -22,17 +18,6 @@ LEAST_UNDER_WAY, WORK_S = 4 << 10, 0.1
 """The limit is what the member has lately executed in this time, but at least this many bytes."""
 FIRST_UNDER_WAY = 128 << 10
 """The limit of a member that measures its work, until it has done some."""
-PASSES, SILENCE = 64, 8
-"""How often clients are read again, in all and in vain, before commands are handed in."""
-GATHER_S = 0.03
-"""The longest time for that: under a flood each pass is slow, and heartbeats wait meanwhile."""
-MANY = 4
-"""This many commands make a batch that is worth a short wait."""
-NAPS, NAP_S = 8, 0.0001
-"""How often and how long a member pauses after a pass in vain: its clients may need its processor.
-
-It does so only after writes, and only if at least half as many came back the last time.
-"""
 TICK_S = 0.1
 
 
@@ -59,14 +44,8 @@ class Intake:
         self._resume: list[Callable[[], None]] = []
         self.ticking = False
         """Whether a call of `give_up` is scheduled."""
-        self.polls = True
-        """Whether clients are read again until they have sent new commands, or come gathered."""
-        self.wrote = False
-        """Whether writes are among the commands just answered."""
         self.for_others = False
         """Whether other members wait for decisions, which then must not wait for clients."""
-        self._passes = self._silent = self._waited = self._naps = 0
-        self._until_s = 0.0  # the end of the present passes
 
     def came(self, commands: int, size: int) -> None:
         """Clients have sent this many commands."""
@@ -113,32 +92,6 @@ class Intake:
     def on_room(self, resume: Callable[[], None]) -> None:
         """Call `resume` whenever `full` has become False again."""
         self._resume.append(resume)
-
-    # Batching.
-
-    def gathers(self, heard: bool) -> bool:
-        """Return whether to read clients once more before their commands are handed in.
-
-        `heard`: this turn began with peers' messages, so clients may have been answered.
-        """
-        if not self.polls or (not heard and not self._passes):
-            return False
-        silent = 0 if heard else self._silent
-        self._silent = 0 if self.waiting > self._waited else silent + 1
-        self._waited = self.waiting
-        if not self._passes:
-            self._until_s = time.monotonic() + GATHER_S
-        enough = self._silent > SILENCE or self._passes == PASSES
-        if self.waiting >= self.awaited or enough or time.monotonic() > self._until_s:
-            if self.wrote:
-                self._naps = NAPS if 2 * self.waiting >= self.awaited >= MANY else 0
-            self._passes, self.wrote = 0, False
-            return False
-        self._passes += 1
-        if self._silent and self.wrote and self._naps:
-            self._naps -= 1
-            time.sleep(NAP_S)
-        return True
 
     # Giving up.
 

@@ -435,7 +435,7 @@ class Host(Delivery):
             self._round(ends=follows or intake.for_others or not intake.commands)
             application.after_turn()
             self.links.flush()
-        if application.intake.gathers(heard):
+        if application.awaits_clients(heard):
             self.wake()
             return
         if not storage.busy or storage.stuck is not None:

@@ -15,6 +15,7 @@ from comitia.machines.state_machine import Command
 from comitia.node.application import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import Intake
+from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 
@@ -101,6 +102,7 @@ class BaseService(Application):
         """A command that cannot be served in `deadline_ms` is given up."""
         super().__init__(Intake(deadline_ms))
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
+        self.polling = ClientPolling(self.intake)
         self.settings = Config()
         """The node's settings: the defaults, until a member sets its own before it starts."""
         self.stats = CommandStats()
@@ -127,6 +129,9 @@ class BaseService(Application):
 
     def stored(self) -> Mapping[str, str]:
         return {}
+
+    def awaits_clients(self, heard: bool) -> bool:
+        return self.polling.continues(heard)
 
     def after_turn(self) -> None:
         self.idle()

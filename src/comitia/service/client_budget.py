@@ -156,7 +156,7 @@ class ClientBudget:
         limit = min(max(memory_limit() // SHARE, LEAST), MOST)
         self.files = DescriptorBudget()
         self.scheduler = InputScheduler()
-        self.slices = SlicedReads()
+        self.sliced_reads = SlicedReads()
         self.unfinished = BufferPool(
             "unfinished requests", limit, attrgetter("unfinished"), int.__ne__
         )

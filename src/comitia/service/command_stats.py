@@ -113,7 +113,7 @@ class SlowLogEntry(NamedTuple):
     at_s: float
     took_us: int
     args: tuple[bytes, ...]
-    asker: object
+    sender: object
     """The client that sent it."""
 
 
@@ -159,7 +159,7 @@ class CommandStats:
         self.spikes: dict[str, deque[tuple[int, int]]] = {}
         """By event: the time in s, and the duration in ms."""
         self.highest: dict[str, int] = {}
-        self.watch: Callable[[Sequence[tuple[Command, object]]], None] | None = None
+        self.monitor: Callable[[Sequence[tuple[Command, object]]], None] | None = None
         """Receives all commands with their senders, while somebody wants to see them."""
         self._last_id = 0
         self.reset()
@@ -189,8 +189,8 @@ class CommandStats:
             asked = [*batch.gathered.asked()]
             for begin, end, piece_s in slow:
                 self._blame(asked[begin:end], piece_s)
-        if self.watch is not None:
-            self.watch(list(batch.gathered.asked()))
+        if self.monitor is not None:
+            self.monitor(list(batch.gathered.asked()))
 
     def answered(
         self, commands: Sequence[Command], replies: Sequence[Reply], took_s: float, reads: bool

@@ -1,10 +1,12 @@
-"""Assembles a node from its configuration, both for a server and inside a program."""
+"""The one way to start a member: in a server, inside a program, or for transactions."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Protocol, replace
 from comitia.node.application import Application
@@ -20,19 +22,92 @@ from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
 
+if TYPE_CHECKING:
+    from comitia.node.admin.event_log import Events
+    from comitia.node.admin.http_server import HttpServer
 
-def host_of(
+
+class ClusterMember:
+    """A host for an application, with its keys, certificates and HTTP routes for operators."""
+
+    def __init__(
+        self,
+        config: Config,
+        protocol: Protocol,
+        application: Application,
+        *,
+        operated: bool = True,
+        segment_bytes: int = SEGMENT_BYTES,
+        fixed_members: bool = False,
+    ) -> None:
+        """Lock the data directory and build the host; nothing runs before `start`.
+
+        `operated`: the member announces its HTTP address, for `serve_operators`.
+        `segment_bytes`: the size of each file of the log.
+        `fixed_members`: members and their addresses never change.  Each then starts by itself,
+        without a common bootstrap, and does not check the identity of the others' data.
+
+        Raises Locked, BookError, SnapshotError, KeysError, CertificateError, ConfigError, OSError.
+        """
+        self.config = config
+        self.host = _build_host(
+            config, protocol, application, operated, segment_bytes, fixed_members
+        )
+        self._http: HttpServer | None = None
+        self._renewals: list[asyncio.Task[None]] = []
+
+    def serve_operators(
+        self,
+        listen: socket.socket,
+        frontends: Mapping[str, str] | None = None,
+        admits: Callable[[str, str, str], bool] | None = None,
+        events: Events | None = None,
+    ) -> None:
+        """Serve status, metrics and operators' commands on `listen`; call this before `start`.
+
+        `frontends` are the addresses for clients, by name.  `admits` checks an operator's name,
+        password and address; without it, everybody is an operator.
+        """
+        from comitia.node.admin.http_server import Api, HttpServer  # its libraries import slowly
+
+        addresses = dict(frontends or {})
+        api = Api(self.host, addresses) if admits is None else Api(self.host, addresses, admits)
+        api.events = events
+        certificates = self.host.certificates
+        tls = None if certificates is None else certificates.clients
+        self._http = HttpServer(api, listen, tls, self.config.tls_optional)
+
+    async def start(self, peers: socket.socket | None) -> None:
+        """Restore the state and join the cluster; other members connect to the socket `peers`.
+
+        From now on, renewed keys and certificates are loaded.  Raises what `Host.start` raises.
+        """
+        rings = {id(ring): ring for ring in (self.host.links.keyring, self.host.certificates)}
+        self._renewals = [asyncio.create_task(r.keep_renewed()) for r in rings.values() if r]
+        await self.host.start(peers)
+
+    async def close(self, drain: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Hand over the leadership, await `drain` to disconnect the clients, and stop cleanly."""
+        try:
+            await self.host.handover.leave()
+            if drain is not None:
+                await drain()
+        finally:
+            for task in self._renewals:
+                task.cancel()
+            if self._http is not None:
+                await self._http.close()
+            await self.host.close()
+
+
+def _build_host(
     config: Config,
     protocol: Protocol,
     application: Application,
-    operated: bool = True,
-    segment_bytes: int = SEGMENT_BYTES,
+    operated: bool,
+    segment_bytes: int,
+    fixed_members: bool,
 ) -> Host:
-    """Return the host that runs `application`; it is not started yet.
-
-    `operated`: whether operators may reach it over HTTP. Raises Locked, BookError, SnapshotError,
-    KeysError, CertificateError, ConfigError, OSError.
-    """
     check_owners(Path(config.data))
     listed, config = config.node, renumbered(config)
     data, chosen = Path(config.data), options(config, protocol)
@@ -59,14 +134,15 @@ def host_of(
         data,
         known,
         application,
-        config.founders(),
+        None if fixed_members else config.founders(),
         ring or certificates,
         segment_bytes,
     )
     host.certificates = certificates
     if config.trace:
         host.recorder = Recorder(Path(config.trace), protocol, tuple(config.founders()))
-    announce(host.links.book, known[-1], wall_ms())
+    if not fixed_members:
+        announce(host.links.book, known[-1], wall_ms())
     return host
 
 

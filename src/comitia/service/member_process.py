@@ -14,13 +14,12 @@ import structlog
 from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.node.admin.event_log import Events
-from comitia.node.admin.http_server import Api, HttpServer
 from comitia.node.admin.passwords import marks
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
 from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
-from comitia.service.member import host_of
+from comitia.service.member import ClusterMember
 from comitia.service.server import Server
 from comitia.system import gc as collector
 from comitia.system.memory import give_back, share_heap
@@ -45,29 +44,23 @@ class ServerMember:
         self.doors = {name: str(at) for name, at in doors.items()}
         self.sockets = {name: listening(name, at) for name, at in self.doors.items()}
         self._peer, self._http_at = listening("peer", config.peer), listening("http", config.http)
-        self.host = host_of(config, protocol, self.server.application)
+        self._member = ClusterMember(config, protocol, self.server.application)
+        self.host = self._member.host
         self._passwords = PasswordFile(config.password_file, self.server.protect)
         if self.host.certificates is not None:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.restarts = True
         self.host.served = {name: config.served_at(name) for name in self.doors}
         self.host.passwords = lambda: marks(self._passwords.found)
-        self._http: HttpServer | None = None
-        self._renewing: list[asyncio.Task[None]] = []
+        self._reloading: asyncio.Task[None] | None = None
         self._events = Events(self.host, Path(config.data) / "events")
 
     async def open(self) -> None:
         """Restore, join and serve.  Raises the exceptions of `Host.start`."""
-        api = Api(self.host, self.doors, self.server.admits)
-        api.events = self._events
-        certificates = self.host.certificates
-        tls = None if certificates is None else certificates.clients
-        self._http = HttpServer(api, self._http_at, tls, self.config.tls_optional)
-        rings = {id(ring): ring for ring in (self.host.links.keyring, certificates) if ring}
-        renewing = [self._passwords.keep_renewed(), *(r.keep_renewed() for r in rings.values())]
-        self._renewing = [asyncio.create_task(each) for each in renewing]
+        self._member.serve_operators(self._http_at, self.doors, self.server.admits, self._events)
+        self._reloading = asyncio.create_task(self._passwords.keep_renewed())
         await self.server.wait(self.sockets)
-        await self.host.start(self._peer)
+        await self._member.start(self._peer)
         self._events.start()
         with contextlib.suppress(TimeoutError):  # without the others, only stale reads are served
             await asyncio.wait_for(self.host.clocks.known.wait(), TIME_S)
@@ -77,16 +70,15 @@ class ServerMember:
 
     async def close(self) -> None:
         """Stop cleanly; clients are served until another member leads, and find it at once."""
-        await self.host.handover.leave()
-        for task in self._renewing:
-            task.cancel()
+        await self._member.close(self._drain)
+
+    async def _drain(self) -> None:
+        if self._reloading is not None:
+            self._reloading.cancel()
         self._events.close()
         await self.server.close()
-        for listen in self.sockets.values():  # a door that never opened has not closed its port
+        for listen in self.sockets.values():  # a listener that never opened has not closed its own
             listen.close()
-        if self._http is not None:
-            await self._http.close()
-        await self.host.close()
 
 
 def stop_signal_event() -> asyncio.Event:

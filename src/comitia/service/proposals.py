@@ -22,11 +22,9 @@ from comitia.kernel import NodeId, Propose, Record
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch, with_timestamp
 from comitia.node.application import HostAPI
-from comitia.service.batching.leader import LeaderPacing
+from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
-
-SOON_S = 0.002
-"""Batches that take no longer go one by one, each with all commands that came meanwhile."""
+from comitia.service.batching.proposal_rule import ProposalRule
 
 MAX_SENT = 2 << 20
 """With this many bytes of unanswered batches, this member sends no more."""
@@ -51,8 +49,10 @@ _decode_refused = msgspec.msgpack.Decoder(_BatchRefusal).decode
 class ProposalQueue:
     """Batches without a reply; `leader` is the member that receives them, if any."""
 
-    def __init__(self, sessions: SessionTable) -> None:
-        self.sessions = sessions
+    def __init__(
+        self, sessions: SessionTable, coalescing: Coalescing, pacing: ProposalRule
+    ) -> None:
+        self.sessions, self.coalescing, self.pacing = sessions, coalescing, pacing
         self.member: NodeId = 0
         self.leader: NodeId | None = None
         self.batches: deque[InFlightBatch] = deque()
@@ -61,7 +61,6 @@ class ProposalQueue:
         self._incarnation = 0  # chosen when the first batch is made
         self._next = 1  # sequence
         self._patience_ms = 0  # not before this moment
-        self._pace_s = SOON_S  # the recent duration of a batch
         self._sent = 0  # bytes in `batches`
         self._proposed = 0  # bytes proposed here for all members, and not decided yet
         self.held: deque[bytes] = deque()
@@ -69,7 +68,6 @@ class ProposalQueue:
         self._moved_s = 0.0  # the time of the last proposal or decision
         self.for_others = False
         """Whether other members wait for the decision of batches that were handed in here."""
-        self.pacing = LeaderPacing()
         self._timer: asyncio.TimerHandle | None = None  # until the next round begins
 
     def attach(self, host: HostAPI) -> None:
@@ -78,9 +76,7 @@ class ProposalQueue:
 
     def answers_soon(self) -> bool:
         """Return whether the newest batch is answered in less time than a batch costs members."""
-        if not self.batches or self._pace_s > SOON_S:
-            return False
-        return time.monotonic() < self.batches[-1].sent_s + SOON_S
+        return bool(self.batches) and self.coalescing.answers_soon(self.batches[-1].sent_s)
 
     def follow(self, leader: NodeId | None) -> None:
         """Send the batches under way to `leader`, if it is new or has asked for them."""
@@ -131,37 +127,37 @@ class ProposalQueue:
 
     def proposals(self) -> list[Propose]:
         """Return the batches for which there is room, in order: an overtaking one arrives early."""
+        if not self.has_proposals:
+            return []
         found: list[Propose] = []
-        while self.has_proposals:
+        while self.held and self._next_fits():
             value = self.held.popleft()
             self._proposed += len(value)
-            self._moved_s = time.monotonic()
             found.append(Propose(value))
-            self.pacing.proposed(self._moved_s)
-        if found and self._timer is not None:
+        self._moved_s = time.monotonic()
+        self.pacing.proposed(len(found), self._moved_s)
+        if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         return found
 
     @property
     def has_proposals(self) -> bool:
-        """Return whether there is a batch to propose, and room for it."""
-        if not self.held or self._waits(now_s := time.monotonic()):
+        """Whether the leader holds a batch that it may propose now."""
+        if not self.held:
             return False
-        if self._proposed and now_s > self._moved_s + STUCK_S:
+        now_s = time.monotonic()
+        undecided = self._proposed > 0 and now_s <= self._moved_s + STUCK_S
+        if wait_s := self.pacing.wait_s(len(self.held), undecided, now_s):
+            if self._timer is None and wait_s < math.inf:
+                self._timer = asyncio.get_running_loop().call_later(wait_s, self._waited)
+            return False
+        if not undecided:
             self._proposed = 0
+        return self._next_fits()
+
+    def _next_fits(self) -> bool:
         return not self._proposed or self._proposed + len(self.held[0]) <= MAX_PROPOSED
-
-    def _waits(self, now_s: float) -> bool:
-        """Return whether the batches that are held wait for those of other members."""
-        if (left_s := self.pacing.begins_s() - now_s) <= 0:
-            return False
-        self._wake_in(math.ceil(left_s * 1000) / 1000)  # uvloop counts whole milliseconds
-        return True
-
-    def _wake_in(self, wait_s: float) -> None:
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(wait_s, self._waited)
 
     def _waited(self) -> None:
         self._timer = None
@@ -174,6 +170,8 @@ class ProposalQueue:
             self._moved_s = time.monotonic()
             if batch is not None:
                 self.pacing.decided(batch.origin, len(batch.commands), self._moved_s)
+            if not self._proposed:
+                self.pacing.drained(len(self.held), self._moved_s)
         if not (self._proposed or self.held):
             self.for_others = False
 
@@ -227,7 +225,7 @@ class ProposalQueue:
         if not self.batches or self.batches[0].sequence != batch.sequence:
             return None
         first = self.pop()
-        self._pace_s += (time.monotonic() - first.sent_s - self._pace_s) / 8
+        self.coalescing.answered(first.sent_s)
         return first.gathered
 
     def pop(self) -> InFlightBatch:

@@ -27,7 +27,10 @@ from comitia.node.application import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import FIRST_UNDER_WAY
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
+from comitia.service.batching.coalescing import Coalescing
+from comitia.service.batching.leader import LeaderPacing
 from comitia.service.batching.pending import MAX_BATCH, RESEND_MS, PendingBatch
+from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.command_stats import TimedBatch
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.outcome import NotExecuted, Reason, ReplyCallback, Unknown
@@ -67,17 +70,23 @@ class ReplicatedService(BaseService):
         machine: StateMachine,
         reads: Literal["lease", "index", "stale"] = "lease",
         deadline_ms: int = TIMEOUT_MS,
+        *,
+        coalescing: Coalescing | None = None,
+        pacing: ProposalRule | None = None,
     ) -> None:
         """With `reads="stale"` a read shows the state that this member has applied, however old.
 
         Otherwise it is linearizable; the protocol's option decides how, by lease or by index.
+        `coalescing` and `pacing` replace the default rules of `comitia.service.batching`.
         """
         super().__init__(deadline_ms)
         self.intake.limit = FIRST_UNDER_WAY
         self.sessions = SessionTable(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
-        self._outbox = ProposalQueue(self.sessions)
+        self._outbox = ProposalQueue(
+            self.sessions, coalescing or Coalescing(), pacing or LeaderPacing()
+        )
         self._reads = PendingBatch()
         self._questions: dict[int, PendingBatch] = {}  # reads that asked the protocol, by token
         self._token = 0
@@ -257,9 +266,6 @@ class ReplicatedService(BaseService):
         self._outbox.follow(None if self._outside else self._taker)
         if self._reads.awaited:
             self._ask()
-        # Gathered commands should wait for the answers of the batch under way.  A batch costs the
-        # members almost the same whatever its size, and answered clients send new commands, which
-        # then share the next batch.
         if len(self._writes) != 1 or not self._outbox.answers_soon():
             while self._writes and self._outbox.has_room and self.no_writes is None:
                 self._outbox.send(self._writes.popleft())
@@ -382,7 +388,7 @@ class ReplicatedService(BaseService):
             return None
         if not gathered.commands:
             self._expiry.moved(gathered.since_ms)
-        self.intake.wrote = True
+        self.polling.wrote = True
         return self.stats.timed(gathered, self._answering(gathered))
 
     def after_turn(self) -> None:

@@ -57,7 +57,9 @@ class Brake:
     def __init__(self, alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
         self.reached = self.released = False
         run: Callable[[SlicedWork[Any]], Any] = alone.door.budget.sliced_reads.run
-        monkeypatch.setattr(alone.door.budget.sliced_reads, "run", lambda steps: run(self._slow(steps)))
+        monkeypatch.setattr(
+            alone.door.budget.sliced_reads, "run", lambda steps: run(self._slow(steps))
+        )
 
     def _slow(self, steps: SlicedWork[Any]) -> SlicedWork[Any]:
         if steps.__name__ == "forget":  # the watches of an earlier test's client

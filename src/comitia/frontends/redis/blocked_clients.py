@@ -60,7 +60,7 @@ class Behind(Protocol):
         """The feature level that the backend has been seen to execute."""
 
     @property
-    def measures(self) -> CommandStats:
+    def stats(self) -> CommandStats:
         """Return the figures about clients' commands."""
 
 

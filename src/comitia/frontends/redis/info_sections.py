@@ -135,9 +135,7 @@ def _cpu() -> dict[str, object]:
 
 def _commands(door: Doorway) -> dict[str, object]:
     """Return the figures of each command: calls by scripts count as well, but not their time."""
-    found = {
-        name: (each.calls, each.seconds, each.failed) for name, each in door.stats.by_name()
-    }
+    found = {name: (each.calls, each.seconds, each.failed) for name, each in door.stats.by_name()}
     for name, calls in door.telling.calls.counts.items() if door.telling is not None else ():
         lower = name.decode("latin-1").lower()
         before = found.get(lower, (0, 0.0, 0))

@@ -17,7 +17,8 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 from comitia.kernel import NodeId
-from comitia.node.flow_control import MANY
+from comitia.service.batching.polling import MANY
+from comitia.service.batching.proposal_rule import ProposalRule
 
 ROUNDS, LONGEST_S = 4, 0.01
 """A busy member takes less than this many rounds from one batch to the next, and less time."""
@@ -36,34 +37,36 @@ class _MemberTiming:
     """The arrival of its oldest batch that the leader still holds."""
 
 
-class LeaderPacing:
-    """The leader's view of the members that send batches; the caller tells the time."""
+class LeaderPacing(ProposalRule):
+    """Learns how often and how much each member sends, and waits for the busy ones."""
 
     def __init__(self) -> None:
         self._members: defaultdict[NodeId, _MemberTiming] = defaultdict(_MemberTiming)
         self._round_s = 0.0  # the average time from a proposal to its decision
 
     def came(self, origin: NodeId, now_s: float) -> None:
-        """A batch of member `origin` has arrived."""
         member = self._members[origin]
         if member.came_s is None:
             member.came_s = now_s
             cycle_s = min(now_s - member.proposed_s, 2 * LONGEST_S)
             member.cycle_s += (cycle_s - member.cycle_s) * WEIGHT
 
-    def proposed(self, now_s: float) -> None:
-        """The batches that have arrived are on their way."""
+    def proposed(self, batches: int, now_s: float) -> None:
         for member in self._members.values():
             if member.came_s is not None:
                 member.came_s, member.proposed_s = None, now_s
 
     def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
-        """A batch of member `origin` with this many commands was decided."""
         if (member := self._members.get(origin)) is not None:
             counted = min(commands, 4 * MANY)  # a single large batch is soon forgotten
             member.commands += (counted - member.commands) * WEIGHT
             round_s = min(now_s - member.proposed_s, LONGEST_S)
             self._round_s += (round_s - self._round_s) * WEIGHT
+
+    def wait_s(self, held: int, undecided: bool, now_s: float) -> float:
+        if (left_s := self.begins_s() - now_s) <= 0:
+            return 0.0
+        return math.ceil(left_s * 1000) / 1000  # uvloop counts whole milliseconds
 
     def begins_s(self) -> float:
         """Return when the batches that have arrived are proposed, unless more arrive before."""

@@ -29,7 +29,7 @@ class PendingBatch:
         "_waiting",
         "asked_ms",
         "awaited",
-        "before",
+        "bytes_ahead",
         "commands",
         "level",
         "sifted",
@@ -38,7 +38,7 @@ class PendingBatch:
         "syncs",
     )
 
-    def __init__(self, since_ms: int = 0, before: int = 0) -> None:
+    def __init__(self, since_ms: int = 0, bytes_ahead: int = 0) -> None:
         self.commands: list[Command] | Packed = []
         """They stay packed as long as all of them arrive so."""
         self._waiting: list[
@@ -56,7 +56,7 @@ class PendingBatch:
         """Its approximate size in bytes."""
         self.since_ms = since_ms
         """The arrival of the first command."""
-        self.before = before
+        self.bytes_ahead = bytes_ahead
         """The number of bytes under way at that moment."""
         self.level = 0
         """The feature level that its commands may use, if one of them sets it."""
@@ -120,7 +120,7 @@ class PendingBatch:
             for command in islice(commands, count):
                 yield command, asker
 
-    def give_up(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
+    def fail(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
         """Give each client this `outcome` for its commands, and for those `behind` them."""
         for count, done in self._waiting[self._told :]:
             done(FailedOutcomes([outcome] * count, behind))

@@ -1,0 +1,38 @@
+"""Delays the BFT gateway's next request until the clients that were just answered are back.
+
+The gateway has one request in flight at a time, so a command that misses it waits for a whole
+round of the protocol.
+"""
+
+from __future__ import annotations
+
+import time
+
+from comitia.node.flow_control import Intake
+
+SHARE = 1 / 4
+"""The gateway waits at most this fraction of the time that its last request took."""
+PAUSE_S = 0.0005
+"""The time between two checks during that wait."""
+
+
+class GatewayLinger:
+    """Decides whether the gateway's next request waits for more commands."""
+
+    def __init__(self, intake: Intake) -> None:
+        self._intake = intake
+        self._sent_s = self._answered_s = self._took_s = 0.0  # of the last request
+
+    def sent(self) -> None:
+        """Record that the gateway sends a batch."""
+        self._sent_s = time.monotonic()
+
+    def answered(self) -> None:
+        """Record that the replicas have answered that batch."""
+        self._answered_s = time.monotonic()
+        self._took_s = self._answered_s - self._sent_s
+
+    def waits(self) -> bool:
+        """Return whether answered clients are still missing, and there is time to wait for them."""
+        since_s = time.monotonic() - self._answered_s
+        return self._intake.waiting < self._intake.awaited and since_s < SHARE * self._took_s

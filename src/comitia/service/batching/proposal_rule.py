@@ -1,0 +1,31 @@
+"""The interface of the rules by which a leader holds batches back: `leader.py` and `rounds.py`."""
+
+from __future__ import annotations
+
+from comitia.kernel import NodeId
+
+
+class ProposalRule:
+    """Decides when the leader proposes the batches that it holds; this base class never waits.
+
+    The caller passes the time, on the monotonic clock.
+    """
+
+    def wait_s(self, held: int, undecided: bool, now_s: float) -> float:
+        """Return how long the `held` batches wait: 0 for not at all, infinity for a decision.
+
+        `undecided` is true while earlier proposals are in flight.
+        """
+        return 0.0
+
+    def came(self, origin: NodeId, now_s: float) -> None:
+        """Record that a batch of member `origin` has arrived at the leader."""
+
+    def proposed(self, batches: int, now_s: float) -> None:
+        """Record that the leader has proposed this many batches together."""
+
+    def decided(self, origin: NodeId, commands: int, now_s: float) -> None:
+        """Record that a batch of member `origin` with this many commands was decided."""
+
+    def drained(self, held: int, now_s: float) -> None:
+        """Record that no proposal is in flight any more, while `held` batches wait."""

@@ -1,0 +1,108 @@
+"""Group commit for embedded objects: calls are handled in rounds, with one fsync per round.
+
+The threads of a program wait for an answer and then call again.  If each command were proposed at
+once, the disks would sync a few at a time, and every answer would wait for the earlier syncs.  So
+the commands that arrive during a round go together in the next, and callers that were just answered
+get a moment to call again.  Each member does this with its callers (`CallerRounds`), and the leader
+with the batches of all members (`LeaderRounds`).
+
+Between distant members, where the network takes most of a round, no command waits for another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+
+from comitia.service.batching.proposal_rule import ProposalRule
+
+SHARE = 4
+"""Answered callers have the duration of a round, divided by this number, to call again."""
+SHORTEST_S = 0.001
+"""A shorter wait is not worth a timer."""
+SLOW_ROUND = 4
+"""New calls stop waiting for a round that takes this many times as long as recent ones."""
+LONGEST_S = 0.25
+"""The longest that a member delays its callers' commands."""
+
+
+class CallerRounds:
+    """Decides when a member takes the commands of its callers.  Only `due` is thread-safe."""
+
+    def __init__(self, take: Callable[[], None], distant: Callable[[], bool]) -> None:
+        """`take` is called when a wait times out.
+
+        While `distant` returns true, commands do not wait for the round in flight.
+        """
+        self._take, self._distant = take, distant
+        self._expected = 0.0  # wait for this many commands, or until `_timer` fires
+        self._timer: asyncio.TimerHandle | None = None
+        self._in_flight = self._answered = 0
+        self._began_s = self._round_s = 0.0
+
+    def due(self, waiting: int) -> bool:
+        """Return whether to take the `waiting` commands now; if not, `take` is called soon."""
+        return waiting >= self._expected
+
+    def taken(self, commands: int) -> None:
+        """Record that this many commands were handed to the service."""
+        self._in_flight += commands
+        self._began_s = time.monotonic()
+        if not self._in_flight or self._distant():
+            self._wait(0, 0.0)
+        else:
+            self._wait(math.inf, max(LONGEST_S / 10, SLOW_ROUND * self._round_s))
+
+    def answered(self, waiting: int) -> None:
+        """Record the answer to one command, while `waiting` others have not been taken yet."""
+        self._in_flight -= 1
+        self._answered += 1
+        if not self._in_flight:
+            self._round_s += (time.monotonic() - self._began_s - self._round_s) / 8
+            self._wait(self._answered + waiting, max(SHORTEST_S, self._round_s / SHARE))
+            self._answered = 0
+
+    def _wait(self, expected: float, seconds: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if expected:
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_later(min(seconds, LONGEST_S), self._timed_out)
+        self._expected = expected  # set last: a thread that sees it relies on the timer
+
+    def _timed_out(self) -> None:
+        self._wait(0, 0.0)
+        self._take()
+
+
+class LeaderRounds(ProposalRule):
+    """Lets the leader propose the batches of all members together, once nothing is undecided.
+
+    Unlike `comitia.service.batching.leader`, it also waits for small batches and on slow disks.
+    """
+
+    def __init__(self, distant: Callable[[], bool]) -> None:
+        """While `distant` returns true, no batch waits."""
+        self._distant = distant
+        self._round_s = self._began_s = self._decided_s = 0.0
+        self._expected = 0  # the number of batches that the next round should have
+        self._last = 0  # the number of batches in the previous round
+
+    def wait_s(self, held: int, undecided: bool, now_s: float) -> float:
+        if self._distant():
+            return 0.0
+        if undecided:
+            return math.inf
+        left_s = self._decided_s + self._round_s / SHARE - now_s
+        return left_s if held < self._expected and left_s > SHORTEST_S else 0.0
+
+    def proposed(self, batches: int, now_s: float) -> None:
+        self._last, self._began_s = batches, now_s
+
+    def drained(self, held: int, now_s: float) -> None:
+        self._decided_s = now_s
+        self._round_s += (now_s - self._began_s - self._round_s) / 8
+        self._expected = self._last + held

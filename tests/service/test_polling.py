@@ -1,0 +1,89 @@
+"""A turn waits for the clients that were just answered, but not for long."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from comitia.node.flow_control import Intake
+from comitia.service.batching import polling
+from comitia.service.batching.polling import PASSES, SILENCE, ClientPolling
+
+
+@pytest.fixture
+def clients(monkeypatch: pytest.MonkeyPatch) -> Intake:
+    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    return Intake()
+
+
+@pytest.fixture
+def rule(clients: Intake, monkeypatch: pytest.MonkeyPatch) -> ClientPolling:
+    monkeypatch.setattr(polling, "GATHER_S", 3600)
+    return ClientPolling(clients)
+
+
+@pytest.mark.parametrize("more", [0, 1], ids=["asks nothing", "asks for ever"])
+def test_turns_end_although_clients_are_awaited_that(
+    clients: Intake, rule: ClientPolling, more: int
+) -> None:
+    clients.came(1000, 0)
+    clients.waiting = 0
+    clients.answered(1000, 0)
+    assert not rule.continues(False)  # nobody was answered in this turn
+    reads, heard = 0, True
+    while rule.continues(heard):
+        heard = False
+        reads += 1
+        clients.came(more, 0)
+    assert reads == (PASSES if more else SILENCE)
+
+
+def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
+    clients: Intake, rule: ClientPolling, monkeypatch
+) -> None:
+    clients.came(1000, 0)
+    clients.waiting = 0
+    clients.answered(1000, 0)
+    assert rule.continues(True)
+    monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: float("inf")))
+    clients.came(1, 0)
+    assert not rule.continues(False)
+
+
+def test_a_turn_goes_on_once_all_who_were_answered_have_asked_again(
+    clients: Intake, rule: ClientPolling
+) -> None:
+    clients.came(3, 0)
+    clients.waiting = 0
+    clients.answered(3, 0)
+    clients.came(2, 0)
+    assert rule.continues(True)
+    clients.came(1, 0)
+    assert not rule.continues(False)
+
+
+@pytest.mark.parametrize(
+    ("answered", "back", "wrote", "naps"),
+    [(20, 20, True, polling.NAPS), (20, 9, True, 0), (20, 20, False, 0), (3, 3, True, 0)],
+)
+def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
+    clients: Intake,
+    rule: ClientPolling,
+    monkeypatch: pytest.MonkeyPatch,
+    answered,
+    back,
+    wrote,
+    naps,
+) -> None:
+    slept = []
+    monkeypatch.setattr(polling, "time", SimpleNamespace(sleep=slept.append, monotonic=float))
+    for coming in (back, 0, 0):
+        clients.waiting = clients.awaited = 0
+        clients.answered(answered, 0)
+        rule.wrote = wrote
+        clients.came(coming, 0)
+        heard = True
+        while rule.continues(heard):
+            heard = False
+    assert len(slept) == naps
