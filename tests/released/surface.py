@@ -7,12 +7,13 @@ notes it when a version is released, while `comitia up` runs.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import inspect
 import pkgutil
 import sys
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import EnumMeta
 from typing import Any
 
@@ -62,16 +63,28 @@ def of_packages() -> Iterator[str]:
             continue
         module = importlib.import_module(info.name)
         for name in getattr(module, "__all__", ()):
-            thing, path = getattr(module, name), f"{info.name}.{name}"
-            yield path
-            if callable(thing):
-                yield from of_call(path, thing)
-            if inspect.isclass(thing) and thing.__module__.startswith("comitia."):
-                for member in dir(thing):
-                    if not member.startswith("_"):
-                        yield f"{path}.{member}"
-                        if inspect.isfunction(attribute := inspect.getattr_static(thing, member)):
-                            yield from of_call(f"{path}.{member}", attribute)
+            yield from of_export(f"{info.name}.{name}", getattr(module, name))
+
+
+def of_export(path: str, thing: object) -> Iterator[str]:
+    yield path
+    if callable(thing):
+        yield from of_call(path, thing)
+    if inspect.isclass(thing) and thing.__module__.startswith("comitia."):
+        for member in dir(thing):
+            if not member.startswith("_"):
+                yield f"{path}.{member}"
+                if inspect.isfunction(attribute := inspect.getattr_static(thing, member)):
+                    yield from of_call(f"{path}.{member}", attribute)
+
+
+def of_aliases(lines: Iterable[str]) -> Iterator[str]:
+    """Yield what the names among `lines` offer now, if they still resolve through an alias."""
+    for path in lines:
+        module = path.rpartition(".")[0]
+        if path.startswith("comitia.") and " " not in path and module.islower():
+            with contextlib.suppress(ImportError, AttributeError):
+                yield from of_export(path, pkgutil.resolve_name(path))
 
 
 def of_http() -> Iterator[str]:

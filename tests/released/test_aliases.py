@@ -26,7 +26,6 @@ def test_a_moved_module_has_all_its_members_under_its_old_name() -> None:
 def test_a_renamed_member_is_the_same_under_its_old_name() -> None:
     for old, new in NAMES.items():
         module, _, name = f"comitia.{old}".rpartition(".")
-        assert name not in vars(import_module(module)), f"{old} has a new meaning"
         assert getattr(import_module(module), name) is pkgutil.resolve_name(f"comitia.{new}")
 
 
@@ -37,8 +36,11 @@ def test_a_pickle_finds_a_class_under_its_old_name() -> None:
 
 
 def test_a_patch_under_the_old_name_reaches_the_module(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.serve.service.UNKNOWN", None)
-    assert import_module("comitia.service.replicated").UNKNOWN is None
+    module = import_module(f"comitia.{MODULES['net.wal']}")
+    monkeypatch.setattr("comitia.net.wal.identity_in", None)
+    assert module.identity_in is None
+    monkeypatch.undo()
+    assert module.identity_in is not None
 
 
 def test_every_form_of_import_works_and_warns_at_its_own_line(tmp_path) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from surface import is_python_s, of_metrics, surface
+from surface import is_python_s, of_aliases, of_metrics, surface
 
 from comitia.ops.local_cluster import LocalCluster, Ports
 
@@ -97,8 +97,10 @@ def test_a_backup_of_a_released_version_is_restored(released: Path, tmp_path: Pa
     serve("backup", tmp_path / "new")
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_programs_written_against_a_released_version_find_all_they_used(released: Path) -> None:
     now, then = surface(), set((released / "surface.txt").read_text().splitlines())
+    now |= set(of_aliases(then - now))
     offered = {line for line in then if not line.startswith(("!", "metric "))}
     gone = sorted(line for line in offered - now if not is_python_s(line))
     assert not gone, "\n".join(["gone:", *gone])
