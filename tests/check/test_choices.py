@@ -14,7 +14,7 @@ import pytest
 from comitia import campaigns
 from comitia.check import World, WrongModel, breadth_first, on_all_cores
 from comitia.check.trace_export import trace_of
-from comitia.explorer.manual_simulation import Stage
+from comitia.explorer.manual_simulation import ManualSimulation
 from comitia.explorer.page import moments
 from comitia.history.trace import read_trace, write_trace
 from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
@@ -192,8 +192,8 @@ def test_a_copy_of_the_explorers_run_makes_the_same_choices() -> None:
         out.set_timer("play", after=(1, 2))
         return out.choose(range(1_000))
 
-    stage = build(replace(protocol(), make=lambda *_: Gambler(play)), 1, CALM, Stage)
-    assert isinstance(stage, Stage)
+    stage = build(replace(protocol(), make=lambda *_: Gambler(play)), 1, CALM, ManualSimulation)
+    assert isinstance(stage, ManualSimulation)
     stage.open()
     chosen = []
     for run in (stage.copy(), stage):

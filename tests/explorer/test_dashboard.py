@@ -14,9 +14,9 @@ from browser import browser, tab
 from test_watch import said, told
 
 from comitia.clients.admin import credentials
-from comitia.explorer.cluster_contents import Contents, contents
+from comitia.explorer.cluster_contents import ClusterContents, contents
 from comitia.explorer.dashboard import Dashboard
-from comitia.explorer.server import listening, server
+from comitia.explorer.server import listen_on, server
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
 from comitia.system.service_reports import Excerpt, Held, Summary, string_key
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium"), pytest.mark.usefix
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.explorer.cluster_contents.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.explorer.cluster_contents.TIMEOUT_S", 60)
 
 
 def ask(at: str, *commands: list[bytes]) -> None:
@@ -37,13 +37,13 @@ def ask(at: str, *commands: list[bytes]) -> None:
             client.execute_command(*command)
 
 
-def looked(at: list[str], prefix: str) -> Contents:
+def looked(at: list[str], prefix: str) -> ClusterContents:
     with ThreadPoolExecutor() as beside:  # playwright's loop runs in this thread
         return beside.submit(asyncio.run, contents(at, prefix)).result()
 
 
 def served(cluster: LocalCluster, **more: Any) -> str:
-    listener = listening(None)
+    listener = listen_on(None)
     Dashboard([cluster.http(id) for id in cluster.ids], **more).serve_beside(listener)
     return f"http://127.0.0.1:{listener.getsockname()[1]}/"
 
@@ -53,7 +53,7 @@ def painted(failed: dict[int, str] | None = None, services: Any = None, **more: 
     board = Dashboard([], **more)
     found = [said(id, services=services or {}) for id in (1, 2, 3) if id not in (failed or {})]
     board.watch.note(0, told(*found, failed=failed))
-    listener = listening(None)
+    listener = listen_on(None)
     running = server(board.app())
     Thread(target=running.run, kwargs={"sockets": [listener]}, daemon=True).start()
     return f"http://127.0.0.1:{listener.getsockname()[1]}/"
@@ -88,7 +88,7 @@ def test_any_service_is_shown_with_its_figures_alarms_keys_and_locks(
     held = Held(name="jobs", size=1, waiters=2, holders=["worker"], tokens=[])
     excerpt = Excerpt(keys=[string_key(b"/shop/open", b"yes")], held=[held])
     monkeypatch.setattr("comitia.explorer.dashboard.excerpts", lambda *_: {"sql": excerpt})
-    monkeypatch.setattr("comitia.explorer.dashboard.redis_of", lambda _: [])
+    monkeypatch.setattr("comitia.explorer.dashboard.redis_addresses", lambda _: [])
     stored = {"keys": 1200, "index_bytes": 3 << 20}
     sql = Summary(port="redis", local={"clients": 2}, stored=stored, alarms={"STUCK": "end it"})
     tab.goto(painted(services={"sql": sql}), wait_until="domcontentloaded")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from browser import address, browser, tab
 
-from comitia.explorer.manual_simulation import Stage
+from comitia.explorer.manual_simulation import ManualSimulation
 from comitia.explorer.session import Action, Scenario, Session
 
 __all__ = ["address", "browser", "tab"]
@@ -193,7 +193,7 @@ def test_paper_shows_what_is_committed(tab: Any, address: str) -> None:
     playwright.expect(tab.locator(".bar")).to_be_hidden()
 
 
-def played(protocol: str, deed: str) -> Stage:
+def played(protocol: str, deed: str) -> ManualSimulation:
     return Session(Scenario(protocol=protocol)).at(60, [Action.parse(deed)] if deed else [])
 
 

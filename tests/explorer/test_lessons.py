@@ -6,7 +6,7 @@ import pytest
 
 from comitia.explorer.lesson import Lesson
 from comitia.explorer.lessons import LESSONS, named
-from comitia.explorer.manual_simulation import Impossible
+from comitia.explorer.manual_simulation import ImpossibleAction
 from comitia.explorer.session import Action, Session
 
 
@@ -45,7 +45,7 @@ def test_whoever_is_crashed_instead_the_lesson_goes_on(lesson: Lesson) -> None:
             for more in ([], after):
                 try:
                     stage = session.at(moment + 160, [*before, crash, *more])
-                except Impossible:  # who is down can do nothing
+                except ImpossibleAction:  # who is down can do nothing
                     continue
                 assert len(lesson.reached(stage.told)) >= at
 

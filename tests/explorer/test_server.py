@@ -12,15 +12,15 @@ import pytest
 
 from comitia.clients.admin import credentials
 from comitia.explorer.dashboard import Dashboard
-from comitia.explorer.page import of_protocols, page
-from comitia.explorer.server import Explorer, listening, server
+from comitia.explorer.page import page, protocols_data
+from comitia.explorer.server import Explorer, listen_on, server
 
 Post = Callable[..., tuple[int, Any]]
 
 
 @pytest.fixture(scope="module")
 def post() -> Iterator[Post]:
-    listener, running = listening(None), server(Explorer({"protocols": []}).app())
+    listener, running = listen_on(None), server(Explorer({"protocols": []}).app())
     thread = threading.Thread(target=running.run, kwargs={"sockets": [listener]})
     thread.start()
 
@@ -74,7 +74,7 @@ def test_other_sites_cannot_ask(post: Post) -> None:
 
 
 def test_the_page_fetches_nothing_and_no_text_ends_its_data() -> None:
-    text = page({**of_protocols(), "note": "</script><script>"})
+    text = page({**protocols_data(), "note": "</script><script>"})
     assert "</script><script>" not in text.replace("</script>\n<script", "")
     assert 'src="http' not in text and "@import" not in text and "url(http" not in text
 
@@ -86,7 +86,7 @@ def test_where_a_password_is_asked_for_the_dashboard_is_where_nobody_guesses(
     monkeypatch.setattr(credentials, "password", "secret")
     one, other = Dashboard([]), Dashboard([])
     assert len(one.path) > 16 and one.path != other.path
-    listener, running = listening(None), server(one.app())
+    listener, running = listen_on(None), server(one.app())
     thread = threading.Thread(target=running.run, kwargs={"sockets": [listener]})
     thread.start()
     try:

@@ -6,19 +6,19 @@ import pytest
 
 from comitia import protocols
 from comitia.explorer import Scenario, Session, play
-from comitia.explorer.manual_simulation import Impossible, Stage
+from comitia.explorer.manual_simulation import ImpossibleAction, ManualSimulation
 from comitia.explorer.session import Action
 from comitia.history.trace import write_trace
 
 
-def told(stage: Stage) -> list[bytes]:
+def told(stage: ManualSimulation) -> list[bytes]:
     """Everything that happened, as bytes, without the header."""
     from comitia.history.trace import Header
 
     return list(write_trace(Header(protocol="", source="", nodes=()), stage.told))[1:]
 
 
-def leader(stage: Stage) -> int:
+def leader(stage: ManualSimulation) -> int:
     return max(id for id, node in stage.nodes.items() if node.leader == id)
 
 
@@ -49,8 +49,10 @@ def test_going_back_and_on_again_gives_the_same_run() -> None:
 def test_going_back_runs_little_again(monkeypatch: pytest.MonkeyPatch) -> None:
     session, run = Session(Scenario(protocol="raft")), list[int]()
     session.at(3000)
-    go_on = Stage.go_on
-    monkeypatch.setattr(Stage, "go_on", lambda stage: run.append(stage.moment) or go_on(stage))
+    go_on = ManualSimulation.go_on
+    monkeypatch.setattr(
+        ManualSimulation, "go_on", lambda stage: run.append(stage.moment) or go_on(stage)
+    )
     assert session.at(1099).moment == 1099
     assert run == list(range(1000, 1099))
 
@@ -120,7 +122,7 @@ def test_a_message_is_dropped_delayed_repeated_or_delivered_by_hand() -> None:
     first, second, *_ = [choice for choice in stage.choices() if choice.node != 1]
     assert (first.kind, first.what) == ("deliver", "Prepare")
 
-    def after(verb: str) -> Stage:
+    def after(verb: str) -> ManualSimulation:
         return play("paxos", moments=2, actions=f"0 write 1\n1 {verb}")
 
     dropped = after(f"drop {first.message}")
@@ -184,7 +186,7 @@ def test_a_cluster_that_cannot_be_is_refused_with_its_cause() -> None:
 
 
 def test_an_action_after_the_end_of_a_run_is_refused() -> None:
-    with pytest.raises(Impossible, match="the run was over before"):
+    with pytest.raises(ImpossibleAction, match="the run was over before"):
         play("two_generals", moments=100, actions="90 crash 1")
 
 

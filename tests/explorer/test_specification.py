@@ -12,7 +12,7 @@ import pytest
 from browser import browser, explorer, tab
 
 from comitia.explorer.session import Scenario, Session
-from comitia.explorer.specification_page import Page, Where
+from comitia.explorer.specification_page import SpecificationPage, WalkRequest
 from comitia.protocols.raft import PROTOCOL as RAFT
 from comitia.tla.checking.refinement import refining
 from comitia.tla.step_navigation import Recording
@@ -43,7 +43,7 @@ def path(tmp_path: Path) -> str:
 
 def told(path: str, **where: Any) -> dict[str, Any]:
     wanted = Recording(specification=path)
-    return Page(wanted, wanted.load()).told(Where(**where))
+    return SpecificationPage(wanted, wanted.load()).told(WalkRequest(**where))
 
 
 def test_the_page_is_told_the_run_and_what_may_follow(path: str) -> None:

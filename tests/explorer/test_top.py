@@ -7,11 +7,11 @@ from io import StringIO
 from rich.console import Console
 
 from comitia.cli.commands.operate.top import render, sparkline
-from comitia.explorer.cluster_monitor import Change, Member, Picture
+from comitia.explorer.cluster_monitor import ClusterChange, ClusterView, MemberView
 from comitia.node.admin.service_summary import Service
 
 
-def text_of(picture: Picture) -> str:
+def text_of(picture: ClusterView) -> str:
     console = Console(file=StringIO(), width=120)
     console.print(render(picture))
     return console.file.getvalue()  # type: ignore[attr-defined]
@@ -19,7 +19,7 @@ def text_of(picture: Picture) -> str:
 
 def test_a_cluster_is_shown_with_load_members_and_what_has_changed() -> None:
     text = text_of(
-        Picture(
+        ClusterView(
             at_ms=0,
             cluster="demo",
             protocol="raft",
@@ -27,11 +27,11 @@ def test_a_cluster_is_shown_with_load_members_and_what_has_changed() -> None:
             tolerates=0,
             leader=1,
             members=[
-                Member(id=1, up=True, role="leader", epoch=7, lag=0, sync_ms=1.25),
-                Member(id=2, up=False, trouble="n2 does not answer [refused]"),
+                MemberView(id=1, up=True, role="leader", epoch=7, lag=0, sync_ms=1.25),
+                MemberView(id=2, up=False, trouble="n2 does not answer [refused]"),
             ],
             notes=["n2: does not answer"],
-            changes=[Change(at_ms=0, kind="leads", who=1, epoch=7)],
+            changes=[ClusterChange(at_ms=0, kind="leads", who=1, epoch=7)],
             rates=[(1, 0.0), (2, 1234.0)],
             services=[
                 Service(name="etcd", addresses=[], figures={"keys": 1200}, totals={}, alarms={})
@@ -48,7 +48,7 @@ def test_a_cluster_is_shown_with_load_members_and_what_has_changed() -> None:
 
 
 def test_nobody_answers_while_that_is_so() -> None:
-    assert "NOBODY ANSWERS" in text_of(Picture(at_ms=0, cluster="demo", unreachable="refused"))
+    assert "NOBODY ANSWERS" in text_of(ClusterView(at_ms=0, cluster="demo", unreachable="refused"))
 
 
 def test_the_highest_rate_is_the_highest_bar() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from comitia.explorer.cluster_monitor import Change, Watch
+from comitia.explorer.cluster_monitor import ClusterChange, ClusterMonitor
 from comitia.node.admin.status import Peer, Status
 from comitia.ops.cluster_status import ClusterStatus
 from comitia.system.service_reports import Summary, Usage
@@ -50,7 +50,7 @@ def told(*found: Status, failed: dict[int, str] | None = None) -> ClusterStatus:
     return ClusterStatus({status.node: status for status in found}, failed or {}, {})
 
 
-def new(watch: Watch, now_ms: int, survey: ClusterStatus) -> list[Change]:
+def new(watch: ClusterMonitor, now_ms: int, survey: ClusterStatus) -> list[ClusterChange]:
     """What is told now and was not before."""
     before = len(watch.picture.changes)
     watch.note(now_ms, survey)
@@ -58,23 +58,25 @@ def new(watch: Watch, now_ms: int, survey: ClusterStatus) -> list[Change]:
 
 
 def test_who_leads_is_told_once_in_a_term() -> None:
-    watch = Watch([])
+    watch = ClusterMonitor([])
     first, second = told(said(1), said(2), said(3)), told(said(2, 2, 2), said(3, 2, 2))
-    assert new(watch, 1000, first) == [Change(at_ms=1000, kind="leads", who=1, epoch=1)]
+    assert new(watch, 1000, first) == [ClusterChange(at_ms=1000, kind="leads", who=1, epoch=1)]
     assert new(watch, 2000, first) == []
-    assert Change(at_ms=3000, kind="leads", who=2, epoch=2) in new(watch, 3000, second)
+    assert ClusterChange(at_ms=3000, kind="leads", who=2, epoch=2) in new(watch, 3000, second)
     nobody = told(said(2, None, 3), said(3, None, 3))
-    assert Change(at_ms=4000, kind="nobody") in new(watch, 4000, nobody)
+    assert ClusterChange(at_ms=4000, kind="nobody") in new(watch, 4000, nobody)
 
 
 def test_what_needs_care_is_told_when_it_begins_and_when_it_ends_not_at_other_amounts() -> None:
     def late(text: str) -> ClusterStatus:
         return told(said(1, troubles={"n3": text} if text else {}), said(2), said(3))
 
-    watch = Watch([])
+    watch = ClusterMonitor([])
     new(watch, 1000, late(""))
     slow = "its clock is 7.1 s ahead"
-    assert new(watch, 2000, late(slow)) == [Change(at_ms=2000, kind="note", text=f"n3: {slow}")]
+    assert new(watch, 2000, late(slow)) == [
+        ClusterChange(at_ms=2000, kind="note", text=f"n3: {slow}")
+    ]
     assert new(watch, 3000, late("its clock is 8.25 s ahead")) == []
     [over] = new(watch, 4000, late(""))
     assert (over.kind, over.text) == ("over", "n3: its clock is 8.25 s ahead")
@@ -83,14 +85,14 @@ def test_what_needs_care_is_told_when_it_begins_and_when_it_ends_not_at_other_am
 def test_commands_a_second_are_those_of_all_nodes_and_one_that_started_again_counts_from_0() -> (
     None
 ):
-    watch = Watch([])
+    watch = ClusterMonitor([])
     watch.note(1000, told(said(1, commands=500), said(2, commands=100)))
     watch.note(3000, told(said(1, commands=600), said(2, commands=40)))
     assert watch.picture.rates == [(3000, (100 + 40) / 2)]
 
 
 def test_what_the_page_itself_asks_is_no_load() -> None:
-    watch = Watch([])
+    watch = ClusterMonitor([])
     watch.note(1000, told(said(1, commands=500)))
     watch.asks(200)  # 20 of them are answered before the next look, the others after it
     watch.note(2000, told(said(1, commands=520)))
@@ -104,7 +106,7 @@ def test_what_the_page_itself_asks_is_no_load() -> None:
 
 
 def test_a_member_that_is_down_stays_on_the_page_with_the_reason() -> None:
-    watch = Watch([])
+    watch = ClusterMonitor([])
     refused = {3: "Connection refused"}
     watch.note(1000, told(said(1, troubles={"n3": "n3 does not answer"}), said(2), failed=refused))
     one, two, three = watch.picture.members
@@ -114,14 +116,14 @@ def test_a_member_that_is_down_stays_on_the_page_with_the_reason() -> None:
 
 
 def test_a_link_is_cut_where_one_that_runs_does_not_reach_another_that_does() -> None:
-    watch = Watch([])
+    watch = ClusterMonitor([])
     alone = [peer(1), peer(2, connected=False)]
     watch.note(1000, told(said(1), said(2), said(3, peers=alone)))
     assert watch.picture.cut == ["3>2"]
 
 
 def test_when_nobody_answers_the_last_picture_stays_and_says_so() -> None:
-    watch = Watch(["127.0.0.1:1"])
+    watch = ClusterMonitor(["127.0.0.1:1"])
     watch.note(1000, told(said(1), said(2), said(3)))
     watch.look(2000)
     assert "127.0.0.1:1" in watch.picture.unreachable
@@ -134,7 +136,7 @@ def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate(
         summary = Summary(local={"clients": id}, stored={"keys": 10 - id}, totals=totals)
         return said(id, services={"redis": summary, "closed": summary})
 
-    watch = Watch([])
+    watch = ClusterMonitor([])
     watch.note(0, told(member(1, 100), member(2, 100), said(3)))
     watch.note(2000, told(member(1, 160), member(2, 20), said(3)))
     [service] = watch.picture.services
@@ -145,7 +147,7 @@ def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate(
 
 def test_a_member_that_tells_its_feature_level_only_to_its_peers_is_named() -> None:
     peers = [replace(peer(2), level=2), replace(peer(3), level=3)]
-    watch = Watch([])
+    watch = ClusterMonitor([])
     watch.note(0, told(said(1, level=3, peers=peers), said(2), said(3, level=3)))
     assert watch.picture.verdict == "HEALTHY"
     [note] = watch.picture.notes
@@ -155,7 +157,7 @@ def test_a_member_that_tells_its_feature_level_only_to_its_peers_is_named() -> N
 def test_a_quota_and_a_budget_are_named_before_they_refuse_anybody() -> None:
     services = {"redis": Summary(stored={"size_bytes": 90, "quota_bytes": 100})}
     budget = {"unread_replies_bytes": Usage(used=85, limit=100, refused=0)}
-    watch = Watch([])
+    watch = ClusterMonitor([])
     watch.note(0, told(said(1, services=services), said(2, budget=budget), said(3)))
     assert watch.picture.notes == [
         "redis uses 90% of its quota: delete data, or raise it",

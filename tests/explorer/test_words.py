@@ -11,7 +11,7 @@ from test_watch import said, told
 
 from comitia import protocols
 from comitia.explorer.lessons import LESSONS
-from comitia.explorer.page import FOLDER
+from comitia.explorer.page import WEB_DIRECTORY
 from comitia.explorer.session import Scenario, Session
 from comitia.frontends.etcd.status_report import ADVICE
 from comitia.ops.cluster_health import assess_health
@@ -19,7 +19,7 @@ from comitia.system.service_reports import Summary, Usage
 
 
 def words(name: str) -> dict[str, str]:
-    found: dict[str, str] = msgspec.json.decode((FOLDER / f"{name}.json").read_bytes())
+    found: dict[str, str] = msgspec.json.decode((WEB_DIRECTORY / f"{name}.json").read_bytes())
     return found
 
 

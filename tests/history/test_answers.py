@@ -19,7 +19,12 @@ from comitia.history import (
     sequential,
     sessions,
 )
-from comitia.history.completions import as_jepsen_means, repeating, unclear, unrepeated
+from comitia.history.completions import (
+    ambiguous_function,
+    echoing_functions,
+    resolve_jepsen_echoes,
+    without_echoes,
+)
 from comitia.history.operation import freeze
 
 Call = tuple[str, Any, Any]
@@ -69,31 +74,31 @@ def test_an_echo_says_nothing_and_an_answer_counts(
 def test_sums_that_only_repeat_the_amounts_may_be_echoes_or_lost_updates() -> None:
     counter = MODELS["counter"]()
     history = operations(calls(("add", 5, 5), ("add", 6, 6)))
-    assert unclear(history, counter) == "add"
-    assert repeating(history) == {"add"}
+    assert ambiguous_function(history, counter) == "add"
+    assert echoing_functions(history) == {"add"}
     assert check(history, counter).ok is False, "as answers"
-    assert check(unrepeated(history, {"add"}), counter).ok, "as echoes"
-    assert check(as_jepsen_means(history), counter).ok
+    assert check(without_echoes(history, {"add"}), counter).ok, "as echoes"
+    assert check(resolve_jepsen_echoes(history), counter).ok
     for told in (
         calls(("add", 5, 5), ("add", 6, 11)),
         calls(("add", 5, 5)),
         calls(("incr", None, 1), ("incr", None, 1)),
     ):
-        assert unclear(operations(told), counter) is None
+        assert ambiguous_function(operations(told), counter) is None
 
 
 def test_what_a_client_of_jepsen_drew_itself_is_named_when_it_returns() -> None:
     drawn = operations(calls(("enqueue", None, 8), ("enqueue", None, 9), ("dequeue", None, 8)))
-    assert check(as_jepsen_means(drawn), MODELS["queue"]()).ok
+    assert check(resolve_jepsen_echoes(drawn), MODELS["queue"]()).ok
     named = operations(calls(("enqueue", 8, 8), ("dequeue", 8, 8)))
-    assert check(as_jepsen_means(named), MODELS["queue"]()).ok, "what was taken is no echo"
+    assert check(resolve_jepsen_echoes(named), MODELS["queue"]()).ok, "what was taken is no echo"
     lost = operations(calls(("write", None, 8), ("read", None, None)))
-    assert check(as_jepsen_means(lost), Register()).ok is False
+    assert check(resolve_jepsen_echoes(lost), Register()).ok is False
     counted = operations(calls(("incr", None, 1), ("incr", None, 1)))
     counter = MODELS["counter"]()
-    assert check(as_jepsen_means(counted), counter).ok is False, "sums are answers"
+    assert check(resolve_jepsen_echoes(counted), counter).ok is False, "sums are answers"
     mixed = operations(calls(("add", None, 1), ("add", None, 1), ("add", 5, 5)))
-    assert check(as_jepsen_means(mixed), counter).ok is False, "also beside echoes"
+    assert check(resolve_jepsen_echoes(mixed), counter).ok is False, "also beside echoes"
 
 
 def test_a_function_that_a_model_lacks_is_refused_wherever_it_stands() -> None:

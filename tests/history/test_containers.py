@@ -137,7 +137,8 @@ def test_a_long_history_of_many_clients_is_judged_by_items(kind: str) -> None:
 )
 def test_a_queue_of_repeated_items_agrees_with_the_definition(patience: int, **shape: Any) -> None:
     operations = history(kind="queue", **shape)
-    with mock.patch.object(checker, "PATIENT", patience):  # below 0: all choices from the start
+    # Below 0, the search follows all choices from the start.
+    with mock.patch.object(checker, "DEPTH_FIRST_STEPS", patience):
         verdict = check(operations, Queue())
     assert verdict.ok == linearizable(operations, Queue())
     for part in verdict.parts:

@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from comitia.history import UNKNOWN, Contradiction, Operation, Register, Set, check
 from comitia.history.minimal_counterexample import contradicts
-from comitia.history.registers.beam_search import Beam, decide
-from comitia.history.registers.operation_kinds import Moves, member, register
+from comitia.history.registers.beam_search import BeamSearch, decide
+from comitia.history.registers.operation_kinds import RegisterHistory, member, register
 from comitia.history.registers.sweep import Sweep
 from comitia.history.registers.zones import zones
 from comitia.history.search import Search
-from comitia.history.verdict import GaveUp
+from comitia.history.verdict import SearchTimeout
 
 from .generate import history
 from .oracle import explains, linearizable
@@ -28,7 +28,7 @@ SHAPES: dict[str, Any] = {
 }
 
 
-def moves(operations: list[Operation]) -> Moves:
+def moves(operations: list[Operation]) -> RegisterHistory:
     found = register(operations, None)
     assert found is not None
     return found
@@ -71,7 +71,7 @@ def test_many_clients_served_by_a_correct_register_are_never_called_wrong(**shap
     operations = [o for o in operations if o.output is not False]
     try:
         answer = Sweep(moves(operations), most_steps=3000).run()
-    except GaveUp:
+    except SearchTimeout:
         return
     assert isinstance(answer, list)
     explains(answer, operations, Register())
@@ -197,7 +197,7 @@ def test_what_zones_call_a_contradiction_is_one_by_itself(**shape: Any) -> None:
 def test_a_narrow_beam_agrees_with_the_sweep(**shape: Any) -> None:
     operations = history(kind="register", **shape)
     found = moves(operations)
-    answer = Beam(found).follow()
+    answer = BeamSearch(found).follow()
     if answer is not None:
         assert isinstance(answer, list) == isinstance(Sweep(found).run(), list)
     if isinstance(answer, list):

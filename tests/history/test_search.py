@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from comitia.history import MODELS, UNKNOWN, Operation, Register, Set, Stack, check
 from comitia.history.minimal_counterexample import of_search
 from comitia.history.search import Search
-from comitia.history.verdict import Expired, GaveUp, never
+from comitia.history.verdict import Expired, SearchTimeout, never
 
 from .generate import history
 from .oracle import explains, linearizable
@@ -100,7 +100,7 @@ def test_an_explanation_whose_every_check_is_hard_ends_without_a_deadline() -> N
         nonlocal looks
         while not expired():
             looks += 1
-        raise GaveUp
+        raise SearchTimeout
 
     history = [Operation(n, "push", n, None, 2 * n, 2 * n + 1) for n in range(2000)]
     found = of_search(history, Stack(), None, never, never_done)

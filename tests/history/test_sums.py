@@ -49,7 +49,7 @@ def counted(
     narrow=st.sampled_from((1, 64)),
 )
 def test_a_counter_agrees_with_the_definition(off: int, narrow: int, **shape: Any) -> None:
-    with mock.patch.object(counters, "_NARROW", narrow):
+    with mock.patch.object(counters, "_INITIAL_WIDTH", narrow):
         _agrees(off, shape)
 
 

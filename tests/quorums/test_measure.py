@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.quorums import Majority, Member, any_of, evaluation, members_of, parse
-from comitia.quorums.evaluation import TooIntricate
+from comitia.quorums.evaluation import TooComplex
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, gate
 from comitia.quorums.metrics import availability, cheapest_quorum, resilience
 from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
@@ -121,7 +121,7 @@ def test_what_is_too_intricate_is_refused(
     monkeypatch.setattr(evaluation, "MAX_REMAINDERS", 500)
     monkeypatch.setattr(evaluation, "MAX_SUMS", 5000)
     up = dict.fromkeys(expression.members, Fraction(1, 2))
-    with pytest.raises(TooIntricate, match=why):
+    with pytest.raises(TooComplex, match=why):
         availability(expression, up)
 
 

@@ -9,9 +9,16 @@ from hypothesis import strategies as st
 
 from comitia.quorums import ExpressedSystem, Majority, ReadWrite, members_of, parse
 from comitia.quorums.known_systems import grid, hierarchical, majority
-from comitia.quorums.linear_program import Infeasible, Program, Row, Unproved, _prove, solve
+from comitia.quorums.linear_program import (
+    Constraint,
+    Infeasible,
+    LinearProgram,
+    ProofFailed,
+    _prove,
+    solve,
+)
 from comitia.quorums.metrics import resilience
-from comitia.quorums.optimal_strategy import Goal, Objective, _grown, best_strategy
+from comitia.quorums.optimal_strategy import Goal, Objective, _by_column_generation, best_strategy
 from comitia.quorums.strategy import Profile, Strategy, Workload, uniform
 from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 from quorums.expressions import systems
@@ -123,7 +130,7 @@ def test_quorums_found_as_they_are_needed_give_the_same_optimum_as_all_of_them(
     workload = Workload.mixed(parts, PROFILES if unequal else {})
     goal = Goal(objective)
     listed = goal.value(best_strategy(system, workload, goal, exact=True), system, workload)
-    grown = _grown(system, workload, goal, exact=True)
+    grown = _by_column_generation(system, workload, goal, exact=True)
     assert goal.value(grown, system, workload) == listed
     assert all(system.is_read_quorum(quorum) for quorum, _ in grown.reads)
     assert all(system.is_write_quorum(quorum) for quorum, _ in grown.writes)
@@ -243,21 +250,23 @@ def test_latency_is_that_of_the_first_quorum_among_those_asked() -> None:
 def test_a_basis_that_is_not_optimal_is_never_proved() -> None:
     # Least x0 + 2*x1 with x0 + x1 == 1: the vertex (1, 0) is optimal, (0, 1) is not.
     one = Fraction(1)
-    program = Program([one, 2 * one], [Row({0: one, 1: one}, one, equal=True)])
+    program = LinearProgram([one, 2 * one], [Constraint({0: one, 1: one}, one, equal=True)])
     assert solve(program, exact=True).x == _prove(program, [0]).x == (1, 0)
     assert solve(program).x == pytest.approx((1, 0))
     assert solve(program).prices == pytest.approx(solve(program, exact=True).prices) == (1,)
-    with pytest.raises(Unproved, match="lower the cost"):
+    with pytest.raises(ProofFailed, match="lower the cost"):
         _prove(program, [1])
-    with pytest.raises(Unproved, match="an equation is not met"):
+    with pytest.raises(ProofFailed, match="an equation is not met"):
         _prove(program, [2])
 
 
 def test_a_basis_that_breaks_a_row_is_never_proved() -> None:
     one = Fraction(1)
     # x0 == 1 and x0 <= 1/2 contradict each other: the slack of the second row is negative.
-    program = Program([one], [Row({0: one}, one, equal=True), Row({0: one}, one / 2)])
-    with pytest.raises(Unproved, match="negative"):
+    program = LinearProgram(
+        [one], [Constraint({0: one}, one, equal=True), Constraint({0: one}, one / 2)]
+    )
+    with pytest.raises(ProofFailed, match="negative"):
         _prove(program, [0, 2])
     with pytest.raises(Infeasible):
         solve(program)

@@ -10,7 +10,7 @@ from comitia.quorums import Majority, parse
 from comitia.quorums.expression import Expression
 from comitia.quorums.metrics import resilience
 from comitia.quorums.optimal_strategy import Goal
-from comitia.quorums.search import Found, kinds_of, search, systems
+from comitia.quorums.search import Candidate, kinds_of, search, systems
 from comitia.quorums.strategy import Profile, Workload
 from comitia.quorums.truth_table import TruthTable, equivalent
 
@@ -55,7 +55,7 @@ def test_members_that_bear_the_same_are_of_one_kind() -> None:
     assert sorted(kinds_of(range(1, 5), Workload(profiles={2: fast, 4: fast}))) == [(1, 3), (2, 4)]
 
 
-def best(found: Sequence[Found | None]) -> Found:
+def best(found: Sequence[Candidate | None]) -> Candidate:
     return [one for one in found if one is not None][-1]
 
 

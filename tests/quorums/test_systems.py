@@ -26,7 +26,7 @@ from comitia.quorums.byzantine import (
     quorum_size,
 )
 from comitia.quorums.expression import Expression
-from comitia.quorums.intersection import TooLittleShared, least_overlap
+from comitia.quorums.intersection import InsufficientOverlap, least_overlap
 from quorums.expressions import MEMBERS, expressions, satisfying, subsets
 
 
@@ -39,7 +39,7 @@ def test_a_system_is_accepted_iff_its_reads_meet_its_writes(
     if meet:
         assert ReadWrite(reads, writes).members
     else:
-        with pytest.raises(TooLittleShared) as refused:
+        with pytest.raises(InsufficientOverlap) as refused:
             ReadWrite(reads, writes)
         read, write = refused.value.shared.first, refused.value.shared.second
         assert reads.holds(read)
@@ -152,7 +152,7 @@ def test_2f_plus_1_is_too_small_a_quorum_for_more_members_than_3f_plus_1() -> No
     from comitia.quorums import choose
 
     mistaken = ReadWrite(choose(3, members), choose(3, members))
-    with pytest.raises(TooLittleShared):
+    with pytest.raises(InsufficientOverlap):
         check_dissemination(mistaken, 1)
     assert quorum_size(5, 1) == 4
 
@@ -168,9 +168,9 @@ def test_the_byzantine_systems_pass_their_checks_and_no_smaller_cluster_exists(f
 
 
 def test_a_dissemination_system_masks_nothing_and_a_majority_disseminates_nothing() -> None:
-    with pytest.raises(TooLittleShared):
+    with pytest.raises(InsufficientOverlap):
         check_masking(dissemination(range(1, 5), 1), 1)
-    with pytest.raises(TooLittleShared):
+    with pytest.raises(InsufficientOverlap):
         check_dissemination(Majority(range(1, 6)), 1)
 
 
@@ -182,5 +182,5 @@ def test_a_byzantine_system_that_f_silent_members_can_stop_is_refused() -> None:
 
 def test_writes_that_miss_each_other_are_no_byzantine_system() -> None:
     members = members_of(range(1, 4))
-    with pytest.raises(TooLittleShared, match="write quorum"):
+    with pytest.raises(InsufficientOverlap, match="write quorum"):
         check_dissemination(ReadWrite(all_of(members), any_of(members)), 0)

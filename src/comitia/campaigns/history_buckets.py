@@ -31,7 +31,12 @@ from comitia.history import Event, HistoryError, Model, Operation, operations
 from comitia.history.completions import kind_of
 from comitia.history.formats import edn
 from comitia.history.formats.decoding import text_of
-from comitia.history.formats.entries import Recorded, collected, json_values, settle
+from comitia.history.formats.entries import (
+    ParsedHistory,
+    collect_events,
+    finish_history,
+    json_values,
+)
 from comitia.history.formats.readers import keyed
 from comitia.history.operation import EventError
 from comitia.kernel.message import replace
@@ -139,7 +144,7 @@ def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
     first, text = source.text(stretch)
     with source.placed(first):
         entries = json_values(text) if source.is_json else edn.items(text)
-        found = collected(text, entries, echoes=not source.is_json)
+        found = collect_events(text, entries, echoes=not source.is_json)
         if found.notes and source.goes_on_after(stretch):
             last = edn.line_of(text, len(text) - 1)
             raise Unsplittable(f"line {last}: an event does not end with its line")
@@ -292,7 +297,7 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 # ---- in the driver ----
 
 
-class Joined(Recorded):
+class Joined(ParsedHistory):
     """The findings about the whole file; its events are only the outline."""
 
     def __init__(self, source: Source, stretches: Sequence[tuple[range, Path]]) -> None:
@@ -327,7 +332,7 @@ class Joined(Recorded):
         if not any(self.sizes):
             raise HistoryError("every operation failed: there is nothing to judge")
         places = self.places
-        settle(self)
+        finish_history(self)
         if self.places != places:
             raise Unsplittable(
                 "the file has the histories of its clients one behind the other: "

@@ -34,7 +34,7 @@ from comitia.campaigns.seed_ranges import Ranges
 from comitia.campaigns.worker_pool import Crew, hired
 from comitia.history import Contradiction, HistoryError, Model, Operation, Part, Verdict
 from comitia.history.checker import check_part
-from comitia.history.completions import meant, understood
+from comitia.history.completions import normalize_history, resolve_echoes
 from comitia.history.verdict import FEW, given
 from comitia.kernel.message import replace as replace_fields
 
@@ -277,7 +277,7 @@ def _judge(asked: _Question, buckets: range) -> Iterator[_Judged | None]:
     firsts = {model.part(operation): operation.call for operation in reversed(found)}
     foreign = object()
     found += [replace_fields(witness, key=foreign) for witness in asked.witnesses]
-    heard = understood(meant(found, model, asked.echoes, asked.echo), model)
+    heard = normalize_history(resolve_echoes(found, model, asked.echoes, asked.echo), model)
     history = tuple(operation for operation in heard if operation.key is not foreign)
 
     def expired() -> bool:

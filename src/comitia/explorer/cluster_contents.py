@@ -18,10 +18,10 @@ from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
 from comitia.system.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
 
-PATIENCE_S: Final = 3.0
-LOOKS: Final = 20
+TIMEOUT_S: Final = 3.0
+MAX_SCANS: Final = 20
 """How often another thousand keys are searched for some with the wanted prefix."""
-SIZES: Final = {
+SIZE_COMMANDS: Final = {
     b"string": b"STRLEN",
     b"list": b"LLEN",
     b"hash": b"HLEN",
@@ -31,14 +31,14 @@ SIZES: Final = {
 }
 
 
-class Contents(Excerpt, kw_only=True):
+class ClusterContents(Excerpt, kw_only=True):
     """The result of a search in Redis."""
 
     services: dict[str, Excerpt] = msgspec.field(default_factory=dict)
     """The results of the other services, by name."""
 
 
-class Asking:
+class CountingClient:
     """A client whose commands somebody counts: nodes count them as load."""
 
     def __init__(self, client: RedisConnection, count: Callable[[int], None]) -> None:
@@ -54,7 +54,7 @@ class Asking:
 
 async def contents(
     addresses: Iterable[str], prefix: str, count: Callable[[int], None] = lambda commands: None
-) -> Contents:
+) -> ClusterContents:
     """Return keys that begin with `prefix`, and all locks, from the first node that answers.
 
     `count` receives how many commands this takes; those that are refused are taken back.
@@ -62,16 +62,16 @@ async def contents(
     error = "no node serves clients"
     for at in addresses:
         try:
-            client = await RedisConnection.open(Address.parse(at), PATIENCE_S)
+            client = await RedisConnection.open(Address.parse(at), TIMEOUT_S)
             try:
-                return await _looked(
-                    Asking(client, count), prefix.encode("utf-8", "surrogateescape")
+                return await _scan(
+                    CountingClient(client, count), prefix.encode("utf-8", "surrogateescape")
                 )
             finally:
                 client.close()
         except (OSError, ValueError) as failure:
             error = f"{at}: {failure}"
-    return Contents(error=error)
+    return ClusterContents(error=error)
 
 
 def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
@@ -79,7 +79,7 @@ def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict
     error = "no node answers"
     for at in nodes:
         try:
-            code, said = call("POST", at, "/excerpts", {"prefix": prefix}, PATIENCE_S)
+            code, said = call("POST", at, "/excerpts", {"prefix": prefix}, TIMEOUT_S)
             if code == 200:
                 found = msgspec.convert(said, dict[str, Excerpt])
                 return {name: found[name] for name in services if name in found}
@@ -92,31 +92,36 @@ def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict
     return {name: Excerpt(error=error) for name in services}
 
 
-async def _looked(client: Asking, prefix: bytes) -> Contents:
+async def _scan(client: CountingClient, prefix: bytes) -> ClusterContents:
     pattern = re.sub(rb"([*?\[\]\\])", rb"\\\1", prefix) + b"*"
     names: list[bytes] = []
     cursor = b"0"
-    for _ in range(LOOKS):
+    for _ in range(MAX_SCANS):
         [reply] = await client.ask([b"SCAN", cursor, b"MATCH", pattern, b"COUNT", b"1000"])
         if isinstance(reply, hiredis.ReplyError):
-            return Contents(error=str(reply))
+            return ClusterContents(error=str(reply))
         cursor = reply[0]
         names += reply[1]
         if cursor == b"0" or len(names) >= MOST:
             break
     more = cursor != b"0" or len(names) > MOST
     names = sorted(set(names))[:MOST]
-    return Contents(keys=await _keys(client, names), more=more, held=await _held(client))
+    return ClusterContents(
+        keys=await _keys(client, names), more=more, held=await _held_locks(client)
+    )
 
 
-async def _keys(client: Asking, names: Sequence[bytes]) -> list[Key]:
+async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
     """Return the keys that the user may see.  Raises ValueError, with the reason, if none."""
-    types = await _asked(client, b"TYPE", names)
+    types = await _ask_per_key(client, b"TYPE", names)
     if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
         raise ValueError(types[0])
-    ttls = await _asked(client, b"PTTL", names)
+    ttls = await _ask_per_key(client, b"PTTL", names)
     sizes = await client.ask(
-        *([SIZES.get(kind, b"EXISTS"), name] for kind, name in zip(types, names, strict=True))
+        *(
+            [SIZE_COMMANDS.get(kind, b"EXISTS"), name]
+            for kind, name in zip(types, names, strict=True)
+        )
     )
     strings = [name for kind, name in zip(types, names, strict=True) if kind == b"string"]
     found = await client.ask(*([b"GETRANGE", name, b"0", b"%d" % (LENGTH - 1)] for name in strings))
@@ -134,11 +139,11 @@ async def _keys(client: Asking, names: Sequence[bytes]) -> list[Key]:
     ]
 
 
-async def _asked(client: Asking, word: bytes, names: Sequence[bytes]) -> list[Any]:
+async def _ask_per_key(client: CountingClient, word: bytes, names: Sequence[bytes]) -> list[Any]:
     return await client.ask(*([word, name] for name in names))
 
 
-async def _held(client: Asking) -> list[Held]:
+async def _held_locks(client: CountingClient) -> list[Held]:
     [places] = await client.ask([b"COORDINATION.ASK", b"PLACES"])
     if isinstance(places, hiredis.ReplyError):
         return []  # no log, or some member does not know of locks yet

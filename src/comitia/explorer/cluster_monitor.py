@@ -16,18 +16,18 @@ from comitia.node.admin.status import Status
 from comitia.ops.cluster_health import ClusterHealth, assess_health
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 
-WATCHED_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """The pause between two looks while somebody watches the page."""
-ALONE_S: Final = 10.0
+IDLE_POLL_INTERVAL_S: Final = 10.0
 """The pause while nobody watches: changes are still recorded."""
-PATIENCE_S: Final = 1.0
-CHANGES: Final = 200
-RATES: Final = 300
+TIMEOUT_S: Final = 1.0
+MAX_CHANGES: Final = 200
+MAX_RATES: Final = 300
 
 _amounts = re.compile(r"(?<![n\d.,])\d[\d.,]*")  # those of a sentence, not the number of a node
 
 
-class Member(msgspec.Struct, kw_only=True):
+class MemberView(msgspec.Struct, kw_only=True):
     """A node in the form that the page shows."""
 
     id: int
@@ -49,7 +49,7 @@ class Member(msgspec.Struct, kw_only=True):
     trouble: str = ""
 
 
-class Change(msgspec.Struct, kw_only=True, omit_defaults=True):
+class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
     """A change since the last look."""
 
     at_ms: int
@@ -60,7 +60,7 @@ class Change(msgspec.Struct, kw_only=True, omit_defaults=True):
     text: str = ""
 
 
-class Picture(msgspec.Struct, kw_only=True):
+class ClusterView(msgspec.Struct, kw_only=True):
     """The state of a cluster at one moment, with the changes that led to it."""
 
     at_ms: int
@@ -72,11 +72,11 @@ class Picture(msgspec.Struct, kw_only=True):
     """The reason why no node answers, if none does; all other data are then older."""
     leader: int | None = None
     led: bool = True
-    members: list[Member] = []
+    members: list[MemberView] = []
     cut: list[str] = []
     """Broken links, written as 1>2."""
     notes: list[str] = []
-    changes: list[Change] = []
+    changes: list[ClusterChange] = []
     """The newest last."""
     rates: list[tuple[int, float]] = []
     """Commands of clients per second, by time in ms."""
@@ -85,14 +85,14 @@ class Picture(msgspec.Struct, kw_only=True):
     """By service: how fast each of its totals has grown since the look before, per second."""
 
 
-class Watch:
+class ClusterMonitor:
     """Observes a cluster regularly, in a separate thread."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
         """`nodes` are the HTTP addresses of some nodes, which know the others."""
         self._nodes = tuple(nodes)
-        self._changes: deque[Change] = deque(maxlen=CHANGES)
-        self._rates: deque[tuple[int, float]] = deque(maxlen=RATES)
+        self._changes: deque[ClusterChange] = deque(maxlen=MAX_CHANGES)
+        self._rates: deque[tuple[int, float]] = deque(maxlen=MAX_RATES)
         self._before: tuple[int, ClusterStatus, ClusterHealth] | None = None
         self._asked: deque[int] = deque()
         self._own = 0
@@ -100,7 +100,7 @@ class Watch:
         self._wanted = Event()
         self.watchers = 0
         """The present viewers of the page."""
-        self.picture = Picture(at_ms=0)
+        self.picture = ClusterView(at_ms=0)
 
     def start(self) -> None:
         """Begin to observe, for as long as the process lives."""
@@ -126,13 +126,13 @@ class Watch:
     def _run(self) -> None:
         while True:
             self.look(time.time_ns() // 1_000_000)
-            self._wanted.wait(WATCHED_S if self.watchers else ALONE_S)
+            self._wanted.wait(POLL_INTERVAL_S if self.watchers else IDLE_POLL_INTERVAL_S)
             self._wanted.clear()
 
     def look(self, now_ms: int) -> None:
         """Ask all nodes, and note the changes."""
         try:
-            told = poll_nodes(self._nodes, PATIENCE_S)
+            told = poll_nodes(self._nodes, TIMEOUT_S)
         except ConnectionError as error:
             self.picture = msgspec.structs.replace(
                 self.picture, at_ms=now_ms, unreachable=str(error)
@@ -153,10 +153,10 @@ class Watch:
                 self._rates.append((now_ms, round(1000 * answered / (now_ms - before_ms), 1)))
                 service_rates = _rates(before.found, told.found, now_ms - before_ms)
         else:
-            self._changes += _leads(now_ms, outlook)
+            self._changes += _leader_change(now_ms, outlook)
         self._before = now_ms, told, outlook
         lookout = outlook.lookout
-        self.picture = Picture(
+        self.picture = ClusterView(
             at_ms=now_ms,
             cluster=lookout.cluster,
             protocol=lookout.protocol,
@@ -165,7 +165,7 @@ class Watch:
             leader=lookout.leader,
             led=lookout.led,
             members=_members(told, outlook),
-            cut=_cut(told.found),
+            cut=_broken_links(told.found),
             notes=outlook.notes,
             changes=list(self._changes),
             rates=list(self._rates),
@@ -200,29 +200,29 @@ def _rates(
     }
 
 
-def _leads(now_ms: int, outlook: ClusterHealth) -> list[Change]:
+def _leader_change(now_ms: int, outlook: ClusterHealth) -> list[ClusterChange]:
     lookout = outlook.lookout
     if not lookout.led:
         return []
     if lookout.leader is None:
-        return [Change(at_ms=now_ms, kind="nobody")]
-    return [Change(at_ms=now_ms, kind="leads", who=lookout.leader, epoch=lookout.epoch)]
+        return [ClusterChange(at_ms=now_ms, kind="nobody")]
+    return [ClusterChange(at_ms=now_ms, kind="leads", who=lookout.leader, epoch=lookout.epoch)]
 
 
-def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[Change]:
+def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[ClusterChange]:
     found = []
     before, after = was.lookout, now.lookout
     if (before.leader, before.epoch) != (after.leader, after.epoch):
-        found += _leads(now_ms, now)
+        found += _leader_change(now_ms, now)
     for kind, ids in (
         ("joined", set(now.members) - set(was.members)),
         ("left", set(was.members) - set(now.members)),
     ):
-        found += [Change(at_ms=now_ms, kind=kind, who=id) for id in sorted(ids)]
+        found += [ClusterChange(at_ms=now_ms, kind=kind, who=id) for id in sorted(ids)]
     for kind, notes, others in (("over", was.notes, now.notes), ("note", now.notes, was.notes)):
         known = set(map(_kind_of, others))
         found += [
-            Change(at_ms=now_ms, kind=kind, text=note)
+            ClusterChange(at_ms=now_ms, kind=kind, text=note)
             for note in notes
             if _kind_of(note) not in known
         ]
@@ -234,7 +234,7 @@ def _kind_of(note: str) -> str:
     return _amounts.sub("", note)
 
 
-def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[Member]:
+def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
     lookout = outlook.lookout
     last = max(status.committed for status in told.found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
@@ -243,7 +243,7 @@ def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[Member]:
         status, trouble = told.found.get(id), outlook.troubles.get(id, "")
         if status is None:
             why = trouble or told.failed.get(id, "")
-            members.append(Member(id=id, up=False, trouble=why))
+            members.append(MemberView(id=id, up=False, trouble=why))
             continue
         role = status.role
         if status.outside is not None:
@@ -253,7 +253,7 @@ def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[Member]:
         elif id in lookout.learners:
             role = "learner"
         members.append(
-            Member(
+            MemberView(
                 id=id,
                 up=True,
                 role=role,
@@ -273,7 +273,7 @@ def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[Member]:
     return members
 
 
-def _cut(found: dict[int, Status]) -> list[str]:
+def _broken_links(found: dict[int, Status]) -> list[str]:
     """Return the links between running nodes that do not reach each other."""
     return [
         f"{id}>{peer.node}"
@@ -283,14 +283,14 @@ def _cut(found: dict[int, Status]) -> list[str]:
     ]
 
 
-def redis_of(picture: Picture) -> Sequence[str]:
+def redis_addresses(picture: ClusterView) -> Sequence[str]:
     """Return the addresses that serve clients, the leader's first."""
     up = [member for member in picture.members if member.redis]
     up.sort(key=lambda member: member.id != picture.leader)
     return [member.redis for member in up]
 
 
-def http_of(picture: Picture) -> Sequence[str]:
+def http_addresses(picture: ClusterView) -> Sequence[str]:
     """Return the HTTP addresses of the members that answer, the leader's first."""
     up = [member for member in picture.members if member.http]
     up.sort(key=lambda member: member.id != picture.leader)

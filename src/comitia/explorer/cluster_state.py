@@ -11,7 +11,7 @@ from comitia.kernel import NodeId
 Views = Mapping[NodeId, Mapping[str, Any]]
 
 
-class Scene:
+class ClusterState:
     """The cluster after an event of its trace."""
 
     def __init__(self) -> None:

@@ -21,22 +21,27 @@ from starlette.routing import Route
 from comitia import __version__, protocols
 from comitia.clients.admin import credentials
 from comitia.explorer.cluster_contents import contents, excerpts
-from comitia.explorer.cluster_monitor import WATCHED_S, Watch, http_of, redis_of
-from comitia.explorer.page import described, page
+from comitia.explorer.cluster_monitor import (
+    POLL_INTERVAL_S,
+    ClusterMonitor,
+    http_addresses,
+    redis_addresses,
+)
+from comitia.explorer.page import describe_protocol, page
 from comitia.explorer.server import LOOPBACK, body, server
 from comitia.node.admin.json_http import answer, deny
 
-Act = Callable[[int], None]
+FaultInjector = Callable[[int], None]
 """Breaks a node, or mends it.  Raises LookupError if it cannot."""
 
 
-class Wanted(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class ContentsRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The prefix of the keys to show."""
 
     prefix: str = ""
 
 
-class Deed(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class FaultRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """An action on a node."""
 
     node: int
@@ -47,7 +52,10 @@ class Dashboard:
     """Shows one cluster to users of this machine."""
 
     def __init__(
-        self, nodes: Iterable[str], redis: str = "", chaos: Mapping[str, Act] | None = None
+        self,
+        nodes: Iterable[str],
+        redis: str = "",
+        chaos: Mapping[str, FaultInjector] | None = None,
     ) -> None:
         """`nodes` are HTTP addresses; `redis` is the address that serves clients, if not the
         nodes'.
@@ -55,7 +63,7 @@ class Dashboard:
         `chaos` names the actions that the page may carry out on a node; without it the page breaks
         nothing.
         """
-        self.watch = Watch(nodes)
+        self.watch = ClusterMonitor(nodes)
         self._redis, self._chaos = redis, dict(chaos or {})
         self.path = f"/{token_urlsafe(12)}/" if credentials.password else "/"
         """The path of the page: nobody can guess it if other users need a password."""
@@ -84,7 +92,7 @@ class Dashboard:
 
     async def page(self, request: Request) -> Response:
         """Return everything that a browser needs."""
-        known = [described(protocols.load(name)) for name in protocols.names()]
+        known = [describe_protocol(protocols.load(name)) for name in protocols.names()]
         about: dict[str, Any] = {"version": __version__, "protocols": known}
         about["chaos"] = list(self._chaos)
         return HTMLResponse(await run_in_threadpool(page, about, "cluster"))
@@ -103,27 +111,27 @@ class Dashboard:
                 if watch.picture is not shown:
                     shown = watch.picture
                     yield b"data: " + msgspec.json.encode(shown) + b"\n\n"
-                await asyncio.sleep(WATCHED_S / 4)
+                await asyncio.sleep(POLL_INTERVAL_S / 4)
         finally:
             watch.watchers -= 1
 
     async def contents(self, request: Request) -> Response:
         """Return some of the keys, and the locks."""
-        asked = await body(request, Wanted)
+        asked = await body(request, ContentsRequest)
         if isinstance(asked, Response):
             return asked
         picture = self.watch.picture
-        addresses = [self._redis] if self._redis else redis_of(picture)
+        addresses = [self._redis] if self._redis else redis_addresses(picture)
         found = await contents(addresses, asked.prefix, self.watch.asks)
         stores = [each.name for each in picture.services if "keys" in each.figures]
         if others := [name for name in stores if name != "redis"]:
-            nodes = http_of(picture)
+            nodes = http_addresses(picture)
             found.services = await run_in_threadpool(excerpts, nodes, others, asked.prefix)
         return answer(found)
 
     async def act(self, request: Request) -> Response:
         """Break a node, if that is allowed."""
-        asked = await body(request, Deed)
+        asked = await body(request, FaultRequest)
         if isinstance(asked, Response):
             return asked
         deed = self._chaos.get(asked.what)

@@ -8,12 +8,12 @@ from typing import Any, Final
 
 import msgspec
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.session import Action, Scenario, Session, act
 from comitia.history.trace import TraceEvent
 
-Goal = Callable[[Scene], bool]
-PATIENCE: Final = 3_000
+Goal = Callable[[ClusterState], bool]
+MAX_HINT_MOMENTS: Final = 3_000
 """Hints must lead to the goal within this many moments."""
 
 
@@ -67,7 +67,7 @@ class Lesson:
 
     def reached(self, events: Iterable[TraceEvent]) -> list[int]:
         """Return the events that reached the goals, in order, up to the first goal not reached."""
-        progress = Progress(self)
+        progress = LessonProgress(self)
         for event in events:
             progress.take(event)
         return progress.reached
@@ -86,9 +86,9 @@ class Lesson:
     def _follow(self, tasks: int) -> tuple[list[Action], list[int]]:
         """Follow the hints until this many goals are reached."""
         session = Session(self.scenario)
-        stage, progress, done, seen = session.at(0), Progress(self), list[Action](), 0
+        stage, progress, done, seen = session.at(0), LessonProgress(self), list[Action](), 0
         coming, moments = list(self.before), list[int]()
-        while stage.moment < PATIENCE:
+        while stage.moment < MAX_HINT_MOMENTS:
             for event in stage.told[seen:]:
                 if progress.take(event):
                     moments.append(stage.moment)
@@ -107,11 +107,11 @@ class Lesson:
         raise AssertionError(f"{self.name}: {len(progress.reached)} goals reached by {way}")
 
 
-class Progress:
+class LessonProgress:
     """A reader's progress in a lesson."""
 
     def __init__(self, lesson: Lesson) -> None:
-        self.lesson, self.scene = lesson, Scene()
+        self.lesson, self.scene = lesson, ClusterState()
         self.begun = False
         self.reached: list[int] = []
         """The events that reached the goals, in their order."""

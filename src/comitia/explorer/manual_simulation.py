@@ -30,19 +30,19 @@ from comitia.sim.tracing import Telling
 from comitia.sim.workload import Op
 
 FOREVER: Final = 1 << 60
-SLOW: Final = 200_000
+SLOW_LINK_DELAY: Final = 200_000
 """The additional delay of a slow link, in microseconds."""
-PATIENCE: Final = 3_000_000
+CLIENT_TIMEOUT: Final = 3_000_000
 """How long a client waits for one node before it asks another."""
-Ask = Callable[[int, str, str, bytes], Request]
-ON_WIRES: Final = (MESSAGE, FORWARD, SNAPSHOT)
+RequestFactory = Callable[[int, str, str, bytes], Request]
+NETWORK_EVENTS: Final = (MESSAGE, FORWARD, SNAPSHOT)
 
 
-class Impossible(ValueError):
+class ImpossibleAction(ValueError):
     """The action is impossible at this moment; the text gives the reason."""
 
 
-class CopiedDice(Dice):
+class CopyableRng(Dice):
     """Dice with which a copy of the run continues from the present position."""
 
     __slots__ = ("drawn", "text")
@@ -58,7 +58,7 @@ class CopiedDice(Dice):
 
 
 @dataclass(frozen=True)
-class Choice:
+class EnabledEvent:
     """A possible next event."""
 
     kind: str
@@ -73,16 +73,16 @@ class Choice:
     """The event that sent it."""
 
 
-class Stage(Telling, Simulation):
+class ManualSimulation(Telling, Simulation):
     """One run up to the present moment."""
 
     def __init__(self, *arguments: Any) -> None:
         *_, view, _, _, _ = arguments
         super().__init__(*arguments, view=view)
-        self.dice = CopiedDice(self.seed, "network")
-        self.client_dice = CopiedDice(self.seed, "clients")
-        self.node_dice = CopiedDice(self.seed, "nodes")
-        self.chaos.dice = CopiedDice(self.seed, "chaos")
+        self.dice = CopyableRng(self.seed, "network")
+        self.client_dice = CopyableRng(self.seed, "clients")
+        self.node_dice = CopyableRng(self.seed, "nodes")
+        self.chaos.dice = CopyableRng(self.seed, "chaos")
         self.laws = False
         self.starts = [0]
         """The first event of every moment."""
@@ -160,7 +160,7 @@ class Stage(Telling, Simulation):
         """Report every exception of a node, an invariant or a law as a finding."""
         try:
             act()
-        except Impossible:
+        except ImpossibleAction:
             raise
         except RAISED as error:
             node = None
@@ -195,7 +195,7 @@ class Stage(Telling, Simulation):
 
     def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
         super().lost(kind, host, event)
-        if kind in ON_WIRES:
+        if kind in NETWORK_EVENTS:
             src, message = event[4], event[5]
             text = "nobody is there"
             self.tell(
@@ -231,7 +231,7 @@ class Stage(Telling, Simulation):
         client.op, client.tries, client.attempt, client.refused = op, 1, 1, False
         self.invoke(op)
         self.step = len(self.told) - 1
-        self.at(PATIENCE, CLIENT, None, client, client.attempt)
+        self.at(CLIENT_TIMEOUT, CLIENT, None, client, client.attempt)
         if host.node is not None and self.stopped[host.id] <= self.time:
             self.attempt(op, host)
         else:
@@ -240,7 +240,7 @@ class Stage(Telling, Simulation):
 
     # The possible events, and a person's choice among them.
 
-    def choices(self) -> list[Choice]:
+    def choices(self) -> list[EnabledEvent]:
         """Return the possible next events, in their order if nobody interferes."""
         found = [
             choice
@@ -249,18 +249,18 @@ class Stage(Telling, Simulation):
         ]
         return [] if self.broken is not None else sorted(found, key=lambda choice: choice.due)
 
-    def _choice(self, event: tuple[Any, ...]) -> Choice | None:
+    def _choice(self, event: tuple[Any, ...]) -> EnabledEvent | None:
         due, number, kind, host, a, b = event
         due = max(due, self.time)
-        if kind in ON_WIRES and host.node is not None:
+        if kind in NETWORK_EVENTS and host.node is not None:
             name = _name(b)
-            return Choice("deliver", host.id, due, name, a, self.sends.get(number))
+            return EnabledEvent("deliver", host.id, due, name, a, self.sends.get(number))
         if kind == TIMER and host.timers.get(a) is b:
-            return Choice("fire", host.id, max(b[0], self.time), a)
+            return EnabledEvent("fire", host.id, max(b[0], self.time), a)
         if kind == SYNC and a == host.incarnation:
-            return Choice("sync", host.id, due, "")
+            return EnabledEvent("sync", host.id, due, "")
         if kind == CLIENT and b == a.attempt:
-            return Choice("client", None, due, f"client {a.process}")
+            return EnabledEvent("client", None, due, f"client {a.process}")
         return None
 
     def on_wire(self, message: int) -> tuple[Any, ...]:
@@ -268,13 +268,13 @@ class Stage(Telling, Simulation):
         for event in sorted(self.heap, key=lambda event: event[:2]):
             if self.sends.get(event[1]) == message:
                 return event
-        raise Impossible(f"no message {message} is under way")
+        raise ImpossibleAction(f"no message {message} is under way")
 
     def deliver_now(self, message: int) -> None:
         """Deliver the message of event `message` at once."""
         event = self.on_wire(message)
         if self._held(event):
-            raise Impossible(f"n{event[3].id} is paused")
+            raise ImpossibleAction(f"n{event[3].id} is paused")
         self._happen(self._move(event, self.time))
 
     def fire_now(self, host: Host, timer: str) -> None:
@@ -286,7 +286,7 @@ class Stage(Telling, Simulation):
                 self._put_off(max(0, entry[0] - self.time), event)
                 self._happen(self._move(event, entry[0]))
                 return
-        raise Impossible(f"n{host.id} has no timer {timer} that could fire")
+        raise ImpossibleAction(f"n{host.id} has no timer {timer} that could fire")
 
     def sync_now(self, host: Host) -> None:
         """The disk of `host` has taken what it was given."""
@@ -294,7 +294,7 @@ class Stage(Telling, Simulation):
             if event[2] == SYNC and event[3] is host and event[4] == host.incarnation:
                 self._happen(self._move(event, self.time))
                 return
-        raise Impossible(f"the disk of n{host.id} has nothing to write")
+        raise ImpossibleAction(f"the disk of n{host.id} has nothing to write")
 
     def _put_off(self, by: int, but: tuple[Any, ...]) -> None:
         for n, event in enumerate(self.heap):
@@ -343,14 +343,16 @@ class Stage(Telling, Simulation):
     def pause(self, host: Host, stop: bool) -> None:
         """Pause the process of `host`, or let it continue as if nothing had happened."""
         if (self.stopped[host.id] > self.time) == stop:
-            raise Impossible(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
+            raise ImpossibleAction(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
         self.stopped[host.id] = FOREVER if stop else 0
         self.tell("pause", host.id, what=stop, text="" if stop else "it goes on")
 
     def stall(self, host: Host, stop: bool) -> None:
         """Stall the disk of `host`, or let it accept all waiting writes."""
         if (self.disk_free_at[host.id] > self.time) == stop:
-            raise Impossible(f"the disk of n{host.id} {'takes no' if stop else 'takes'} writes")
+            raise ImpossibleAction(
+                f"the disk of n{host.id} {'takes no' if stop else 'takes'} writes"
+            )
         self.disk_free_at[host.id] = FOREVER if stop else 0
         text = "the disk takes no writes" if stop else "the disk takes writes again"
         self.tell("note", host.id, what="stalled" if stop else "flushed", text=text)
@@ -363,7 +365,7 @@ class Stage(Telling, Simulation):
     def turn(self, host: Host, lies: Lies) -> None:
         """End the process of `host`, and let a lying one take over its disk."""
         if host.id in self.liars:
-            raise Impossible(f"n{host.id} lies already")
+            raise ImpossibleAction(f"n{host.id} lies already")
         if host.node is not None:
             self.crash(host, len(host.pending))
         corrupt(self, lies, host.id)
@@ -378,7 +380,7 @@ class Stage(Telling, Simulation):
         self.chaos.pairs |= set(links)
         self._link("partition")
         for event in list(self.heap):
-            if event[2] in ON_WIRES and (event[4], event[3].id) in links:
+            if event[2] in NETWORK_EVENTS and (event[4], event[3].id) in links:
                 self._remove(event, "the link is cut")
 
     def wear(self, links: Sequence[tuple[NodeId, NodeId]], how: str) -> None:
@@ -396,7 +398,7 @@ class Stage(Telling, Simulation):
         self.carried[src, to] += 1
         for event in [event for event in self.heap if event[1] > before]:
             if how == "slow":
-                self._move(event, event[0] + SLOW)
+                self._move(event, event[0] + SLOW_LINK_DELAY)
             elif how == "double":
                 self.at(event[0] - self.time + self.least, *event[2:])
                 self.sends[self.number] = sent
@@ -425,7 +427,7 @@ class Stage(Telling, Simulation):
         return check(operations(self.ledger.history), Register())
 
 
-def _request(ask: Ask, f: str, key: str, data: bytes, token: int) -> Request:
+def _request(ask: RequestFactory, f: str, key: str, data: bytes, token: int) -> Request:
     return ask(token, f, key, data)
 
 
@@ -442,18 +444,18 @@ def _name(message: Any) -> str:
     return type(message.message if isinstance(message, Received) else message).__name__
 
 
-def staged(
+def start_simulation(
     protocol: Protocol,
     seed: int,
     settings: Settings,
     delay_ms: int,
     loss: int,
-) -> Stage:
+) -> ManualSimulation:
     """Return the stage of `seed`, opened.  Messages take `delay_ms` and a little more; `loss` in
     100 get lost.
     """
-    stage = build(replace(protocol, stress={}), seed, settings, Stage)
-    assert isinstance(stage, Stage)
+    stage = build(replace(protocol, stress={}), seed, settings, ManualSimulation)
+    assert isinstance(stage, ManualSimulation)
     stage.least, stage.jitter = delay_ms * 1000, delay_ms * 300
     stage.plan = replace(stage.plan, loss=threshold(loss, 100))
     stage.open()

@@ -19,8 +19,8 @@ from comitia.explorer.lessons import LESSONS
 from comitia.history.trace import Header, TraceEvent, plain
 from comitia.kernel import Node, Protocol
 
-FOLDER = Path(__file__).parent / "web"
-BROUGHT_ABOUT = frozenset(
+WEB_DIRECTORY = Path(__file__).parent / "web"
+CONSEQUENCE_KINDS = frozenset(
     {"send", "choose", "deliver", "answer", "refuse", "install", "ok", "violation"}
 )
 """Events that are consequences of another event in the same moment."""
@@ -32,37 +32,37 @@ PAGES = {"redlock": "locks"}
 
 def page(about: dict[str, Any], start: str = "app") -> str:
     """Return the page started by the module `start`; the page contains `about`."""
-    modules = {path.stem: path.read_bytes() for path in sorted(FOLDER.glob("*.js"))}
+    modules = {path.stem: path.read_bytes() for path in sorted(WEB_DIRECTORY.glob("*.js"))}
     imports = {
         name: f"data:text/javascript;base64,{b64encode(text).decode()}"
         for name, text in modules.items()
     }
     catalogues: dict[str, dict[str, str]] = {}
-    for path in sorted(FOLDER.glob("*.json")):  # en.json, cluster.en.json, ...
+    for path in sorted(WEB_DIRECTORY.glob("*.json")):  # en.json, cluster.en.json, ...
         words = catalogues.setdefault(path.stem.rpartition(".")[2], {})
         words |= msgspec.json.decode(path.read_bytes())
-    text = (FOLDER / "index.html").read_text(encoding="utf-8")
+    text = (WEB_DIRECTORY / "index.html").read_text(encoding="utf-8")
     for mark, value in {
         "/*style*/": "".join(path.read_text("utf-8") for path in _styles()),
         "/*start*/": start,
-        "/*imports*/": _inside({"imports": imports}),
-        "/*words*/": _inside(catalogues),
-        "/*about*/": _inside(about),
+        "/*imports*/": _script_json({"imports": imports}),
+        "/*words*/": _script_json(catalogues),
+        "/*about*/": _script_json(about),
     }.items():
         text = text.replace(mark, value, 1)
     return text
 
 
 def _styles() -> list[Path]:
-    return sorted(FOLDER.glob("*.css"), key=lambda path: (path.stem != "style", path))
+    return sorted(WEB_DIRECTORY.glob("*.css"), key=lambda path: (path.stem != "style", path))
 
 
-def _inside(value: Any) -> str:
+def _script_json(value: Any) -> str:
     """Return `value` as JSON that cannot end the surrounding script element."""
     return msgspec.json.encode(value).decode().replace("<", "\\u003c")
 
 
-def described(protocol: Protocol) -> dict[str, Any]:
+def describe_protocol(protocol: Protocol) -> dict[str, Any]:
     """Return the page's data about `protocol`."""
     look = protocol.look
     voters = tuple(range(1, look.nodes + 1))
@@ -78,16 +78,16 @@ def described(protocol: Protocol) -> dict[str, Any]:
         "verbs": [] if begins or not served else list(protocol.verbs),
         "begins": begins,
         "lies": protocol.lies is not None,
-        "promises": [_promise(type(invariant())) for invariant in protocol.promises],
+        "promises": [_describe_invariant(type(invariant())) for invariant in protocol.promises],
     }
 
 
-def _promise(kind: type) -> dict[str, str]:
+def _describe_invariant(kind: type) -> dict[str, str]:
     text = inspect.getdoc(kind) or ""
     return {"name": kind.__name__, "text": " ".join(text.split("\n\n")[0].split())}
 
 
-def of_protocols(own: Protocol | None = None) -> dict[str, Any]:
+def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
     """Return the page's data about all protocols, with the user's `own` first."""
     known = [protocols.load(name) for name in protocols.names()]
     if own is not None and own.name not in protocols.names():
@@ -96,17 +96,17 @@ def of_protocols(own: Protocol | None = None) -> dict[str, Any]:
         known[protocols.names().index(own.name)] = own
     return {
         "version": __version__,
-        "protocols": [described(protocol) for protocol in known],
+        "protocols": [describe_protocol(protocol) for protocol in known],
         "lessons": [lesson.told() for lesson in LESSONS],
     }
 
 
-def of_trace(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
+def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
     """Return the page's data about a finished trace."""
     names = [header.protocol] if header.protocol in protocols.names() else []
     return {
         "version": __version__,
-        "protocols": [described(protocols.load(name)) for name in names],
+        "protocols": [describe_protocol(protocols.load(name)) for name in names],
         "trace": {"header": header, "events": events, "starts": moments(events)},
         "follows": bool(names),
     }
@@ -116,4 +116,4 @@ def moments(events: Sequence[TraceEvent]) -> list[int]:
     """Return the events that began a moment; moment 0 is the start of all nodes."""
     starting = ("start", "choose", "send")
     first = next((event.i for event in events if event.kind not in starting), len(events))
-    return [0, *(e.i for e in events if e.i >= first and e.kind not in BROUGHT_ABOUT)]
+    return [0, *(e.i for e in events if e.i >= first and e.kind not in CONSEQUENCE_KINDS)]

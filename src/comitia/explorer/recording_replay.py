@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from comitia.explorer.manual_simulation import ON_WIRES, Stage
+from comitia.explorer.manual_simulation import NETWORK_EVENTS, ManualSimulation
 from comitia.explorer.session import Action, Scenario, Session, act
 from comitia.history.trace import Header, TraceEvent, plain
 from comitia.sim.host import Received
@@ -35,7 +35,7 @@ def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list
         if event.kind in ("start", "crash"):
             views[event.node] = {}
         views.setdefault(event.node, {}).update(event.view or {})
-        for text in _deeds(stage, event, op):
+        for text in _actions_for(stage, event, op):
             action = Action.parse(f"{stage.moment} {text}")
             try:
                 act(stage, session.protocol, action)
@@ -44,15 +44,15 @@ def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list
             done.append(action)
         if stage.broken is not None:
             break
-    return scenario, done, all(_alike(stage, id, view) for id, view in views.items())
+    return scenario, done, all(_same_view(stage, id, view) for id, view in views.items())
 
 
-def _alike(stage: Stage, id: int, view: dict[str, Any]) -> bool:
+def _same_view(stage: ManualSimulation, id: int, view: dict[str, Any]) -> bool:
     now = stage.views.get(id, {})
     return all(now.get(name) == view[name] for name in ("role", "epoch", "leader") if name in view)
 
 
-def _deeds(stage: Stage, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
+def _actions_for(stage: ManualSimulation, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
     """Yield what to do so that `event` happens."""
     node = event.node
     assert node is not None
@@ -77,11 +77,11 @@ def _deeds(stage: Stage, event: TraceEvent, op: tuple[str, str]) -> Iterator[str
                 yield f"deliver {message}"
 
 
-def _sent(stage: Stage, event: TraceEvent) -> int | None:
+def _sent(stage: ManualSimulation, event: TraceEvent) -> int | None:
     """Return the event that sent what `event` receives, or the message most like it."""
     found, wanted = [], _fields(event.what)
     for number, kind, host, src, message in (entry[1:6] for entry in stage.heap):
-        if kind in ON_WIRES and host.id == event.node and src == event.peer:
+        if kind in NETWORK_EVENTS and host.id == event.node and src == event.peer:
             body = _fields(plain(message.message if isinstance(message, Received) else message))
             if body["type"] == wanted["type"] and number in stage.sends:
                 alike = sum(body.get(name) == value for name, value in wanted.items())

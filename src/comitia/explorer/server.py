@@ -20,20 +20,20 @@ from starlette.responses import HTMLResponse, Response
 from starlette.routing import Route
 
 from comitia.explorer import lessons
-from comitia.explorer.manual_simulation import Stage
+from comitia.explorer.manual_simulation import ManualSimulation
 from comitia.explorer.page import page
 from comitia.explorer.recording_replay import follow
-from comitia.explorer.session import MOMENTS, Action, Scenario, Session
+from comitia.explorer.session import MAX_MOMENTS, Action, Scenario, Session
 from comitia.kernel import Protocol
 from comitia.node.admin.json_http import answer, deny, foreign, sent
 from comitia.tla.checking.refinement import Refinement
 
-SESSIONS: Final = 8
+MAX_SESSIONS: Final = 8
 BODY_BYTES: Final = 1 << 20
 LOOPBACK: Final = "127.0.0.1"
 
 
-class Question(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """A request of the page."""
 
     scenario: Scenario
@@ -45,7 +45,7 @@ class Question(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The lesson whose goals are checked."""
 
 
-class Opening(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class LessonRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The page's request to open a lesson."""
 
     lesson: str
@@ -53,14 +53,14 @@ class Opening(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The task to demonstrate; None: the reader solves it."""
 
 
-class Following(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class FollowRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The page's request to continue from a moment of its recording."""
 
     moment: int
 
 
 T = TypeVar("T")
-Tell = Callable[[Stage, Question], dict[str, Any]]
+RunReporter = Callable[[ManualSimulation, RunRequest], dict[str, Any]]
 
 
 class Explorer:
@@ -93,21 +93,21 @@ class Explorer:
 
     async def run(self, request: Request) -> Response:
         """Return the events since the moment that the page knows."""
-        return await answered(request, Question, partial(self._ask, _events))
+        return await handle_json(request, RunRequest, partial(self._ask, _events))
 
     async def next(self, request: Request) -> Response:
         """Return the possible events at a moment, and the answers of clients until then."""
-        return await answered(request, Question, partial(self._ask, _choices))
+        return await handle_json(request, RunRequest, partial(self._ask, _choices))
 
     async def lesson(self, request: Request) -> Response:
         """Return the beginning of a lesson, or one of its tasks with the actions to its goals."""
-        return await answered(request, Opening, _opened)
+        return await handle_json(request, LessonRequest, _open_lesson)
 
     async def follow(self, request: Request) -> Response:
         """A live run that has come as far as the recording at a moment."""
-        return await answered(request, Following, self._followed)
+        return await handle_json(request, FollowRequest, self._followed)
 
-    def _followed(self, asked: Following) -> dict[str, Any]:
+    def _followed(self, asked: FollowRequest) -> dict[str, Any]:
         if (trace := self._about.get("trace")) is None:
             raise ValueError("this page shows no recording")
         starts, events = trace["starts"], trace["events"]
@@ -119,7 +119,7 @@ class Explorer:
         actions = list(map(str, done))
         return {"scenario": scenario, "actions": actions, "moment": moment, "alike": alike}
 
-    def _ask(self, tell: Tell, asked: Question) -> dict[str, Any]:
+    def _ask(self, tell: RunReporter, asked: RunRequest) -> dict[str, Any]:
         actions = [Action.parse(text) for text in asked.actions]
         key = msgspec.json.encode(asked.scenario)
         with self._lock:
@@ -128,13 +128,13 @@ class Explorer:
                 mine = self._own is not None and self._own.name == asked.scenario.protocol
                 session = Session(asked.scenario, self._own if mine else None)
                 self._sessions[key] = session
-                if len(self._sessions) > SESSIONS:
+                if len(self._sessions) > MAX_SESSIONS:
                     self._sessions.popitem(last=False)
             self._sessions.move_to_end(key)
-            return tell(session.at(min(asked.moment, MOMENTS), actions), asked)
+            return tell(session.at(min(asked.moment, MAX_MOMENTS), actions), asked)
 
 
-async def answered(
+async def handle_json(
     request: Request, kind: type[T], tell: Callable[[T], dict[str, Any]]
 ) -> Response:
     asked = await body(request, kind)
@@ -146,7 +146,7 @@ async def answered(
         return deny(400, str(error))
 
 
-def _opened(asked: Opening) -> dict[str, Any]:
+def _open_lesson(asked: LessonRequest) -> dict[str, Any]:
     lesson = lessons.named(asked.lesson)
     if asked.task is None:
         actions, moment = lesson.start()
@@ -156,7 +156,7 @@ def _opened(asked: Opening) -> dict[str, Any]:
     return {"scenario": lesson.scenario, "actions": list(map(str, actions)), "moment": moment}
 
 
-def _events(stage: Stage, asked: Question) -> dict[str, Any]:
+def _events(stage: ManualSimulation, asked: RunRequest) -> dict[str, Any]:
     starts = stage.starts[asked.since + 1 :]
     lesson = lessons.named(asked.lesson) if asked.lesson else None
     return {
@@ -165,17 +165,17 @@ def _events(stage: Stage, asked: Question) -> dict[str, Any]:
         "events": stage.told[starts[0] :] if starts else [],
         "over": stage.moment < asked.moment or stage.broken is not None,
         "reached": lesson.reached(stage.told) if lesson else [],
-        "usual": _usual(asked.lesson) if lesson else [],
+        "usual": _solution_moments(asked.lesson) if lesson else [],
     }
 
 
 @cache
-def _usual(lesson: str) -> list[int]:
+def _solution_moments(lesson: str) -> list[int]:
     """Return when a lesson begins, and when whoever follows its hints reaches each goal."""
     return lessons.named(lesson).solution()[1]
 
 
-def _choices(stage: Stage, asked: Question) -> dict[str, Any]:
+def _choices(stage: ManualSimulation, asked: RunRequest) -> dict[str, Any]:
     verdict = stage.verdict()
     refinement = next((each for each in stage.watch.late if isinstance(each, Refinement)), None)
     return {
@@ -197,7 +197,7 @@ async def body(request: Request, kind: type[T]) -> T | Response:
         return deny(400, str(error))
 
 
-def listening(port: int | None) -> socket.socket:
+def listen_on(port: int | None) -> socket.socket:
     """Return a socket on `port` of the loopback address; on any free one for None.
 
     Raises OSError if another program uses it.
@@ -213,17 +213,17 @@ def listening(port: int | None) -> socket.socket:
     return listener
 
 
-def listening_at(port: int | None, usual: int) -> socket.socket:
+def listen_with_default(port: int | None, usual: int) -> socket.socket:
     """Return a socket on `port` or, for None, on the `usual` one or any that is free.
 
     Raises OSError if another program uses `port`.
     """
     try:
-        return listening(port or usual)
+        return listen_on(port or usual)
     except OSError:
         if port is not None:
             raise
-        return listening(None)
+        return listen_on(None)
 
 
 def server(app: Starlette) -> uvicorn.Server:

@@ -13,16 +13,16 @@ from typing import Any, Final, NamedTuple, Self
 import msgspec
 
 from comitia import protocols
-from comitia.explorer.manual_simulation import Impossible, Stage, staged
+from comitia.explorer.manual_simulation import ImpossibleAction, ManualSimulation, start_simulation
 from comitia.explorer.optional_rules import without
 from comitia.kernel import NodeId, Protocol
 from comitia.sim.host import Host
 from comitia.sim.run import Settings
 
-STRIDE: Final = 100
+CHECKPOINT_INTERVAL: Final = 100
 """The number of moments between two copies."""
-COPIES: Final = 600
-MOMENTS: Final = 20_000
+MAX_CHECKPOINTS: Final = 600
+MAX_MOMENTS: Final = 20_000
 """The limit for the length of a run: nobody looks at longer ones."""
 
 
@@ -59,8 +59,8 @@ class Action(NamedTuple):
         at, *words = text.split() or [""]
         if not at.isdecimal() or not words:
             raise ValueError(f"{text!r} is no action; write MOMENT VERB ..., as in: 40 crash 1")
-        if words[0] not in VERBS:
-            raise ValueError(f"nobody can {words[0]!r}; there are: {', '.join(VERBS)}")
+        if words[0] not in ACTIONS:
+            raise ValueError(f"nobody can {words[0]!r}; there are: {', '.join(ACTIONS)}")
         return cls(int(at), words[0], tuple(words[1:]))
 
     def __str__(self) -> str:
@@ -79,11 +79,11 @@ class Session:
             raise ValueError(str(error)) from error
         if scenario.without:
             self.protocol = without(self.protocol, scenario.without)
-        self._kept: dict[tuple[int, tuple[Action, ...]], Stage] = {}
-        self._last: tuple[tuple[Action, ...], Stage] | None = None
+        self._kept: dict[tuple[int, tuple[Action, ...]], ManualSimulation] = {}
+        self._last: tuple[tuple[Action, ...], ManualSimulation] | None = None
         self._keep((), self._opened())
 
-    def _opened(self) -> Stage:
+    def _opened(self) -> ManualSimulation:
         asked, protocol = self.scenario, self.protocol
         nodes = asked.nodes or protocol.look.nodes
         if not 1 <= nodes <= 9 or not 0 <= asked.liars <= nodes:
@@ -112,16 +112,16 @@ class Session:
             liars=asked.liars,
             attacks=asked.attacks,
         )
-        return staged(protocol, asked.seed, settings, asked.delay, asked.loss)
+        return start_simulation(protocol, asked.seed, settings, asked.delay, asked.loss)
 
-    def at(self, moment: int, actions: Sequence[Action] = ()) -> Stage:
+    def at(self, moment: int, actions: Sequence[Action] = ()) -> ManualSimulation:
         """Return the run after `moment` moments, which include these `actions`.
 
         The caller may only look at the run, which stays unchanged until the next call.  It is
         shorter if no further event is possible.  Raises ValueError for an impossible action.
         """
-        if not 0 <= moment <= MOMENTS:
-            raise ValueError(f"a run has 0 to {MOMENTS} moments, not {moment}")
+        if not 0 <= moment <= MAX_MOMENTS:
+            raise ValueError(f"a run has 0 to {MAX_MOMENTS} moments, not {moment}")
         done = tuple(sorted((a for a in actions if a.at < moment), key=lambda a: a.at))
         stage = self._nearest(moment, done)
         coming = [action for action in done if action.at >= stage.moment]
@@ -130,21 +130,21 @@ class Session:
                 act(stage, self.protocol, coming.pop(0))
             elif not stage.go_on():
                 break
-            if stage.moment % STRIDE == 0:
+            if stage.moment % CHECKPOINT_INTERVAL == 0:
                 self._keep(done, stage.copy())
         if coming:
-            raise Impossible(f"{coming[0]}: the run was over before")
+            raise ImpossibleAction(f"{coming[0]}: the run was over before")
         self._last = done, stage
         return stage
 
-    def _keep(self, actions: Sequence[Action], stage: Stage) -> None:
+    def _keep(self, actions: Sequence[Action], stage: ManualSimulation) -> None:
         before = tuple(action for action in actions if action.at < stage.moment)
         self._kept[stage.moment, before] = stage
-        if len(self._kept) > COPIES:
+        if len(self._kept) > MAX_CHECKPOINTS:
             oldest = next(key for key in self._kept if key[0])
             del self._kept[oldest]
 
-    def _nearest(self, moment: int, actions: tuple[Action, ...]) -> Stage:
+    def _nearest(self, moment: int, actions: tuple[Action, ...]) -> ManualSimulation:
         """Return our own run that is nearest to the wanted moment on this path."""
 
         def leads(reached: int, done: tuple[Action, ...]) -> bool:
@@ -162,159 +162,161 @@ class Session:
 # The actions of a person.
 
 
-def act(stage: Stage, protocol: Protocol, action: Action) -> None:
+def act(stage: ManualSimulation, protocol: Protocol, action: Action) -> None:
     """Carry out `action` as the next moment.  Raises ValueError, without effect, if impossible."""
     if stage.broken is not None:
-        raise Impossible("an invariant is violated: go back to a moment before that")
-    before, does = len(stage.told), VERBS[action.verb]
+        raise ImpossibleAction("an invariant is violated: go back to a moment before that")
+    before, does = len(stage.told), ACTIONS[action.verb]
     text = " ".join((action.verb, *action.arguments))
     try:
         inspect.signature(does).bind(stage, protocol, *action.arguments)
     except TypeError as error:
         words = " ".join(name.upper() for name in list(inspect.signature(does).parameters)[2:])
-        raise Impossible(f"{text!r} is no action; write: {action.verb} {words}") from error
+        raise ImpossibleAction(f"{text!r} is no action; write: {action.verb} {words}") from error
     try:
         does(stage, protocol, *action.arguments)
     except ValueError as error:
-        raise Impossible(f"{text}: {error}") from error
+        raise ImpossibleAction(f"{text}: {error}") from error
     stage.starts.append(before)
 
 
-def _host(stage: Stage, name: str) -> Host:
+def _host(stage: ManualSimulation, name: str) -> Host:
     number = name.removeprefix("n")
     if not number.isdecimal() or int(number) not in stage.hosts:
-        raise Impossible(f"there is no node {name}")
+        raise ImpossibleAction(f"there is no node {name}")
     return stage.hosts[int(number)]
 
 
-def _up(stage: Stage, name: str) -> Host:
+def _up(stage: ManualSimulation, name: str) -> Host:
     host = _host(stage, name)
     if host.node is None:
-        raise Impossible(f"n{host.id} is down")
+        raise ImpossibleAction(f"n{host.id} is down")
     return host
 
 
-def _whole(text: str) -> int:
+def _integer(text: str) -> int:
     if not text.removeprefix("-").isdecimal():
-        raise Impossible(f"{text} is no whole number")
+        raise ImpossibleAction(f"{text} is no whole number")
     return int(text)
 
 
-def _links(stage: Stage, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
+def _links(stage: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
     """Return every link from the first side to the second, from the third to the fourth, ..."""
     if len(sides) % 2:
-        raise Impossible("name two sides, as in 1,2 3")
+        raise ImpossibleAction("name two sides, as in 1,2 3")
     ids = [[_host(stage, name).id for name in side.split(",")] for side in sides]
     pairs = zip(ids[::2], ids[1::2], strict=True)
     return [(a, b) for here, there in pairs for a in here for b in there if a != b]
 
 
-def _crash(stage: Stage, protocol: Protocol, node: str) -> None:
+def _crash(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     host = _up(stage, node)
     stage.crash(host, len(host.pending))
 
 
-def _lose(stage: Stage, protocol: Protocol, node: str) -> None:
+def _lose(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.crash(_up(stage, node), 0)
 
 
-def _start(stage: Stage, protocol: Protocol, node: str) -> None:
+def _start(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     host = _host(stage, node)
     if host.node is not None:
-        raise Impossible(f"n{host.id} is up")
+        raise ImpossibleAction(f"n{host.id} is up")
     stage.stopped[host.id] = 0
     stage.guard(lambda: stage.start(host))
 
 
-def _pause(stage: Stage, protocol: Protocol, node: str) -> None:
+def _pause(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.pause(_up(stage, node), True)
 
 
-def _resume(stage: Stage, protocol: Protocol, node: str) -> None:
+def _resume(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.pause(_up(stage, node), False)
 
 
-def _stall(stage: Stage, protocol: Protocol, node: str) -> None:
+def _stall(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.stall(_up(stage, node), True)
 
 
-def _flush(stage: Stage, protocol: Protocol, node: str) -> None:
+def _flush(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.stall(_up(stage, node), False)
 
 
-def _sync(stage: Stage, protocol: Protocol, node: str) -> None:
+def _sync(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     stage.sync_now(_up(stage, node))
 
 
-def _clock(stage: Stage, protocol: Protocol, node: str, ms: str) -> None:
-    stage.chaos.jump(_up(stage, node), _whole(ms) * 1000)
+def _clock(stage: ManualSimulation, protocol: Protocol, node: str, ms: str) -> None:
+    stage.chaos.jump(_up(stage, node), _integer(ms) * 1000)
 
 
-def _lie(stage: Stage, protocol: Protocol, node: str) -> None:
+def _lie(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     if protocol.lies is None:
-        raise Impossible(f"{protocol.name} bears no member that lies")
+        raise ImpossibleAction(f"{protocol.name} bears no member that lies")
     stage.turn(_host(stage, node), protocol.lies)
 
 
-def _cut(stage: Stage, protocol: Protocol, here: str, there: str, *more: str) -> None:
+def _cut(stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
     links = _links(stage, (here, there, *more))
     stage.cut([*links, *((b, a) for a, b in links)])
 
 
-def _oneway(stage: Stage, protocol: Protocol, here: str, there: str, *more: str) -> None:
+def _oneway(stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
     stage.cut(_links(stage, (here, there, *more)))
 
 
-def _wear(how: str) -> Callable[..., None]:
-    def wear(stage: Stage, protocol: Protocol, here: str, there: str, *more: str) -> None:
+def _degrade(how: str) -> Callable[..., None]:
+    def wear(
+        stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str
+    ) -> None:
         links = _links(stage, (here, there, *more))
         stage.wear([*links, *((b, a) for a, b in links)], how)
 
     return wear
 
 
-def _heal(stage: Stage, protocol: Protocol, *sides: str) -> None:
+def _heal(stage: ManualSimulation, protocol: Protocol, *sides: str) -> None:
     links = _links(stage, sides)
     stage.mend([*links, *((b, a) for a, b in links)])
 
 
-def _write(stage: Stage, protocol: Protocol, node: str, key: str = "x") -> None:
+def _write(stage: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
     stage.guard(lambda: stage.client_asks(_host(stage, node), "write", key, protocol))
 
 
-def _read(stage: Stage, protocol: Protocol, node: str, key: str = "x") -> None:
+def _read(stage: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
     stage.guard(lambda: stage.client_asks(_host(stage, node), "read", key, protocol))
 
 
-def _begin(stage: Stage, protocol: Protocol, node: str) -> None:
+def _begin(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
     request = protocol.look.begins
     if request is None:
-        raise Impossible(f"nobody begins anything in {protocol.name}")
+        raise ImpossibleAction(f"nobody begins anything in {protocol.name}")
     host = _up(stage, node)
     stage.guard(lambda: stage.request(host, request))
 
 
-def _deliver(stage: Stage, protocol: Protocol, message: str) -> None:
-    stage.deliver_now(_whole(message))
+def _deliver(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
+    stage.deliver_now(_integer(message))
 
 
-def _fire(stage: Stage, protocol: Protocol, node: str, timer: str) -> None:
+def _fire(stage: ManualSimulation, protocol: Protocol, node: str, timer: str) -> None:
     stage.fire_now(_up(stage, node), timer)
 
 
-def _drop(stage: Stage, protocol: Protocol, message: str) -> None:
-    stage.drop(_whole(message))
+def _drop(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
+    stage.drop(_integer(message))
 
 
-def _repeat(stage: Stage, protocol: Protocol, message: str) -> None:
-    stage.repeat(_whole(message))
+def _repeat(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
+    stage.repeat(_integer(message))
 
 
-def _delay(stage: Stage, protocol: Protocol, message: str, ms: str) -> None:
-    stage.hold_up(_whole(message), _whole(ms) * 1000)
+def _delay(stage: ManualSimulation, protocol: Protocol, message: str, ms: str) -> None:
+    stage.hold_up(_integer(message), _integer(ms) * 1000)
 
 
-VERBS: Final[Mapping[str, Callable[..., None]]] = {
+ACTIONS: Final[Mapping[str, Callable[..., None]]] = {
     "crash": _crash,
     "lose": _lose,
     "start": _start,
@@ -328,10 +330,10 @@ VERBS: Final[Mapping[str, Callable[..., None]]] = {
     "cut": _cut,
     "oneway": _oneway,
     "heal": _heal,
-    "slow": _wear("slow"),
-    "lossy": _wear("lossy"),
-    "double": _wear("double"),
-    "fine": _wear("fine"),
+    "slow": _degrade("slow"),
+    "lossy": _degrade("lossy"),
+    "double": _degrade("double"),
+    "fine": _degrade("fine"),
     "write": _write,
     "read": _read,
     "begin": _begin,
@@ -344,7 +346,9 @@ VERBS: Final[Mapping[str, Callable[..., None]]] = {
 """By name, as in `40 crash 1`; `docs/explorer.md` describes each."""
 
 
-def play(protocol: str | Protocol, *, moments: int, actions: str = "", **scenario: Any) -> Stage:
+def play(
+    protocol: str | Protocol, *, moments: int, actions: str = "", **scenario: Any
+) -> ManualSimulation:
     """Return the run of `protocol` after this many moments, for a test.
 
     A name stands for one of the protocols that come with Comitia.  `actions` are lines such as `40

@@ -19,24 +19,24 @@ from starlette.routing import Route
 
 from comitia import __version__
 from comitia.explorer.page import page
-from comitia.explorer.server import LOOPBACK, answered
+from comitia.explorer.server import LOOPBACK, handle_json
 from comitia.tla import Function, Spec, SpecError, step_navigation
 from comitia.tla.compiler.expressions import IMPURE
 from comitia.tla.stdlib.files import drawing, svg_text
 from comitia.tla.values import EvalError, show
 
-SPECS: Final = 4
+MAX_CACHED_SPECS: Final = 4
 """The number of specifications, with other constants each, that stay compiled."""
-MOST_STEPS: Final = 300
+MAX_STEPS: Final = 300
 """The page offers no more steps at once."""
-PICTURES: Final = ("AnimDoc", "AnimView")
+DRAWING_DEFINITIONS: Final = ("AnimDoc", "AnimView")
 """Definitions that draw a state with the module SVG, as other tools know them."""
 AREA: Final = (0, 0, 800, 600)
-MOST_PARTS: Final = 60
+MAX_PARTS: Final = 60
 """Functions with more elements are shown as one text."""
 
 
-class Where(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """A request of the page: a run, and the state at which a person looks."""
 
     steps: list[str] = []
@@ -46,7 +46,7 @@ class Where(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     expressions: list[str] = []
 
 
-class Page:
+class SpecificationPage:
     """Answers the page of one specification."""
 
     def __init__(self, recording: step_navigation.Recording, spec: Spec) -> None:
@@ -76,7 +76,7 @@ class Page:
 
     async def walk(self, request: Request) -> Response:
         """Return the states of a run, and the steps that are possible at one of them."""
-        return await answered(request, Where, self.told)
+        return await handle_json(request, WalkRequest, self.told)
 
     def _spec(self, constants: Mapping[str, str]) -> Spec:
         if not constants:
@@ -84,20 +84,24 @@ class Page:
         key = msgspec.json.encode(constants, order="deterministic")
         if key not in self._specs:
             self._specs[key] = self._recording.load(constants)
-            if len(self._specs) > SPECS:
+            if len(self._specs) > MAX_CACHED_SPECS:
                 self._specs.popitem(last=False)
         self._specs.move_to_end(key)
         return self._specs[key]
 
-    def told(self, where: Where) -> dict[str, Any]:
+    def told(self, where: WalkRequest) -> dict[str, Any]:
         """Return what the page shows of a run."""
         with self._lock:
             spec = self._spec(where.constants)
             run = step_navigation.follow(spec, where.steps)
-            judges = {name: partial(_judged, spec, test) for name, test in spec.invariants.items()}
-            asked = {text: _asks(spec, text) for text in where.expressions}
+            judges = {
+                name: partial(_check_invariant, spec, test)
+                for name, test in spec.invariants.items()
+            }
+            asked = {text: _evaluator(spec, text) for text in where.expressions}
             draw = next(
-                (spec.predicate(name) for name in PICTURES if name in spec.scope.names), None
+                (spec.predicate(name) for name in DRAWING_DEFINITIONS if name in spec.scope.names),
+                None,
             )
             told = [
                 {
@@ -139,9 +143,9 @@ class Page:
                     else [f"{variable} = {show(v)}" for variable, v in spec.shown(after).items()],
                     "breaks": [name for name in whole if judges[name](after) is not True],
                 }
-                for name, after in list(found.items())[:MOST_STEPS]
+                for name, after in list(found.items())[:MAX_STEPS]
             ],
-            "more": max(0, len(found) - MOST_STEPS),
+            "more": max(0, len(found) - MAX_STEPS),
             "error": "",
         }
 
@@ -158,7 +162,7 @@ def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> 
             return str(error)
 
 
-def _judged(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool | str:
+def _check_invariant(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool | str:
     """Return whether an invariant is true in `state`, or why it has no value."""
     try:
         return bool(spec.run(test, state))
@@ -166,7 +170,7 @@ def _judged(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool | str:
         return str(error)
 
 
-def _asks(spec: Spec, text: str) -> Callable[[Any], str]:
+def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
     """Return what says the value of an expression in a state.
 
     Links carry expressions, so one that acts, for example by writing a file, is refused.
@@ -190,9 +194,9 @@ def _asks(spec: Spec, text: str) -> Callable[[Any], str]:
 
 def _value(value: Any) -> str | list[tuple[str, str]]:
     """Return a value as text; a function part by part."""
-    if isinstance(value, Function) and len(value) <= MOST_PARTS:
+    if isinstance(value, Function) and len(value) <= MAX_PARTS:
         record = all(isinstance(key, str) for key in value)
         return [(key if record else show(key), show(item)) for key, item in value.items()]
-    if isinstance(value, tuple) and 0 < len(value) <= MOST_PARTS:
+    if isinstance(value, tuple) and 0 < len(value) <= MAX_PARTS:
         return [(str(number), show(item)) for number, item in enumerate(value, 1)]
     return show(value)

@@ -20,21 +20,21 @@ from functools import partial
 from typing import Any
 
 from comitia.history import minimal_counterexample
-from comitia.history.completions import understood
+from comitia.history.completions import normalize_history
 from comitia.history.containers.linearizations import priority_order, queue_order, unordered_order
-from comitia.history.containers.repeated_items import PATIENT, repeats
+from comitia.history.containers.repeated_items import DEPTH_FIRST_STEPS, linearize_queue
 from comitia.history.containers.stacks import stack, stack_order
 from comitia.history.containers.unique_items import (
-    Contents,
+    ItemHistory,
     Rule,
+    check_container,
     contents,
-    judge,
     priority_queue,
     queue,
     unordered_queue,
 )
-from comitia.history.counting.counters import Sums, adds_nothing, one_way
-from comitia.history.counting.grow_only_sets import growing
+from comitia.history.counting.counters import CounterSearch, adds_nothing, is_monotonic
+from comitia.history.counting.grow_only_sets import check_grow_only_set
 from comitia.history.counting.totals import balances, elements
 from comitia.history.model import Model
 from comitia.history.models import (
@@ -53,13 +53,21 @@ from comitia.history.models import (
 from comitia.history.operation import Operation
 from comitia.history.registers import appends, operation_kinds
 from comitia.history.registers.beam_search import decide
-from comitia.history.registers.operation_kinds import Answer, Moves, Order
-from comitia.history.registers.repeated_appends import listed
+from comitia.history.registers.operation_kinds import Answer, Order, RegisterHistory
+from comitia.history.registers.repeated_appends import linearize_log
 from comitia.history.registers.zones import zones
 from comitia.history.search import Search
-from comitia.history.verdict import Contradiction, Expired, GaveUp, Part, Verdict, given, never
+from comitia.history.verdict import (
+    Contradiction,
+    Expired,
+    Part,
+    SearchTimeout,
+    Verdict,
+    given,
+    never,
+)
 
-Judged = tuple[str, Answer]
+EngineResult = tuple[str, Answer]
 """(engine, answer)."""
 
 
@@ -70,7 +78,7 @@ def check(operations: Iterable[Operation], model: Model, *, expired: Expired = n
     `end = time.monotonic() + 10; check(..., expired=lambda: time.monotonic() > end)`.  Raises
     HistoryError for questions and answers that the model does not have.
     """
-    history = understood(operations, model)
+    history = normalize_history(operations, model)
     parts = model.parts(history)
     return Verdict(
         model.name,
@@ -92,7 +100,7 @@ def check_part(key: Any, operations: Sequence[Operation], model: Model, expired:
         special = _SPECIAL.get(type(model))
         judged = special(operations, model, key, expired) if special else None
         engine, answer = judged or _by_search(operations, model, key, expired)
-    except GaveUp:
+    except SearchTimeout:
         return Part(key, None, "search", count)
     if isinstance(answer, list):
         return Part(key, True, engine, count, tuple(answer))
@@ -101,21 +109,27 @@ def check_part(key: Any, operations: Sequence[Operation], model: Model, expired:
     return Part(key, False, engine, count, explain=answer)
 
 
-def _by_search(operations: Sequence[Operation], model: Model, key: Any, expired: Expired) -> Judged:
+def _by_search(
+    operations: Sequence[Operation], model: Model, key: Any, expired: Expired
+) -> EngineResult:
     order = Search(operations, model, expired).explain(model.initial(key))
     if order is None:
         return "search", partial(minimal_counterexample.of_search, operations, model, key, expired)
     return "search", order
 
 
-def _by_moves(found: Moves | Contradiction | None, key: Any, expired: Expired) -> Judged | None:
+def _by_register_engines(
+    found: RegisterHistory | Contradiction | None, key: Any, expired: Expired
+) -> EngineResult | None:
     if found is None:
         return None
     if isinstance(found, Contradiction):
         return "zones", found
     answer = zones(found, key)
     if isinstance(answer, Contradiction):
-        return "zones", partial(minimal_counterexample.tightened, found, answer, expired)
+        return "zones", partial(
+            minimal_counterexample.minimize_contradiction, found, answer, expired
+        )
     if answer is not None:
         return "zones", answer
     order = decide(found, expired)
@@ -126,32 +140,34 @@ def _by_moves(found: Moves | Contradiction | None, key: Any, expired: Expired) -
 
 def _register(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
-    return _by_moves(operation_kinds.register(operations, model.initial(key)), key, expired)
+) -> EngineResult | None:
+    return _by_register_engines(
+        operation_kinds.register(operations, model.initial(key)), key, expired
+    )
 
 
 def _store(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
+) -> EngineResult | None:
     initial = model.initial(key)
     found = appends.store(operations, key, initial)
     if found is None:
-        return _by_search(operations, appends.Recognized(operations, initial), key, expired)
-    return _by_moves(found, key, expired)
+        return _by_search(operations, appends.PrefixPrunedStore(operations, initial), key, expired)
+    return _by_register_engines(found, key, expired)
 
 
 def _log(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
-    judged = _by_moves(appends.log(operations, key), key, expired)
+) -> EngineResult | None:
+    judged = _by_register_engines(appends.log(operations, key), key, expired)
     if judged is not None:
         return judged
-    answer = listed(operations, key, expired)
+    answer = linearize_log(operations, key, expired)
     if answer is not None:
         return "lists", answer
 
     def possible(history: Sequence[Operation], expired: Expired) -> bool:
-        return isinstance(listed(history, key, expired), list)
+        return isinstance(linearize_log(history, key, expired), list)
 
     return "lists", partial(
         minimal_counterexample.of_search, operations, model, key, expired, possible
@@ -160,10 +176,10 @@ def _log(
 
 def _counter(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
-    if not one_way(operations):
+) -> EngineResult | None:
+    if not is_monotonic(operations):
         return None
-    sums = Sums(operations, model.initial(key), expired)
+    sums = CounterSearch(operations, model.initial(key), expired)
     order = sums.order()
     if isinstance(order, int):
         return "sums", partial(_impossible_sum, sums, order, key)
@@ -171,7 +187,7 @@ def _counter(
     return "sums", merged([order, *idle])
 
 
-def _impossible_sum(sums: Sums, place: int, key: Any) -> Contradiction:
+def _impossible_sum(sums: CounterSearch, place: int, key: Any) -> Contradiction:
     core = tuple(sorted(sums.cause(place), key=lambda o: o.call))
     why = "additions that had returned, and others that were open, never make up the sums seen"
     return Contradiction(
@@ -181,11 +197,11 @@ def _impossible_sum(sums: Sums, place: int, key: Any) -> Contradiction:
 
 def _set(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
+) -> EngineResult | None:
     """Judge a set member by member, since they are independent unless a client reads
     the whole set.
     """
-    answer = growing(operations, key)
+    answer = check_grow_only_set(operations, key)
     if answer is not None:
         return "growing", answer
     members: dict[Any, list[Operation]] = {}
@@ -193,7 +209,7 @@ def _set(
         members.setdefault(operation.value, []).append(operation)
     orders: list[Order] = []
     for part in members.values():
-        judged = _by_moves(operation_kinds.member(part), key, expired)
+        judged = _by_register_engines(operation_kinds.member(part), key, expired)
         if judged is None or not isinstance(judged[1], list):
             return judged
         orders.append(judged[1])
@@ -217,16 +233,16 @@ def merged(orders: Iterable[Order]) -> Order:
 
 def _queue(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
+) -> EngineResult | None:
     judged = _container(queue, queue_order, operations, model, key, expired)
     if judged is not None:
         return judged
-    order = repeats(operations, expired, PATIENT)
+    order = linearize_queue(operations, expired, DEPTH_FIRST_STEPS)
     if order is not None:
         return "pairs", order
 
     def possible(history: Sequence[Operation], expired: Expired) -> bool:
-        return repeats(history, expired) is not None
+        return linearize_queue(history, expired) is not None
 
     return "pairs", partial(
         minimal_counterexample.of_search, operations, model, key, expired, possible
@@ -235,15 +251,15 @@ def _queue(
 
 def _unordered(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
-) -> Judged | None:
+) -> EngineResult | None:
     def judged(history: Sequence[Operation]) -> Order | Contradiction | None:
-        return judge(model.name, unordered_queue, unordered_order, history, key)
+        return check_container(model.name, unordered_queue, unordered_order, history, key)
 
     def possible(history: Sequence[Operation], expired: Expired) -> bool:
         return isinstance(judged(history), list)
 
     answer = judged(operations)
-    if isinstance(answer, Contradiction) and isinstance(contents(operations, key), Contents):
+    if isinstance(answer, Contradiction) and isinstance(contents(operations, key), ItemHistory):
         return "items", partial(
             minimal_counterexample.of_search, operations, model, key, expired, possible
         )
@@ -252,17 +268,17 @@ def _unordered(
 
 def _container(
     rule: Rule,
-    order: Callable[[Contents], Order],
+    order: Callable[[ItemHistory], Order],
     operations: Sequence[Operation],
     model: Model,
     key: Any,
     expired: Expired,
-) -> Judged | None:
-    answer = judge(model.name, rule, order, operations, key)
+) -> EngineResult | None:
+    answer = check_container(model.name, rule, order, operations, key)
     return None if answer is None else ("items", answer)
 
 
-_SPECIAL: dict[type[Model], Callable[..., Judged | None]] = {
+_SPECIAL: dict[type[Model], Callable[..., EngineResult | None]] = {
     Register: _register,
     Store: _store,
     AppendLog: _log,

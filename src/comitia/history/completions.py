@@ -33,16 +33,16 @@ from comitia.history.models import (
     UnorderedQueue,
 )
 from comitia.history.operation import UNKNOWN, HistoryError, Operation
-from comitia.history.strict_equality import mixed, told_apart
+from comitia.history.strict_equality import has_confusable_types, to_strict
 from comitia.kernel.message import replace
 
-Heard = Callable[[Any], Any]
+OutputParser = Callable[[Any], Any]
 """Converts an answer that a client recorded into the form that the model compares; raises
 ValueError for an impossible answer.
 """
 
 
-def _truth(output: Any) -> Any:
+def _boolean(output: Any) -> Any:
     if output is None or isinstance(output, bool):
         return output
     if isinstance(output, int) and output in (0, 1):
@@ -50,10 +50,10 @@ def _truth(output: Any) -> Any:
     raise ValueError("true or false")
 
 
-def _known_truth(output: Any) -> Any:
+def _required_boolean(output: Any) -> Any:
     if output is None:
         raise ValueError("true or false")
-    return _truth(output)
+    return _boolean(output)
 
 
 def _number(output: Any) -> Any:
@@ -79,17 +79,21 @@ def _items(output: Any) -> Any:
     raise ValueError("a list")
 
 
-def _each(functions: Collection[str], heard: Heard | None) -> dict[str, Heard | None]:
+def _each(functions: Collection[str], heard: OutputParser | None) -> dict[str, OutputParser | None]:
     return dict.fromkeys(functions, heard)
 
 
 _REGISTER = {**_each(READS | WRITES, None), "cas": _outcome}
 _CONTAINER = _each(INSERTS | REMOVES, None)
-_HEARD: dict[type[Model], Mapping[str, Heard | None]] = {
+_OUTPUT_PARSERS: dict[type[Model], Mapping[str, OutputParser | None]] = {
     Register: _REGISTER,
     Store: {**_REGISTER, **_each(("append", "delete"), None)},
     AppendLog: {**_each(READS, _items), "append": None},
-    Set: {**_each(READS, _items), **_each(("add", "remove"), _truth), "contains": _known_truth},
+    Set: {
+        **_each(READS, _items),
+        **_each(("add", "remove"), _boolean),
+        "contains": _required_boolean,
+    },
     Queue: {**_CONTAINER, "drain": _items},
     UnorderedQueue: {**_CONTAINER, "drain": _items},
     SetFull: {**_each(READS, _items), "add": None},
@@ -97,7 +101,7 @@ _HEARD: dict[type[Model], Mapping[str, Heard | None]] = {
     Stack: _CONTAINER,
     PriorityQueue: _CONTAINER,
     Counter: _each(READS | {"add", "incr", "inc", "decr", "dec"}, _number),
-    Lock: {"acquire": _token, "release": _truth},
+    Lock: {"acquire": _token, "release": _boolean},
 }
 """The possible answers of each function of each model; None: anything, and the model decides."""
 
@@ -114,7 +118,7 @@ _KEEPS = (Register, Store, AppendLog, Set, SetFull, Queue, UnorderedQueue, Stack
 """Models that return any value exactly as it was put in."""
 
 
-def understood(
+def normalize_history(
     operations: Iterable[Operation], model: Model, *, whole: bool = True
 ) -> tuple[Operation, ...]:
     """Return the operations as `model` compares them.
@@ -124,31 +128,31 @@ def understood(
     operations are not the `whole` history, the rest may contain other kinds of values.
     """
     history = tuple(operations)
-    table = _HEARD.get(type(model))
+    table = _OUTPUT_PARSERS.get(type(model))
     if table is None:
         return history
     functions = {operation.f for operation in history}
     if not functions <= table.keys():
-        raise HistoryError(_lacking(model, functions, functions - table.keys()))
+        raise HistoryError(_unsupported_message(model, functions, functions - table.keys()))
     telling = {f: heard for f in functions if (heard := table[f]) is not None}
     if telling:
-        history = _answered(history, telling)
+        history = _parse_outputs(history, telling)
     first = model.initial(None) if isinstance(model, Register) else None
-    if type(model) in _KEEPS and (not whole or mixed((first, *_values(history)))):
+    if type(model) in _KEEPS and (not whole or has_confusable_types((first, *_values(history)))):
         return tuple([_exact(o) for o in history])
     return history
 
 
-def _answered(
-    history: tuple[Operation, ...], telling: Mapping[str, Heard]
+def _parse_outputs(
+    history: tuple[Operation, ...], telling: Mapping[str, OutputParser]
 ) -> tuple[Operation, ...]:
     """Return the operations with their answers converted for the model."""
-    for f in repeating(history) & telling.keys():
-        if any(_is_none(telling[f], o.output) for o in history if o.f == f and _says(o)):
-            history = unrepeated(history, {f})
+    for f in echoing_functions(history) & telling.keys():
+        if any(_is_invalid(telling[f], o.output) for o in history if o.f == f and _has_output(o)):
+            history = without_echoes(history, {f})
     if "drain" in telling:
-        history = _drained(history)
-    return tuple([_heard(o, telling[o.f]) if o.f in telling else o for o in history])
+        history = _expand_drains(history)
+    return tuple([_parse_output(o, telling[o.f]) if o.f in telling else o for o in history])
 
 
 def _values(operations: Iterable[Operation]) -> Iterator[Any]:
@@ -161,20 +165,20 @@ def _values(operations: Iterable[Operation]) -> Iterator[Any]:
 
 def _exact(o: Operation) -> Operation:
     """Return an operation whose booleans equal no number, and whose maps equal no list."""
-    output = told_apart(o.output) if o.f in _SHOWN else o.output
-    return replace(o, value=told_apart(o.value), output=output)
+    output = to_strict(o.output) if o.f in _SHOWN else o.output
+    return replace(o, value=to_strict(o.value), output=output)
 
 
-def repeating(operations: Sequence[Operation]) -> set[str]:
+def echoing_functions(operations: Sequence[Operation]) -> set[str]:
     """Return the functions whose answers all repeat the argument."""
     repeat: dict[str, bool] = {}
     for o in operations:
-        if o.value is not None and o.f not in _SHOW and _says(o):
+        if o.value is not None and o.f not in _SHOW and _has_output(o):
             repeat[o.f] = repeat.get(o.f, True) and _same(o.output, o.value)
     return {f for f, always in repeat.items() if always}
 
 
-def unrepeated(
+def without_echoes(
     operations: Iterable[Operation], functions: Collection[str]
 ) -> tuple[Operation, ...]:
     """Return the operations without the answers of these functions, which are echoes."""
@@ -186,37 +190,37 @@ def unrepeated(
     )
 
 
-def as_jepsen_means(operations: Iterable[Operation]) -> list[Operation]:
+def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
     """Return the operations of a history in which every `ok` repeats the completed call.
 
     An `ok` that only repeats the call is not an answer.  If the call does not name the value that
     was put in, the `ok` does: the client may have chosen it at random.
     """
     named = [
-        replace(o, value=o.output) if o.f in _PUT_IN and o.value is None and _says(o) else o
+        replace(o, value=o.output) if o.f in _PUT_IN and o.value is None and _has_output(o) else o
         for o in operations
     ]
-    return list(unrepeated(named, repeating(named)))
+    return list(without_echoes(named, echoing_functions(named)))
 
 
-def unclear(operations: Sequence[Operation], model: Model) -> str | None:
+def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | None:
     """Return a function whose answers may be real ones or echoes, if there is one.
 
     Two sums, tokens or booleans that each equal an argument by chance are as rare as a server that
     loses data, which a checker must detect.
     """
-    table = _HEARD.get(type(model), {})
-    for f in sorted(repeating(operations)):
+    table = _OUTPUT_PARSERS.get(type(model), {})
+    for f in sorted(echoing_functions(operations)):
         heard = table.get(f)
-        answers = [o.output for o in operations if o.f == f and _says(o)]
-        if heard in (_number, _token, _truth) and len(answers) > 1:
+        answers = [o.output for o in operations if o.f == f and _has_output(o)]
+        if heard in (_number, _token, _boolean) and len(answers) > 1:
             assert heard is not None
-            if not any(_is_none(heard, answer) for answer in answers):
+            if not any(_is_invalid(heard, answer) for answer in answers):
                 return f
     return None
 
 
-def meant(
+def resolve_echoes(
     operations: list[Operation], model: Model, echoes: bool, told: bool | None
 ) -> list[Operation]:
     """Return the operations without echoes; raise HistoryError if echoes look like answers.
@@ -224,8 +228,8 @@ def meant(
     `echoes`: the file has Jepsen's format.  `told`: the user's word on it, which decides.
     """
     if echoes if told is None else told:
-        return as_jepsen_means(operations)
-    if told is None and (f := unclear(operations, model)) is not None:
+        return resolve_jepsen_echoes(operations)
+    if told is None and (f := ambiguous_function(operations, model)) is not None:
         raise HistoryError(
             f"every {f} answers its own argument: say --echo if that only repeats the call, as "
             "Jepsen writes it, or --no-echo if the server answered so"
@@ -239,14 +243,14 @@ def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
     With two operations of each kind, a part of a history is understood like the whole.
     """
     f, value, output = operation.f, operation.value, operation.output
-    if not _says(operation):
+    if not _has_output(operation):
         return f, value is None
-    heard = _HEARD.get(type(model), {}).get(f)
-    impossible = heard is not None and _is_none(heard, output)
+    heard = _OUTPUT_PARSERS.get(type(model), {}).get(f)
+    impossible = heard is not None and _is_invalid(heard, output)
     return f, value is None, output == value, _same(output, value), impossible
 
 
-def _says(operation: Operation) -> bool:
+def _has_output(operation: Operation) -> bool:
     return operation.output is not None and operation.output is not UNKNOWN
 
 
@@ -254,7 +258,7 @@ def _same(one: Any, two: Any) -> bool:
     return bool(one == two) and type(one) is type(two)
 
 
-def _is_none(heard: Heard, output: Any) -> bool:
+def _is_invalid(heard: OutputParser, output: Any) -> bool:
     """Is `output` an answer that the function cannot give?"""
     try:
         heard(output)
@@ -263,7 +267,7 @@ def _is_none(heard: Heard, output: Any) -> bool:
     return False
 
 
-def _heard(operation: Operation, heard: Heard) -> Operation:
+def _parse_output(operation: Operation, heard: OutputParser) -> Operation:
     if operation.output is UNKNOWN:
         return operation
     try:
@@ -276,15 +280,17 @@ def _heard(operation: Operation, heard: Heard) -> Operation:
     return operation if output is operation.output else replace(operation, output=output)
 
 
-def _lacking(model: Model, functions: set[str], lacks: set[str]) -> str:
+def _unsupported_message(model: Model, functions: set[str], lacks: set[str]) -> str:
     if lacks <= {"txn", ""}:
         return "these are transactions, or have no f: say --property serializable"
-    able = [name for name, kind in MODELS.items() if functions <= _HEARD.get(kind, {}).keys()]
+    able = [
+        name for name, kind in MODELS.items() if functions <= _OUTPUT_PARSERS.get(kind, {}).keys()
+    ]
     hint = f"; --model {' or '.join(able)} has" if able else ""
     return f"model {model.name} has no function {', '.join(map(repr, sorted(lacks)))}{hint}"
 
 
-def _drained(operations: Sequence[Operation]) -> tuple[Operation, ...]:
+def _expand_drains(operations: Sequence[Operation]) -> tuple[Operation, ...]:
     """Return each drain as its individual removals, one after the other, the last one in vain."""
     drains = [o for o in operations if o.f == "drain"]
     for drain in drains:

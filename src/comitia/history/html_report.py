@@ -15,9 +15,9 @@ from typing import Any
 from comitia.history.operation import Operation, in_words
 from comitia.history.verdict import Contradiction, Part, Verdict
 
-_MOST = 60
+_MAX_OPERATIONS = 60
 """The most operations that the page shows."""
-_WIDEST = 1000
+_MAX_VALUE_WIDTH = 1000
 """The most characters of a value in the details of an operation."""
 _LANE, _BAR, _GAP, _LETTER, _LEFT, _TOP = 34, 22, 16, 7, 84, 34
 
@@ -80,11 +80,11 @@ def _claim(verdict: Verdict) -> str:
 
 
 def _broken(verdict: Verdict, found: Contradiction, head: str) -> str:
-    core = found.operations[:_MOST]
-    chosen = dict.fromkeys((*core, *found.context[:_MOST]))
+    core = found.operations[:_MAX_OPERATIONS]
+    chosen = dict.fromkeys((*core, *found.context[:_MAX_OPERATIONS]))
     last = found.window[1]
     for operation in sorted(verdict.history, key=lambda o: abs(last - o.call)):
-        if len(chosen) >= min(_MOST, 6 + 2 * len(core)):
+        if len(chosen) >= min(_MAX_OPERATIONS, 6 + 2 * len(core)):
             break
         if operation.key == found.key and any(_overlap(operation, o) for o in core):
             chosen[operation] = None
@@ -110,7 +110,7 @@ def _overlap(one: Operation, two: Operation) -> bool:
 
 
 def _explained(part: Part) -> str:
-    order = part.order[:_MOST]
+    order = part.order[:_MAX_OPERATIONS]
     numbers = {operation: n for n, operation in enumerate(order, 1)}
     where = "" if part.key is None else f" of key {escape(str(part.key))}"
     more = "" if len(order) == len(part.order) else f", the first {len(order)} of {len(part.order)}"
@@ -216,7 +216,7 @@ def _detail(o: Operation) -> str:
 
 
 def _full(value: Any) -> str:
-    return in_words(value, _WIDEST)
+    return in_words(value, _MAX_VALUE_WIDTH)
 
 
 def _time(position: int, ns: int | None) -> str:

@@ -15,23 +15,23 @@ from typing import Any, TypeVar
 
 from comitia.history.model import Model
 from comitia.history.operation import UNKNOWN, Operation
-from comitia.history.registers.operation_kinds import OTHER, SWAP, WRITE, Moves
-from comitia.history.registers.sweep import Stuck, Sweep
+from comitia.history.registers.operation_kinds import OTHER, SWAP, WRITE, RegisterHistory
+from comitia.history.registers.sweep import DeadEnd, Sweep
 from comitia.history.search import Search
 from comitia.history.timeline import ranks
-from comitia.history.verdict import Contradiction, Expired, GaveUp, never
+from comitia.history.verdict import Contradiction, Expired, SearchTimeout, never
 
 T = TypeVar("T")
 
 _FIRST_WINDOW = 8
 _FIRST_EVENTS = 64
-_STEPS = 20_000
+_MAX_STEPS = 20_000
 """A check that examines more configurations than this proves nothing."""
-_TOLD = 20
+_MAX_DESCRIBED = 20
 """With more operations than this, an explanation does not list which returned before which."""
-_LOOKS = 40
+_POLLS_PER_CHECK = 40
 """The number of looks at the clock that one check may take; after that the operation stays."""
-_EFFORT = 200
+_TOTAL_POLLS = 200
 """The number of looks at the clock that all checks may take together, which keeps
 them to seconds.
 """
@@ -57,7 +57,7 @@ def minimal(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T
     return explain([], False, items) if items else []
 
 
-def narrowed(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
+def minimal_near_end(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
     """Do as `minimal`, but try the last few items first, then four times as many, and so on."""
     width = _FIRST_WINDOW
     while width < len(items) and not broken(items[-width:]):
@@ -67,7 +67,9 @@ def narrowed(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[
     return minimal(items[-width:], broken)
 
 
-def of_register(moves: Moves, stuck: Stuck, key: Any, expired: Expired = never) -> Contradiction:
+def of_register(
+    moves: RegisterHistory, stuck: DeadEnd, key: Any, expired: Expired = never
+) -> Contradiction:
     """Return the contradiction near the moment where a sweep got stuck.
 
     Once time runs out no set counts as broken, so this returns the smallest one found until then.
@@ -76,7 +78,7 @@ def of_register(moves: Moves, stuck: Stuck, key: Any, expired: Expired = never) 
     window = Window(moves, stuck, _FIRST_EVENTS, expired)
     while not window.whole and not window.broken(window.items):
         window = Window(moves, stuck, 4 * window.events, expired)
-    chosen = narrowed(window.items, window.broken)
+    chosen = minimal_near_end(window.items, window.broken)
     core = sorted((operations[i] for i in chosen), key=lambda o: o.call)
     values = {moves.old[i] for i in chosen if moves.kind[i] != WRITE}
     writers = [
@@ -89,7 +91,9 @@ def of_register(moves: Moves, stuck: Stuck, key: Any, expired: Expired = never) 
     return Contradiction(key, tuple(core), why(core), tuple(near[-4:]))
 
 
-def tightened(moves: Moves, found: Contradiction, expired: Expired = never) -> Contradiction:
+def minimize_contradiction(
+    moves: RegisterHistory, found: Contradiction, expired: Expired = never
+) -> Contradiction:
     """Return the contradiction without its unnecessary operations."""
     core = set(found.operations)
     chosen = [i for i, o in enumerate(moves.operations) if o in core]
@@ -101,7 +105,9 @@ def tightened(moves: Moves, found: Contradiction, expired: Expired = never) -> C
     return replace(found, operations=kept, context=(*found.context, *spared))
 
 
-def contradicts(moves: Moves, stuck: Stuck, events: int, expired: Expired = never) -> bool:
+def contradicts(
+    moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
+) -> bool:
     """Do the last `events` calls and returns before this moment contradict each other?"""
     window = Window(moves, stuck, events, expired)
     return window.broken(window.items)
@@ -115,7 +121,9 @@ class Window:
     begin from any state.  So if the operations of a window have no order, the history has none.
     """
 
-    def __init__(self, moves: Moves, stuck: Stuck, events: int, expired: Expired = never) -> None:
+    def __init__(
+        self, moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
+    ) -> None:
         """`events`: how many calls and returns before the moment `stuck` the window begins."""
         self.events, self._expired = events, expired
         self._moves = moves
@@ -148,16 +156,16 @@ class Window:
         pending = _that_matter(self._moves, hard, sorted((*self._soft, *spared), key=self._call))
         less = self._moves.only(hard)
         _add_relaxed(less, self._moves, pending)
-        sweep = Sweep(less, self._expired, _STEPS)
+        sweep = Sweep(less, self._expired, _MAX_STEPS)
         if not self.whole:
             sweep.begin_anywhere(sum(self._call(i) < self._begin for i in (*hard, *pending)))
         try:
             return sweep.stuck() is not None
-        except GaveUp:
+        except SearchTimeout:
             return False
 
 
-def _broken(moves: Moves, expired: Expired, hard: Sequence[int]) -> bool:
+def _broken(moves: RegisterHistory, expired: Expired, hard: Sequence[int]) -> bool:
     """Is it certain that `hard` has no order, even if the others are relaxed?"""
     if expired():
         return False
@@ -167,17 +175,17 @@ def _broken(moves: Moves, expired: Expired, hard: Sequence[int]) -> bool:
     others = [i for i in everything if i not in kept]
     _add_relaxed(less, moves, _that_matter(moves, hard, others))
     try:
-        return Sweep(less, expired, _STEPS).stuck() is not None
-    except GaveUp:
+        return Sweep(less, expired, _MAX_STEPS).stuck() is not None
+    except SearchTimeout:
         return False
 
 
-def _add_relaxed(less: Moves, moves: Moves, which: Iterable[int]) -> None:
+def _add_relaxed(less: RegisterHistory, moves: RegisterHistory, which: Iterable[int]) -> None:
     for i in which:
         less.add(relaxed(moves.operations[i]), moves.kind[i], moves.old[i], moves.new[i])
 
 
-def _that_matter(moves: Moves, hard: Sequence[int], others: Iterable[int]) -> list[int]:
+def _that_matter(moves: RegisterHistory, hard: Sequence[int], others: Iterable[int]) -> list[int]:
     """Return the `others` whose changes could matter to `hard` if relaxed.
 
     Between two hard operations no sequence of relaxed ones needs two equal changes, so the oldest
@@ -213,7 +221,7 @@ def relaxed(operation: Operation) -> Operation:
     return Operation(o.process, o.f, o.value, UNKNOWN, o.call, None, o.key, o.call_ns, None)
 
 
-Possible = Callable[[Sequence[Operation], Expired], bool]
+LinearizabilityTest = Callable[[Sequence[Operation], Expired], bool]
 """Can these operations be explained?"""
 
 
@@ -222,7 +230,7 @@ def of_search(
     model: Model,
     key: Any,
     expired: Expired,
-    possible: Possible | None = None,
+    possible: LinearizabilityTest | None = None,
 ) -> Contradiction:
     """Return a contradiction among operations that the general search cannot explain.
 
@@ -234,7 +242,7 @@ def of_search(
         return Search(history, model, expired).explain(initial) is not None
 
     explained = possible or by_search
-    tired = bounded(expired, _EFFORT)
+    tired = bounded(expired, _TOTAL_POLLS)
 
     def broken(hard: Sequence[Operation]) -> bool:
         if tired():
@@ -243,7 +251,7 @@ def of_search(
         history = [o if o in kept else relaxed(o) for o in operations]
         try:
             return not explained(history, bounded(tired))
-        except GaveUp:
+        except SearchTimeout:
             return False
 
     returned = sorted((o for o in operations if o.end is not None), key=lambda o: o.end or 0)
@@ -251,12 +259,12 @@ def of_search(
     while low < high:  # find the shortest beginning that is broken
         middle = (low + high) // 2
         low, high = (low, middle) if broken(returned[:middle]) else (middle + 1, high)
-    chosen = narrowed(returned[:low], broken)
+    chosen = minimal_near_end(returned[:low], broken)
     core = tuple(sorted(chosen, key=lambda o: o.call))
     return Contradiction(key, core, why(core))
 
 
-def bounded(expired: Expired, most: int = _LOOKS) -> Expired:
+def bounded(expired: Expired, most: int = _POLLS_PER_CHECK) -> Expired:
     """Return a function that also returns True after `most` calls."""
     looks = 0
 
@@ -273,7 +281,7 @@ def why(core: Sequence[Operation]) -> str:
     if len(core) == 1:
         (only,) = core
         return f"{only} [{only.process}]: nothing called before it returned explains that"
-    if len(core) > _TOLD:
+    if len(core) > _MAX_DESCRIBED:
         return f"no order of these {len(core)} explains what they returned"
     lines: list[str] = []
     for later in core:

@@ -12,7 +12,7 @@ from typing import Any
 
 from comitia.history.model import IMPOSSIBLE, Model, Nondeterministic
 from comitia.history.operation import UNKNOWN, HistoryError, Operation
-from comitia.history.strict_equality import told_apart
+from comitia.history.strict_equality import to_strict
 
 READS = frozenset({"read", "get"})
 WRITES = frozenset({"write", "put", "set"})
@@ -35,7 +35,7 @@ class Register(Model):
     observers = READS
 
     def __init__(self, initial: Any = None) -> None:
-        self._initial = told_apart(initial)
+        self._initial = to_strict(initial)
 
     def initial(self, key: Any) -> Any:
         return self._initial

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.history.completions import understood
+from comitia.history.completions import normalize_history
 from comitia.history.minimal_counterexample import minimal, relaxed, why
 from comitia.history.model import Model
 from comitia.history.operation import (
@@ -23,13 +23,21 @@ from comitia.history.operation import (
     operations,
 )
 from comitia.history.search import Search
-from comitia.history.verdict import Contradiction, Expired, GaveUp, Part, Verdict, given, never
+from comitia.history.verdict import (
+    Contradiction,
+    Expired,
+    Part,
+    SearchTimeout,
+    Verdict,
+    given,
+    never,
+)
 
 State = tuple[Any, frozenset[Operation]]
 """(state, operations of unknown outcome that took effect on the way)."""
 
 
-class _Object:
+class _ObjectState:
     """One independent object: its possible states, and its operations since it was
     last quiescent.
     """
@@ -50,7 +58,7 @@ class Online:
     def __init__(self, model: Model, expired: Expired = never) -> None:
         """`expired` limits each search; once it returns True, an object counts as `unknown`."""
         self._model, self._expired = model, expired
-        self._objects: dict[Any, _Object] = {}
+        self._objects: dict[Any, _ObjectState] = {}
         self._calls: dict[Any, tuple[int, Event]] = {}
         self._position = 0
 
@@ -70,7 +78,7 @@ class Online:
             return self._settle(called[1], [])
         if event.f == "drain":
             raise HistoryError("a drain is many removals: check the history when it is whole")
-        pair = understood(operations([called[1], event]), self._model, whole=False)
+        pair = normalize_history(operations([called[1], event]), self._model, whole=False)
         call, end = called[0], None if event.type == "info" else position
         return self._settle(called[1], [_moved(o, call, end) for o in pair])
 
@@ -96,10 +104,10 @@ class Online:
         """The number of operations and states in memory now."""
         return sum(len(x.busy) + len(x.lost) + len(x.states) for x in self._objects.values())
 
-    def _object(self, invoke: Event) -> _Object:
+    def _object(self, invoke: Event) -> _ObjectState:
         key = self._model.part(operations([invoke])[0])
         if key not in self._objects:
-            self._objects[key] = _Object(self._model.initial(key))
+            self._objects[key] = _ObjectState(self._model.initial(key))
         return self._objects[key]
 
     def _settle(self, invoke: Event, new: list[Operation]) -> Contradiction | None:
@@ -115,7 +123,7 @@ class Online:
         busy, found.busy = found.busy, []
         try:
             states = self._after(found, busy)
-        except GaveUp:
+        except SearchTimeout:
             found.ok, found.states, found.lost = None, set(), []
             return None
         if states:
@@ -130,7 +138,7 @@ class Online:
         found.contradiction = self._contradiction(found, busy, self._model.part(busy[0]))
         return found.contradiction
 
-    def _after(self, found: _Object, busy: Sequence[Operation]) -> set[State]:
+    def _after(self, found: _ObjectState, busy: Sequence[Operation]) -> set[State]:
         """Return the states possible after `busy`, from those possible before."""
         search = Search([*found.lost, *busy], self._model, self._expired)
         bits = {operation: 1 << n for n, operation in enumerate(search.pending)}
@@ -141,12 +149,14 @@ class Online:
             ends.add((state, used))
         return ends
 
-    def _contradiction(self, found: _Object, busy: Sequence[Operation], key: Any) -> Contradiction:
+    def _contradiction(
+        self, found: _ObjectState, busy: Sequence[Operation], key: Any
+    ) -> Contradiction:
         def broken(hard: Sequence[Operation]) -> bool:
             kept = set(hard)
             try:
                 return not self._after(found, [o if o in kept else relaxed(o) for o in busy])
-            except GaveUp:
+            except SearchTimeout:
                 return False
 
         core = sorted(minimal(busy, broken), key=lambda o: o.call)

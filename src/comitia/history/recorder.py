@@ -28,7 +28,7 @@ R = TypeVar("R")
 
 
 @dataclass
-class Open:
+class OpenOperation:
     """An operation under way; set `output` to the client's answer."""
 
     output: Any = None
@@ -83,9 +83,11 @@ class Recorder:
         self._note(Event(type, process, f, freeze(value), key, time_ns))
 
     @contextmanager
-    def operation(self, process: Any, f: str, value: Any = None, key: Any = None) -> Iterator[Open]:
+    def operation(
+        self, process: Any, f: str, value: Any = None, key: Any = None
+    ) -> Iterator[OpenOperation]:
         """Record one operation around the block."""
-        operation = Open()
+        operation = OpenOperation()
         self.note("invoke", process, f, value, key)
         try:
             yield operation
@@ -148,7 +150,7 @@ class Recorder:
         return decorate
 
     @contextmanager
-    def _called(self, process: Any, f: str, key: Any, value: Any) -> Iterator[Open]:
+    def _called(self, process: Any, f: str, key: Any, value: Any) -> Iterator[OpenOperation]:
         """Record one operation; a caller that awaits several at once counts as
         several processes.
         """
@@ -166,7 +168,7 @@ class Recorder:
         return operations(self.events)
 
 
-async def _await(scope: ExitStack, operation: Open, answer: Awaitable[R]) -> R:
+async def _await(scope: ExitStack, operation: OpenOperation, answer: Awaitable[R]) -> R:
     with scope:
         got = await answer
         operation.output = got

@@ -25,9 +25,9 @@ from typing import Any
 from comitia.history.model import IMPOSSIBLE, Model
 from comitia.history.operation import Operation
 from comitia.history.timeline import NEVER, ranks
-from comitia.history.verdict import Expired, GaveUp, never
+from comitia.history.verdict import Expired, SearchTimeout, never
 
-_PATIENCE = 2048
+_TIMEOUT_CHECK_INTERVAL = 2048
 """The number of configurations examined between two looks at the clock."""
 
 Configuration = tuple[int, int, int, int]
@@ -90,7 +90,7 @@ class Search:
     def explain(self, initial: Any) -> list[Operation] | None:
         """Return an order that explains every output, or None if there is none.
 
-        Raises GaveUp if time runs out.
+        Raises SearchTimeout if time runs out.
         """
         path: list[list[Operation]] = []
         start = (0, 0, 0, self._intern_state(initial))
@@ -147,8 +147,8 @@ class Search:
 
     def _look_at_clock(self) -> None:
         self._steps += 1
-        if self._steps % _PATIENCE == 0 and self._expired():
-            raise GaveUp(f"out of time after {self._steps} configurations")
+        if self._steps % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
+            raise SearchTimeout(f"out of time after {self._steps} configurations")
 
     def _window(self, base: int, mask: int) -> tuple[list[int], int]:
         """Return the operations that may go next, and the rank before which one must."""

@@ -3,8 +3,8 @@ list of its pairs.
 
 A server that received 0 and answers false, or received `{}` and answers `[]`, has changed a value.
 The engines compare with `==` and look values up in dictionaries.  So if a history has both booleans
-and numbers, its booleans are replaced by `Truth`, which equals a bool but no number; and if it has
-both maps and lists, its maps are replaced by `Map`, which equals no list.
+and numbers, its booleans are replaced by `StrictBool`, which equals a bool but no number; and if it
+has both maps and lists, its maps are replaced by `StrictMap`, which equals no list.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any
 
 from comitia.history.operation import Pairs
 
-_MANY = (tuple, frozenset, Pairs)
+_COLLECTIONS = (tuple, frozenset, Pairs)
 
 
-class Truth:
+class StrictBool:
     """True or False, and neither 1 nor 0."""
 
     __slots__ = ("_value",)
@@ -26,7 +26,7 @@ class Truth:
         self._value = value
 
     def __eq__(self, other: object) -> bool:
-        if isinstance(other, Truth):
+        if isinstance(other, StrictBool):
             return self._value is other._value
         return self._value is other
 
@@ -40,7 +40,7 @@ class Truth:
         return repr(self._value)
 
 
-class Map(Pairs):
+class StrictMap(Pairs):
     """A map that equals no list of pairs."""
 
     __slots__ = ()
@@ -54,7 +54,7 @@ class Map(Pairs):
     __hash__ = Pairs.__hash__
 
 
-def mixed(values: Iterable[Any]) -> bool:
+def has_confusable_types(values: Iterable[Any]) -> bool:
     """Do the values, at any depth, include both booleans and numbers, or both maps and lists?"""
     found = set[type]()
     _kinds(tuple(values), found)
@@ -65,21 +65,22 @@ def mixed(values: Iterable[Any]) -> bool:
 def _kinds(values: Collection[Any], found: set[type]) -> None:
     kinds = set(map(type, values))
     found |= kinds
-    if not kinds.isdisjoint(_MANY):
+    if not kinds.isdisjoint(_COLLECTIONS):
         for value in values:
             if type(value) is Pairs:
                 for pair in value:
                     _kinds(pair, found)
-            elif type(value) in _MANY:
+            elif type(value) in _COLLECTIONS:
                 _kinds(value, found)
 
 
-def told_apart(value: Any) -> Any:
-    """Return a value with its booleans as `Truth` and its maps as `Map`, at any depth."""
+def to_strict(value: Any) -> Any:
+    """Return a value with its booleans as `StrictBool` and its maps as `StrictMap`, at any
+    depth."""
     if isinstance(value, bool):
-        return Truth(value)
+        return StrictBool(value)
     if isinstance(value, Pairs):
-        return Map([(told_apart(name), told_apart(item)) for name, item in value])
-    if type(value) in _MANY:
-        return type(value)(map(told_apart, value))
+        return StrictMap([(to_strict(name), to_strict(item)) for name, item in value])
+    if type(value) in _COLLECTIONS:
+        return type(value)(map(to_strict, value))
     return value

@@ -19,16 +19,16 @@ def never() -> bool:
     return False
 
 
-class GaveUp(Exception):
+class SearchTimeout(Exception):
     """The search ran out of time, so the answer is unknown."""
 
 
 FEW = 6
 """The number of a contradiction's operations described in words; a picture shows more."""
-_REASONS = 12
-_WIDEST = 400
+_MAX_REASONS = 12
+_MAX_REASON_WIDTH = 400
 """The most characters of one reason."""
-_LOOKED_AT = 10_000
+_MAX_COMPARED_ITEMS = 10_000
 
 
 @dataclass(frozen=True)
@@ -55,8 +55,8 @@ class Contradiction:
         number of the rest.
         """
         told = self.why.split("; ")
-        more = [f"and {len(told) - _REASONS} more"] if len(told) > _REASONS else []
-        return [cut(reason, _WIDEST) for reason in told[:_REASONS]] + more
+        more = [f"and {len(told) - _MAX_REASONS} more"] if len(told) > _MAX_REASONS else []
+        return [cut(reason, _MAX_REASON_WIDTH) for reason in told[:_MAX_REASONS]] + more
 
 
 def given(found: Contradiction) -> Callable[[], Contradiction]:
@@ -194,7 +194,7 @@ def _unnamed(found: Contradiction) -> str:
     For transactions `why` describes every step.
     """
     unnamed = [o for o in found.operations if o.f != "txn"]
-    if len(unnamed) <= _REASONS:
+    if len(unnamed) <= _MAX_REASONS:
         unnamed = [o for o in unnamed if str(o) not in found.why]
     lines = [f"\n  {o} [{o.process}]" for o in unnamed[:FEW]]
     more = len(unnamed) - FEW
@@ -217,7 +217,9 @@ def _mistyped(found: Contradiction, history: Iterable[Operation]) -> str:
 def _read(operation: Operation) -> list[Any]:
     """Return the value that was read, or the first values of a long list."""
     output = operation.output
-    values = islice(output, _LOOKED_AT) if isinstance(output, tuple | frozenset) else (output,)
+    values = (
+        islice(output, _MAX_COMPARED_ITEMS) if isinstance(output, tuple | frozenset) else (output,)
+    )
     return [value for value in values if _single(value)]
 
 

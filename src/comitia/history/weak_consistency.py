@@ -21,12 +21,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from comitia.history.completions import understood
+from comitia.history.completions import normalize_history
 from comitia.history.graph import Graph
 from comitia.history.model import IMPOSSIBLE, Model
 from comitia.history.models import READS, WRITES, Register
 from comitia.history.operation import UNKNOWN, HistoryError, Operation, in_words
-from comitia.history.verdict import Contradiction, Expired, GaveUp, Part, Verdict, given, never
+from comitia.history.verdict import (
+    Contradiction,
+    Expired,
+    Part,
+    SearchTimeout,
+    Verdict,
+    given,
+    never,
+)
 
 ASSUMED = {
     "monotonic reads": (),
@@ -41,11 +49,11 @@ def sequential(
     operations: Iterable[Operation], model: Model, *, expired: Expired = never
 ) -> Verdict:
     """Return whether one order that keeps each process's own explains all outputs."""
-    history = understood(operations, model)
+    history = normalize_history(operations, model)
     count = len(history)
     try:
-        order = _Programs(history, model, expired).explain()
-    except GaveUp:
+        order = _SequentialSearch(history, model, expired).explain()
+    except SearchTimeout:
         part = Part(None, None, "programs", count)
     else:
         why = "no order that keeps each process's own explains all outputs"
@@ -58,7 +66,7 @@ def sequential(
     return Verdict(model.name, (part,), history, "sequentially consistent")
 
 
-class _Programs:
+class _SequentialSearch:
     """A depth-first search over the progress of each process."""
 
     def __init__(self, history: tuple[Operation, ...], model: Model, expired: Expired) -> None:
@@ -105,7 +113,7 @@ class _Programs:
             seen.add(configuration)
             self._looks += 1
             if self._looks % 1024 == 0 and self._expired():
-                raise GaveUp(f"out of time after {self._looks} configurations")
+                raise SearchTimeout(f"out of time after {self._looks} configurations")
             path.append(operation)
             if self._done(configuration[0]):
                 return path
@@ -155,7 +163,7 @@ def sessions(
     True are unknown.
     """
     model = Register(initial)
-    history = understood(operations, model)
+    history = normalize_history(operations, model)
     first = model.initial(None)
     parts: dict[Any, list[Operation]] = {}
     for operation in history:
@@ -185,7 +193,7 @@ def _guarantee(key: Any, operations: list[Operation], guarantee: str, first: Any
         unknown = Contradiction(key, (strange,), f"nobody wrote what {strange} found")
         return Part(key, False, guarantee, count, explain=given(unknown))
     graph, _ = _versions(key, operations, (*assumed, guarantee), first)
-    found = None if before.components(_any) else _circle(key, graph, f"no {guarantee}")
+    found = None if before.components(_any) else _version_cycle(key, graph, f"no {guarantee}")
     if found is None:
         return Part(key, True, guarantee, count)
     return Part(key, False, guarantee, count, explain=given(found))
@@ -194,12 +202,12 @@ def _guarantee(key: Any, operations: list[Operation], guarantee: str, first: Any
 def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Part]:
     """Yield a part if each guarantee has an order of the versions, but no order satisfies all."""
     graph, _ = _versions(key, operations, tuple(ASSUMED), first)
-    found = _circle(key, graph, "each guarantee alone, and not all of them at once")
+    found = _version_cycle(key, graph, "each guarantee alone, and not all of them at once")
     if found is not None:
         yield Part(key, False, "all at once", len(operations), explain=given(found))
 
 
-def _circle(key: Any, graph: Graph, what: str) -> Contradiction | None:
+def _version_cycle(key: Any, graph: Graph, what: str) -> Contradiction | None:
     """Return operations that require a cycle of versions."""
     circles = graph.components(_any)
     if not circles:
@@ -236,7 +244,7 @@ def _versions(
     processes: dict[Any, list[int]] = {}
     for n in sorted(range(len(operations)), key=lambda n: operations[n].call):
         processes.setdefault(operations[n].process, []).append(n)
-    session = _Session(operations, writers, graph, len(operations))
+    session = _SessionConstraints(operations, writers, graph, len(operations))
     for program in processes.values():
         for guarantee in guarantees or ("monotonic writes",):
             strange = session.follow(program, guarantee)
@@ -249,7 +257,7 @@ def _writes(o: Operation) -> bool:
     return o.f in WRITES or (o.f == "cas" and o.output != 0)
 
 
-class _Session:
+class _SessionConstraints:
     """Adds the requirements of one guarantee on each process to a graph of versions."""
 
     def __init__(

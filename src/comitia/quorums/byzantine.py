@@ -49,12 +49,12 @@ def masking(members: Iterable[int], f: int) -> ReadWrite:
 
 
 def check_dissemination(system: ExpressedSystem, f: int) -> None:
-    """Raise TooLittleShared, or ValueError with the reason, unless f liars are tolerated."""
+    """Raise InsufficientOverlap, or ValueError with the reason, unless f liars are tolerated."""
     _check(system, f, f + 1)
 
 
 def check_masking(system: ExpressedSystem, f: int) -> None:
-    """Raise TooLittleShared, or ValueError with the reason, unless f liars are masked."""
+    """Raise InsufficientOverlap, or ValueError with the reason, unless f liars are masked."""
     _check(system, f, 2 * f + 1)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from comitia.kernel import NodeId, Record
-from comitia.quorums.majority import reached_by_most
+from comitia.quorums.majority import reached_by_majority
 
 UNBOUNDED: Final = 2**63 - 1
 """The progress of an empty group of voters, which never delays a joint decision."""
@@ -48,7 +48,7 @@ class Electorate(Record):
 
     def reached(self, of: Callable[[NodeId], int]) -> int:
         """Return the greatest number that a quorum has reached, each voter being at `of(voter)`."""
-        incoming = reached_by_most(self.voters, of) if self.voters else UNBOUNDED
+        incoming = reached_by_majority(self.voters, of) if self.voters else UNBOUNDED
         if not self.outgoing:
             return incoming
-        return min(incoming, reached_by_most(self.outgoing, of))
+        return min(incoming, reached_by_majority(self.outgoing, of))

@@ -19,29 +19,29 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class TooIntricate(ValueError):
+class TooComplex(ValueError):
     """Evaluating the system member by member would take too long."""
 
 
 def check_sums(sums: int) -> None:
-    """Raise TooIntricate if too many sums of votes were necessary."""
+    """Raise TooComplex if too many sums of votes were necessary."""
     if sums > MAX_SUMS:
-        raise TooIntricate("the votes are too finely divided to be counted: round them")
+        raise TooComplex("the votes are too finely divided to be counted: round them")
 
 
-class Solved(dict[K, V]):
-    """Remaining conditions with their results; raises TooIntricate beyond MAX_REMAINDERS."""
+class BoundedMemo(dict[K, V]):
+    """Remaining conditions with their results; raises TooComplex beyond MAX_REMAINDERS."""
 
     def __setitem__(self, remainder: K, found: V) -> None:
         if len(self) >= MAX_REMAINDERS:
-            raise TooIntricate(
+            raise TooComplex(
                 "the system is too intertwined to be analysed: its members stand in too many terms"
             )
         super().__setitem__(remainder, found)
 
 
 @lru_cache(MAX_REMAINDERS)
-def decided(expression: Expression) -> tuple[int, Expression, Expression] | None:
+def split_on_shared_member(expression: Expression) -> tuple[int, Expression, Expression] | None:
     """Return a member that several terms name, and the conditions left with and
     without it, or None.
     """

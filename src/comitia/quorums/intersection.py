@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from comitia.quorums.evaluation import Solved
+from comitia.quorums.evaluation import BoundedMemo
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 
@@ -23,7 +23,7 @@ class Overlap(NamedTuple):
     second: frozenset[int]
 
 
-class TooLittleShared(ValueError):
+class InsufficientOverlap(ValueError):
     """Two quorums share fewer members than they must."""
 
     def __init__(self, kinds: tuple[str, str], shared: Overlap, needed: int) -> None:
@@ -45,11 +45,11 @@ class TooLittleShared(ValueError):
 def check_overlap(
     kinds: tuple[str, str], first: Expression, second: Expression, needed: int
 ) -> None:
-    """Raise TooLittleShared unless any two quorums share `needed` members."""
+    """Raise InsufficientOverlap unless any two quorums share `needed` members."""
     shared = least_overlap(first, second)
     if shared is not None and shared.size < needed:
         quorums = _needed(first, shared.first), _needed(second, shared.second)
-        raise TooLittleShared(kinds, Overlap(shared.size, *quorums), needed)
+        raise InsufficientOverlap(kinds, Overlap(shared.size, *quorums), needed)
 
 
 def _needed(expression: Expression, quorum: frozenset[int]) -> frozenset[int]:
@@ -66,7 +66,7 @@ def least_overlap(first: Expression, second: Expression) -> Overlap | None:
     Assigns members to the quorums one by one.  The remaining conditions repeat often (any two of
     these three), so each is solved only once.
     """
-    solved = Solved[tuple[Expression, Expression], Overlap | None]()
+    solved = BoundedMemo[tuple[Expression, Expression], Overlap | None]()
 
     def solve(f: Expression, g: Expression) -> Overlap | None:
         if f == NEVER or g == NEVER:
@@ -74,8 +74,8 @@ def least_overlap(first: Expression, second: Expression) -> Overlap | None:
         if f == ALWAYS or g == ALWAYS:
             return Overlap(0, frozenset(f.members), frozenset(g.members))
         if (f, g) not in solved:
-            some, others = _counted(f), _counted(g)
-            solved[f, g] = _apart(some, others) if some and others else branch(f, g)
+            some, others = _as_threshold(f), _as_threshold(g)
+            solved[f, g] = _threshold_overlap(some, others) if some and others else branch(f, g)
         return solved[f, g]
 
     def branch(f: Expression, g: Expression) -> Overlap | None:
@@ -98,7 +98,7 @@ def least_overlap(first: Expression, second: Expression) -> Overlap | None:
     return solve(first, second)
 
 
-def _counted(expression: Expression) -> tuple[int, frozenset[int]] | None:
+def _as_threshold(expression: Expression) -> tuple[int, frozenset[int]] | None:
     """Return (k, members) if the condition is "any k of these members", otherwise None."""
     if isinstance(expression, Member):
         return 1, frozenset(expression.members)
@@ -109,7 +109,9 @@ def _counted(expression: Expression) -> tuple[int, frozenset[int]] | None:
     return expression.need, frozenset(expression.members)
 
 
-def _apart(some: tuple[int, frozenset[int]], others: tuple[int, frozenset[int]]) -> Overlap:
+def _threshold_overlap(
+    some: tuple[int, frozenset[int]], others: tuple[int, frozenset[int]]
+) -> Overlap:
     """Return k of some members and n of others, with the smallest overlap."""
     (k, mine), (n, yours) = some, others
     common = sorted(mine & yours)

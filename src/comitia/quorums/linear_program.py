@@ -20,12 +20,12 @@ class Infeasible(ValueError):
     """No x satisfies all rows."""
 
 
-class Unproved(ArithmeticError):
+class ProofFailed(ArithmeticError):
     """The basis found in floating point is not exactly optimal; the answer would be a guess."""
 
 
 @dataclass(frozen=True)
-class Row:
+class Constraint:
     """`coefficients * x <= bound`, or `== bound`."""
 
     coefficients: Mapping[int, Fraction]
@@ -34,9 +34,9 @@ class Row:
 
 
 @dataclass(frozen=True)
-class Program:
+class LinearProgram:
     cost: Sequence[Fraction]
-    rows: Sequence[Row]
+    rows: Sequence[Constraint]
 
 
 @dataclass(frozen=True)
@@ -46,16 +46,16 @@ class Optimum:
     """For each row, how much the cost would change with the bound."""
 
 
-def solve(program: Program, *, exact: bool = False) -> Optimum:
+def solve(program: LinearProgram, *, exact: bool = False) -> Optimum:
     """Return an optimum: in floating point, or in fractions with a proof.
 
-    Raises `Infeasible` when there is none, `Unproved` when the proof fails.
+    Raises `Infeasible` when there is none, `ProofFailed` when the proof fails.
     """
     optimum, basis = _highs(program)
     return _prove(program, basis) if exact else optimum
 
 
-def _highs(program: Program) -> tuple[Optimum, tuple[int, ...]]:
+def _highs(program: LinearProgram) -> tuple[Optimum, tuple[int, ...]]:
     """Return the optimum and its basis: variables by index, the slack of row i as
     `len(cost) + i`.
     """
@@ -108,11 +108,11 @@ def _highs(program: Program) -> tuple[Optimum, tuple[int, ...]]:
     return Optimum(tuple(found.col_value), tuple(found.row_dual)), tuple(chosen)
 
 
-def _prove(program: Program, basis: Sequence[int]) -> Optimum:
-    """Solve `basis` exactly; raise Unproved unless it is feasible and optimal."""
+def _prove(program: LinearProgram, basis: Sequence[int]) -> Optimum:
+    """Solve `basis` exactly; raise ProofFailed unless it is feasible and optimal."""
     columns, rows = len(program.cost), program.rows
     if len(basis) != len(rows):
-        raise Unproved(f"a basis of {len(basis)} variables for {len(rows)} rows")
+        raise ProofFailed(f"a basis of {len(basis)} variables for {len(rows)} rows")
     place = {variable: at for at, variable in enumerate(basis)}
     # One equation per row: the coefficients of the basic variables, and the bound.
     system = []
@@ -131,17 +131,17 @@ def _prove(program: Program, basis: Sequence[int]) -> Optimum:
         if variable < columns:
             x[variable] = value
         elif value and rows[variable - columns].equal:
-            raise Unproved("an equation is not met exactly")
+            raise ProofFailed("an equation is not met exactly")
         if value < 0:
-            raise Unproved("a variable is slightly negative in the basis")
+            raise ProofFailed("a variable is slightly negative in the basis")
     reduced = list(program.cost)
     for row, price in zip(rows, prices, strict=True):
         if price > 0 and not row.equal:
-            raise Unproved("a slack would lower the cost further")
+            raise ProofFailed("a slack would lower the cost further")
         for variable, coefficient in row.coefficients.items():
             reduced[variable] -= price * coefficient
     if min(reduced) < 0:
-        raise Unproved("another variable would lower the cost further")
+        raise ProofFailed("another variable would lower the cost further")
     return Optimum(tuple(x), tuple(prices))
 
 
@@ -165,7 +165,7 @@ def _solve_square(
         left.sort(key=lambda row: len(row[0]))
         pivot, bound = left.pop(0)
         if not pivot:
-            raise Unproved("the basis is singular")
+            raise ProofFailed("the basis is singular")
         column = min(pivot)
         scale = pivot[column]
         pivot = {at: value / scale for at, value in pivot.items()}

@@ -8,7 +8,7 @@ from collections.abc import Set as AbstractSet
 from comitia.quorums.expression import Expression, choose, members_of
 
 
-def reached_by_most(members: tuple[int, ...], of: Callable[[int], int]) -> int:
+def reached_by_majority(members: tuple[int, ...], of: Callable[[int], int]) -> int:
     """Return the greatest number that a majority of `members`, at least one, has reached."""
     return sorted([of(member) for member in members])[(len(members) - 1) // 2]
 
@@ -40,7 +40,7 @@ class Majority:
         """Return the greatest number that a quorum has reached, if each member is
         at `of(member)`.
         """
-        return reached_by_most(self.members, of)
+        return reached_by_majority(self.members, of)
 
     @property
     def reads(self) -> Expression:

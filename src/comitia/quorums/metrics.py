@@ -11,42 +11,44 @@ from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from typing import NamedTuple, TypeAlias
 
-from comitia.quorums.evaluation import Solved, check_sums, decided
+from comitia.quorums.evaluation import BoundedMemo, check_sums, split_on_shared_member
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 Number: TypeAlias = Fraction | float
 
 
-Chain: TypeAlias = "tuple[Priced, Chain] | None"
+Chain: TypeAlias = "tuple[PricedQuorum, Chain] | None"
 """The terms chosen so far, as a linked list, the last first."""
 
 
-class Priced(NamedTuple):
+class PricedQuorum(NamedTuple):
     """A quorum and the total cost of its members."""
 
     cost: Number
     quorum: frozenset[int]
 
 
-def cheapest_quorum(expression: Expression, cost: Mapping[int, Number]) -> Priced | None:
+def cheapest_quorum(expression: Expression, cost: Mapping[int, Number]) -> PricedQuorum | None:
     """Return a quorum with the least total cost, or None if there is no quorum.
 
     Costs must not be negative.
     """
-    solved = Solved[Expression, Priced | None]({ALWAYS: Priced(0, frozenset()), NEVER: None})
+    solved = BoundedMemo[Expression, PricedQuorum | None](
+        {ALWAYS: PricedQuorum(0, frozenset()), NEVER: None}
+    )
 
-    def solve(e: Expression) -> Priced | None:
+    def solve(e: Expression) -> PricedQuorum | None:
         if e not in solved:
             solved[e] = compute(e)
         return solved[e]
 
-    def compute(e: Expression) -> Priced | None:
+    def compute(e: Expression) -> PricedQuorum | None:
         if isinstance(e, Member):
-            return Priced(cost[e.id], frozenset((e.id,)))
-        if (split := decided(e)) is not None:
+            return PricedQuorum(cost[e.id], frozenset((e.id,)))
+        if (split := split_on_shared_member(e)) is not None:
             member, within, without = split[0], solve(split[1]), solve(split[2])
             if within is not None:
-                within = Priced(within.cost + cost[member], within.quorum | {member})
+                within = PricedQuorum(within.cost + cost[member], within.quorum | {member})
             return min((p for p in (without, within) if p is not None), key=_cost, default=None)
         assert isinstance(e, Gate)
         terms = [(solve(t), weight) for t, weight in zip(e.terms, e.weights, strict=True)]
@@ -55,11 +57,11 @@ def cheapest_quorum(expression: Expression, cost: Mapping[int, Number]) -> Price
     return solve(expression)
 
 
-def _cost(priced: Priced) -> Number:
+def _cost(priced: PricedQuorum) -> Number:
     return priced.cost
 
 
-def _cheapest_terms(need: int, terms: Sequence[tuple[Priced, int]]) -> Priced | None:
+def _cheapest_terms(need: int, terms: Sequence[tuple[PricedQuorum, int]]) -> PricedQuorum | None:
     """Return the cheapest choice of terms that weigh at least `need`; the terms share no member."""
     if all(weight == 1 for _, weight in terms):
         chosen = sorted((priced for priced, _ in terms), key=_cost)[:need]
@@ -89,11 +91,11 @@ def _cheapest_terms(need: int, terms: Sequence[tuple[Priced, int]]) -> Priced | 
     return _together(together)
 
 
-def _together(several: Sequence[Priced]) -> Priced:
+def _together(several: Sequence[PricedQuorum]) -> PricedQuorum:
     total: Number = 0
     for priced in several:
         total = total + priced.cost
-    return Priced(total, frozenset().union(*(priced.quorum for priced in several)))
+    return PricedQuorum(total, frozenset().union(*(priced.quorum for priced in several)))
 
 
 def resilience(expression: Expression) -> int:
@@ -112,7 +114,7 @@ def availability(expression: Expression, up: Mapping[int, Fraction]) -> Fraction
 
     `up` gives the probability that each member is running, independently of the others.
     """
-    solved = Solved[Expression, Fraction]({ALWAYS: Fraction(1), NEVER: Fraction(0)})
+    solved = BoundedMemo[Expression, Fraction]({ALWAYS: Fraction(1), NEVER: Fraction(0)})
 
     def solve(e: Expression) -> Fraction:
         if e not in solved:
@@ -122,7 +124,7 @@ def availability(expression: Expression, up: Mapping[int, Fraction]) -> Fraction
     def compute(e: Expression) -> Fraction:
         if isinstance(e, Member):
             return up[e.id]
-        if (split := decided(e)) is not None:
+        if (split := split_on_shared_member(e)) is not None:
             member, within, without = split
             return up[member] * solve(within) + (1 - up[member]) * solve(without)
         assert isinstance(e, Gate)

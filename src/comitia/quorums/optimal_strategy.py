@@ -12,8 +12,8 @@ from fractions import Fraction
 from typing import Literal, TypeAlias
 
 from comitia.quorums.expression import Expression
-from comitia.quorums.linear_program import Optimum, Program, Row, solve
-from comitia.quorums.metrics import Number, Priced, cheapest_quorum
+from comitia.quorums.linear_program import Constraint, LinearProgram, Optimum, solve
+from comitia.quorums.metrics import Number, PricedQuorum, cheapest_quorum
 from comitia.quorums.strategy import Choices, Profile, Strategy, Workload, quorum_latency
 from comitia.quorums.system import ExpressedSystem
 from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
@@ -72,7 +72,7 @@ def best_strategy(
     except TooManyQuorums:
         if goal.failures or any(limit is not None for _, limit in goal.limits):
             raise
-        return _grown(system, workload, goal, exact)
+        return _by_column_generation(system, workload, goal, exact)
     if not reads or not writes:
         raise ValueError(f"no quorum of this system survives {goal.failures} failures")
     columns = _Columns(system, workload, reads, writes)
@@ -99,11 +99,13 @@ def _in_units(system: ExpressedSystem, workload: Workload, goal: Goal) -> tuple[
     )
 
 
-def _grown(system: ExpressedSystem, workload: Workload, goal: Goal, exact: bool) -> Strategy:
+def _by_column_generation(
+    system: ExpressedSystem, workload: Workload, goal: Goal, exact: bool
+) -> Strategy:
     """Return the best strategy by column generation: solve for the quorums found so far, then add
     any other quorum that would lower the cost at the prices of that optimum, until there is none.
     """
-    first = (_around(system.members, kind) for kind in (system.reads, system.writes))
+    first = (_initial_quorums(system.members, kind) for kind in (system.reads, system.writes))
     columns = _Columns(system, workload, *first)
     proving = False
     while True:
@@ -118,7 +120,9 @@ def _grown(system: ExpressedSystem, workload: Workload, goal: Goal, exact: bool)
             return columns.strategy(optimum)
 
 
-def _around(members: tuple[int, ...], expression: Expression) -> tuple[frozenset[int], ...]:
+def _initial_quorums(
+    members: tuple[int, ...], expression: Expression
+) -> tuple[frozenset[int], ...]:
     """Return for each member the nearest quorum after it, in a circle: many quorums,
     evenly spread.
     """
@@ -148,13 +152,13 @@ class _Columns:
         self.kinds = ((reads, system.reads, part), (writes, system.writes, 1 - part))
         self.quorums = (*reads, *writes)
 
-    def program(self, goal: Goal) -> Program:
+    def program(self, goal: Goal) -> LinearProgram:
         quorums, split = len(self.quorums), len(self.reads)
         loads = range(quorums, quorums + len(self.workload.reads))
         one = Fraction(1)
         rows = [
-            Row(dict.fromkeys(range(split), one), one, equal=True),
-            Row(dict.fromkeys(range(split, quorums), one), one, equal=True),
+            Constraint(dict.fromkeys(range(split), one), one, equal=True),
+            Constraint(dict.fromkeys(range(split, quorums), one), one, equal=True),
         ]
         if goal.objective == "load" or goal.load_limit is not None:
             for load, (part, _) in zip(loads, self.workload.reads, strict=True):
@@ -167,9 +171,11 @@ class _Columns:
                 return dict(enumerate(self._latencies()))
             return dict(enumerate(s * len(q) for some, _, s in self.kinds for q in some))
 
-        rows += [Row(measure(name), limit) for name, limit in goal.limits if limit is not None]
+        rows += [
+            Constraint(measure(name), limit) for name, limit in goal.limits if limit is not None
+        ]
         cost = measure(goal.objective)
-        return Program([cost.get(at, Fraction(0)) for at in range(loads.stop)], rows)
+        return LinearProgram([cost.get(at, Fraction(0)) for at in range(loads.stop)], rows)
 
     def _latencies(self) -> list[Fraction]:
         return [
@@ -178,7 +184,7 @@ class _Columns:
             for quorum in quorums
         ]
 
-    def _busy(self, member: int, part: Fraction, load: int) -> Row:
+    def _busy(self, member: int, part: Fraction, load: int) -> Constraint:
         """Return the row that says: `member` is at most as busy as variable `load`."""
         read, write = self._work(member, part)
         coefficients = {
@@ -187,7 +193,7 @@ class _Columns:
             if member in quorum
         }
         coefficients[load] = Fraction(-1)
-        return Row(coefficients, Fraction(0))
+        return Constraint(coefficients, Fraction(0))
 
     def _work(self, member: int, part: Fraction) -> tuple[Fraction, Fraction]:
         """Return how busy a read and a write quorum keep `member` when the fraction
@@ -222,19 +228,19 @@ class _Columns:
 
     def _cheapest(
         self, expression: Expression, costs: dict[int, Number], slowness: Fraction
-    ) -> Priced:
+    ) -> PricedQuorum:
         """Return the cheapest quorum, whose cost is that of its members plus `slowness` times its
         latency: for each latency, take the cheapest quorum of members that are fast enough.
         """
         latency = {member: self.workload.profile(member).latency for member in self.members}
-        best: Priced | None = None
+        best: PricedQuorum | None = None
         for bound in sorted(set(latency.values())) if slowness else [max(latency.values())]:
             fast = expression
             for member in expression.members:
                 fast = fast if latency[member] <= bound else fast.given(member, False)
             priced = cheapest_quorum(fast, costs)
             if priced is not None:
-                priced = Priced(priced.cost + slowness * bound, priced.quorum)
+                priced = PricedQuorum(priced.cost + slowness * bound, priced.quorum)
                 best = priced if best is None or priced.cost < best.cost else best
         assert best is not None, "a system has quorums"
         return best

@@ -12,7 +12,7 @@ from comitia.quorums.intersection import check_overlap
 class ReadWrite:
     """Read quorums `reads` and write quorums `writes`; by default each is the dual of the other.
 
-    Raises TooLittleShared unless every read quorum overlaps every write quorum.
+    Raises InsufficientOverlap unless every read quorum overlaps every write quorum.
     `ReadWrite.unchecked` makes the broken systems that simulator and model checker must detect.
     """
 

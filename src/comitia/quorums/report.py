@@ -14,7 +14,7 @@ from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 
 
 @dataclass(frozen=True)
-class Side:
+class QuorumStats:
     """The report on one kind of quorum."""
 
     quorums: int | None
@@ -28,8 +28,8 @@ class Side:
 
 @dataclass(frozen=True)
 class Report:
-    reads: Side
-    writes: Side
+    reads: QuorumStats
+    writes: QuorumStats
     strategy: Strategy
     load: Number
     capacity: Number
@@ -69,14 +69,14 @@ def analyse(
     )
 
 
-def _side(expression: Expression, chances: dict[int, Fraction]) -> Side:
+def _side(expression: Expression, chances: dict[int, Fraction]) -> QuorumStats:
     smallest = cheapest_quorum(expression, dict.fromkeys(expression.members, 1))
     assert smallest is not None, "a system has quorums"
     try:
         listed = minimal_quorums(expression)
     except TooManyQuorums:
         listed = ()
-    return Side(
+    return QuorumStats(
         quorums=len(listed) or None,
         smallest=len(smallest.quorum),
         largest=len(listed[-1]) if listed else None,

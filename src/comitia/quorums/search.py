@@ -32,7 +32,7 @@ Shape: TypeAlias = "int | tuple[int, tuple[Shape, ...]]"
 
 
 @dataclass(frozen=True)
-class Found:
+class Candidate:
     """A system that the search has visited."""
 
     system: ReadWrite
@@ -61,7 +61,7 @@ def kinds_of(members: Iterable[int], workload: Workload) -> tuple[tuple[int, ...
 
 def search(
     members: Iterable[int], workload: Workload, goal: Goal, survive: int = 0
-) -> Iterator[Found | None]:
+) -> Iterator[Candidate | None]:
     """Visit every system once; yield it if it is better than all before, otherwise None.
 
     Only systems whose reads and writes survive any `survive` failures count.  The caller decides
@@ -69,7 +69,7 @@ def search(
     """
     best: Number | None = None
     for reads in systems(kinds_of(members, workload)):
-        found = _judged(ReadWrite(reads), workload, goal, survive)
+        found = _evaluate(ReadWrite(reads), workload, goal, survive)
         if found is not None and (best is None or found.value < best * (1 - 1e-9)):
             best = found.value
             yield found
@@ -77,14 +77,14 @@ def search(
             yield None
 
 
-def _judged(system: ReadWrite, workload: Workload, goal: Goal, survive: int) -> Found | None:
+def _evaluate(system: ReadWrite, workload: Workload, goal: Goal, survive: int) -> Candidate | None:
     if min(resilience(system.reads), resilience(system.writes)) < max(survive, goal.failures):
         return None
     try:
         strategy = best_strategy(system, workload, goal)
     except (Infeasible, TooManyQuorums):
         return None
-    return Found(system, strategy, goal.value(strategy, system, workload))
+    return Candidate(system, strategy, goal.value(strategy, system, workload))
 
 
 def _labelled(shape: Shape, names: list[Iterator[int]]) -> Expression:

@@ -33,7 +33,7 @@ class Profile:
             raise ValueError("capacities are above 0 and latencies are not below 0")
 
 
-PLAIN: Final = Profile()
+DEFAULT_PROFILE: Final = Profile()
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ class Workload:
         return cls(reads, profiles or {})
 
     def profile(self, member: int) -> Profile:
-        return self.profiles.get(member, PLAIN)
+        return self.profiles.get(member, DEFAULT_PROFILE)
 
     @property
     def read_share(self) -> Fraction:

@@ -28,7 +28,7 @@ def staged(folder, **settings):
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch):
-    monkeypatch.setattr("comitia.explorer.cluster_contents.PATIENCE_S", PATIENCE_S)
+    monkeypatch.setattr("comitia.explorer.cluster_contents.TIMEOUT_S", PATIENCE_S)
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from types import FrameType
 
     from comitia.history import Model, Verdict
-    from comitia.history.formats.entries import Recorded
+    from comitia.history.formats.entries import ParsedHistory
     from comitia.history.verdict import Expired
 
 ISOLATION_LEVELS = (
@@ -184,9 +184,9 @@ def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
         states[part] = after
 
 
-def _verdict(noted: Recorded, how: VerifyOptions, expired: Expired) -> Verdict:
+def _verdict(noted: ParsedHistory, how: VerifyOptions, expired: Expired) -> Verdict:
     from comitia.history import HistoryError, check, isolation, operations, sequential, sessions
-    from comitia.history.completions import as_jepsen_means, meant
+    from comitia.history.completions import resolve_echoes, resolve_jepsen_echoes
     from comitia.history.formats.readers import independent, keyed
 
     events = list(independent(noted.events)) if how.independent else noted.events
@@ -198,11 +198,11 @@ def _verdict(noted: Recorded, how: VerifyOptions, expired: Expired) -> Verdict:
     history = operations(events if how.independent else keyed(events, False))
     if how.claim == "sessions":
         echoes = noted.echoes if how.echo is None else how.echo
-        history = as_jepsen_means(history) if echoes else history
+        history = resolve_jepsen_echoes(history) if echoes else history
         return sessions(history, initial=_initial(how), expired=expired)
     model = make_model(how)
     engine = sequential if how.claim == "sequential" else check
-    return engine(meant(history, model, noted.echoes, how.echo), model, expired=expired)
+    return engine(resolve_echoes(history, model, noted.echoes, how.echo), model, expired=expired)
 
 
 def _initial(how: VerifyOptions) -> Any:

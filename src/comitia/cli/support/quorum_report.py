@@ -11,7 +11,7 @@ import click
 
 from comitia.quorums import ReadWrite
 from comitia.quorums.metrics import Number
-from comitia.quorums.report import Report, Side
+from comitia.quorums.report import QuorumStats, Report
 from comitia.quorums.strategy import Choices
 
 
@@ -29,7 +29,7 @@ def _quorum(quorum: frozenset[int], names: Mapping[int, str]) -> str:
     return "{" + ", ".join(names[member] for member in sorted(quorum)) + "}"
 
 
-def _nines(side: Side) -> str:
+def _nines(side: QuorumStats) -> str:
     """Return a probability with all its nines and two more digits."""
     down = 1 - side.availability
     if 0 < down < Fraction(1, 10**12):
@@ -40,7 +40,7 @@ def _nines(side: Side) -> str:
     return f"{float(side.availability):.{digits}f}"
 
 
-def _sizes(side: Side) -> str:
+def _sizes(side: QuorumStats) -> str:
     if side.largest is None:
         return f"from {side.smallest}"
     return f"{side.smallest}-{side.largest}" if side.smallest < side.largest else f"{side.smallest}"
@@ -94,7 +94,7 @@ def print_table(head: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> None:
 
 
 def as_json(system: ReadWrite, report: Report, names: Mapping[int, str]) -> dict[str, Any]:
-    def side(side: Side) -> dict[str, Any]:
+    def side(side: QuorumStats) -> dict[str, Any]:
         return {
             "quorums": side.quorums,
             "smallest": side.smallest,

@@ -30,10 +30,10 @@ def serve(
     app: Starlette, says: str, port: int | None, usual: int, browser: bool, path: str = "/"
 ) -> None:
     """Print the address of the page, open it and serve it until Ctrl-C. Raises ClickException."""
-    from comitia.explorer.server import listening_at, server
+    from comitia.explorer.server import listen_with_default, server
 
     try:
-        listener = listening_at(port, usual)
+        listener = listen_with_default(port, usual)
     except OSError as error:
         raise click.ClickException(f"port {port} cannot be had: {error.strerror}") from error
     address = f"http://127.0.0.1:{listener.getsockname()[1]}{path}"

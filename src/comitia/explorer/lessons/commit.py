@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import now
 from comitia.explorer.session import Scenario
 
 
-def states(scene: Scene) -> set[str | None]:
+def states(scene: ClusterState) -> set[str | None]:
     """Return the states of n1 and n2; None: one is down."""
     return {scene.attributes.get(id, {}).get("state") for id in (1, 2)}
 
 
-def prepared(scene: Scene) -> bool:
+def prepared(scene: ClusterState) -> bool:
     """Return whether both have voted, and do not know the outcome."""
     return states(scene) == {"prepared"}
 
 
-def stuck(scene: Scene) -> bool:
+def stuck(scene: ClusterState) -> bool:
     """Return whether they have waited in vain for a while."""
     return prepared(scene) and 3 not in scene.views and scene.event.kind == "timer"
 
 
-def over(scene: Scene) -> bool:
+def over(scene: ClusterState) -> bool:
     """Return whether both know the outcome."""
     return states(scene) <= {"committed", "aborted"}
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import broken
 from comitia.explorer.session import Scenario
 
 
 def _last_leaves(number: int) -> Hint:
-    def leaves(scene: Scene) -> bool:
+    def leaves(scene: ClusterState) -> bool:
         return scene.event.kind == "send" and scene.event.what["number"] == number
 
     return Hint("drop {event}", leaves)

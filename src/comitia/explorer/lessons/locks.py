@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.session import Scenario
 
 HOLDS = "client, holding"
 
 
-def holders(scene: Scene) -> int:
+def holders(scene: ClusterState) -> int:
     """Return how many clients believe that they hold the lock."""
     return sum(view.get("role") == HOLDS for view in scene.views.values())
 

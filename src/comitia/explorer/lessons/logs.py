@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import led, led_by_another, now, written
 from comitia.explorer.session import Scenario
 
 
-def n2_lacks_it(scene: Scene) -> bool:
+def n2_lacks_it(scene: ClusterState) -> bool:
     """Return whether a write is done of which n2 knows nothing."""
     all_up = len(scene.views) == 3
     return written(scene) and all_up and scene.views[2]["last"] < scene.views[1]["last"]

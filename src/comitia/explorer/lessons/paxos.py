@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import now, written
 from comitia.explorer.session import Scenario
 
 
-def both_told(scene: Scene) -> bool:
+def both_told(scene: ClusterState) -> bool:
     """Return whether two clients have their answers."""
     return len(scene.done) == 2
 

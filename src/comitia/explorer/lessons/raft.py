@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import Scene
+from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import broken, led, led_by_another, now, written
 from comitia.explorer.session import Scenario
@@ -11,40 +11,40 @@ PLAIN = {"pre_vote": False, "check_quorum": False, "reads": "index"}
 """Raft as in the first half of the paper: old leaders stay until they hear of a new one."""
 
 
-def ready(scene: Scene) -> bool:
+def ready(scene: ClusterState) -> bool:
     """Return whether a node leads, and has committed an entry."""
     return led(scene) and all(scene.committed(id) for id in scene.views)
 
 
-def written_by_two(scene: Scene) -> bool:
+def written_by_two(scene: ClusterState) -> bool:
     """Return whether a client learned of its write while one of three nodes is down."""
     return scene.event.kind == "ok" and written(scene) and len(scene.views) == 2
 
 
-def uncommitted(scene: Scene) -> bool:
+def uncommitted(scene: ClusterState) -> bool:
     """Return whether a leader has been alone with an entry for a while."""
     alone = len(scene.views) == 1 and scene.time - scene.since > 300_000
     return alone and any(view["last"] > view["committed"] for view in scene.views.values())
 
 
-def two_lead(scene: Scene) -> bool:
+def two_lead(scene: ClusterState) -> bool:
     """Return whether two nodes believe that they lead."""
     return len(scene.leaders()) == 2
 
 
-def entry_that_waits(scene: Scene) -> bool:
+def entry_that_waits(scene: ClusterState) -> bool:
     """Return whether one client is served, while an old leader's entry is not committed."""
     stale = scene.views[scene.leaders()[-1]] if two_lead(scene) else {}
     return written(scene) and stale.get("last", 0) > stale.get("committed", 0)
 
 
-def alike(scene: Scene) -> bool:
+def alike(scene: ClusterState) -> bool:
     """Return whether one node leads, and all logs have the same end, committed."""
     ends = {(view["last"], view["committed"]) for view in scene.views.values()}
     return len(scene.leaders()) == 1 and len(ends) == 1 and all(a == b for a, b in ends)
 
 
-def n1_leads_again(scene: Scene) -> bool:
+def n1_leads_again(scene: ClusterState) -> bool:
     """Return whether n1 leads a later term than n2 did."""
     return scene.leaders()[:1] == [1] and scene.views[1]["epoch"] > 2
 

@@ -6,7 +6,7 @@ from bisect import bisect_left, insort
 from dataclasses import dataclass
 from heapq import heappop, heappush
 
-from comitia.history.containers.unique_items import STAYS, Contents, Covered, inside
+from comitia.history.containers.unique_items import STAYS, IntervalUnion, ItemHistory, inside
 from comitia.history.operation import Operation
 from comitia.history.registers.operation_kinds import Order
 
@@ -19,16 +19,16 @@ def _in_order(points: list[Point]) -> Order:
     return [operation for *_, operation in points]
 
 
-def empty_moments(found: Contents) -> list[Point]:
+def empty_moments(found: ItemHistory) -> list[Point]:
     """Return a moment for each removal that found nothing, between two ranks."""
-    covered = Covered()
+    covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
     return [(covered.room(call) + 0.5, 0, 0, operation) for call, _, operation in found.empties]
 
 
 @dataclass(slots=True)
-class _Place:
+class _QueueItem:
     in_call: float
     in_end: float
     out_call: float
@@ -37,13 +37,13 @@ class _Place:
     taken: bool = False
 
 
-def queue_order(found: Contents) -> Order:
+def queue_order(found: ItemHistory) -> Order:
     """Order a queue: repeatedly take an item that has no predecessor left.
 
     A removal that found nothing counts as an item that goes in and out at one moment.
     """
     items = [
-        _Place(
+        _QueueItem(
             x.in_call,
             min(x.in_end, x.out_end),
             max(x.out_call, x.in_call),
@@ -52,10 +52,12 @@ def queue_order(found: Contents) -> Order:
         )
         for x in found.items
     ]
-    items.extend(_Place(at, at, at, at, (removal,)) for at, _, _, removal in empty_moments(found))
+    items.extend(
+        _QueueItem(at, at, at, at, (removal,)) for at, _, _, removal in empty_moments(found)
+    )
     waiting = sorted(items, key=lambda x: -x.in_call)
     in_ends = sorted(items, key=lambda x: -x.in_end)
-    ready: list[tuple[float, int, _Place]] = []
+    ready: list[tuple[float, int, _QueueItem]] = []
     points: list[Point] = []
     put = got = -1.0
     for place in range(len(items)):
@@ -76,7 +78,7 @@ def queue_order(found: Contents) -> Order:
     return _in_order(points)
 
 
-def unordered_order(found: Contents) -> Order:
+def unordered_order(found: ItemHistory) -> Order:
     """Order an unordered queue: each item goes in as late as the moments before its
     removal allow.
     """
@@ -91,14 +93,14 @@ def unordered_order(found: Contents) -> Order:
     return _in_order(points)
 
 
-def priority_order(found: Contents) -> Order:
+def priority_order(found: ItemHistory) -> Order:
     """Order a priority queue: from the greatest item down, each one cuts the history
     where it goes out.
 
     A smaller item is entirely before the cut if it may be out by then, otherwise entirely after it.
     """
     moments: list[float] = []
-    covered = Covered()
+    covered = IntervalUnion()
     items = sorted(found.items, key=lambda x: x.value)
     for item in items:
         moments.append(covered.room(max(item.out_call, item.in_call)) + 0.5)

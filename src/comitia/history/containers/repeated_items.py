@@ -23,11 +23,11 @@ from comitia.history.models import INSERTS
 from comitia.history.operation import UNKNOWN, Operation
 from comitia.history.registers.operation_kinds import Order
 from comitia.history.timeline import NEVER, ranks
-from comitia.history.verdict import Expired, GaveUp
+from comitia.history.verdict import Expired, SearchTimeout
 
-_PATIENCE: Final = 1024
+_TIMEOUT_CHECK_INTERVAL: Final = 1024
 """The number of pairs tried, or states compared, between two looks at the clock."""
-PATIENT: Final = 10_000
+DEPTH_FIRST_STEPS: Final = 10_000
 """After this many steps a correct history almost always has an order, even if some
 never returned.
 """
@@ -53,17 +53,17 @@ Step = tuple[_State, int, int]
 _NOBODY: Final = -1
 
 
-def repeats(
-    operations: Sequence[Operation], expired: Expired, tries: int = _PATIENCE
+def linearize_queue(
+    operations: Sequence[Operation], expired: Expired, tries: int = _TIMEOUT_CHECK_INTERVAL
 ) -> Order | None:
-    """Return an order that explains a queue, or None; raise GaveUp if time runs out.
+    """Return an order that explains a queue, or None; raise SearchTimeout if time runs out.
 
     After `tries` single steps the search follows all choices together.
     """
-    return _Repeats(operations, expired).order(tries)
+    return _PairSearch(operations, expired).order(tries)
 
 
-class _Repeats:
+class _PairSearch:
     def __init__(self, operations: Sequence[Operation], expired: Expired) -> None:
         self._calls, self._ends = ranks(operations)
         self._operations, self._expired = operations, expired
@@ -95,8 +95,8 @@ class _Repeats:
                 del path[-1:]
             elif step[0] not in seen:
                 seen.add(step[0])
-                if len(seen) % _PATIENCE == 0 and self._expired():
-                    raise GaveUp(f"out of time after {len(seen)} steps")
+                if len(seen) % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
+                    raise SearchTimeout(f"out of time after {len(seen)} steps")
                 if len(seen) > tries + 2 * len(self._removals):
                     return self._of_all(start)
                 path.append(step)
@@ -108,7 +108,7 @@ class _Repeats:
     def _of_all(self, start: _State) -> Order | None:
         """Follow all choices that matter, pair by pair."""
         came: list[dict[_State, tuple[_State, Step]]] = []
-        states, compared, look = [start], 0, _PATIENCE
+        states, compared, look = [start], 0, _TIMEOUT_CHECK_INTERVAL
         while states:
             alike: dict[int, list[_State]] = {}
             came.append({})
@@ -118,9 +118,9 @@ class _Repeats:
                     same = alike.setdefault(after.counts, [])
                     compared += 1 + len(same)
                     if compared >= look:
-                        look = compared + _PATIENCE
+                        look = compared + _TIMEOUT_CHECK_INTERVAL
                         if self._expired():
-                            raise GaveUp(f"out of time after {compared} comparisons")
+                            raise SearchTimeout(f"out of time after {compared} comparisons")
                     if any(self._spares(other, after) for other in same):
                         continue
                     same[:] = [other for other in same if not self._spares(after, other)]

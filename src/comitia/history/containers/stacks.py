@@ -14,21 +14,21 @@ from collections.abc import Sequence
 from typing import Any
 
 from comitia.history.containers.linearizations import empty_moments
-from comitia.history.containers.unique_items import Contents, Item, full
+from comitia.history.containers.unique_items import Item, ItemHistory, false_empty
 from comitia.history.operation import Operation
 from comitia.history.registers.operation_kinds import Order
 
 
-def stack(found: Contents) -> tuple[Any, ...] | None:
+def stack(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return items (or a removal that found nothing, and items) that contradict each other."""
     items = sorted((x for x in found.items if x.in_end < x.out_call), key=lambda x: x.in_end)
-    return _Bottoms(items).stuck() or full(found)
+    return _BottomRemover(items).stuck() or false_empty(found)
 
 
-def stack_order(found: Contents) -> Order:
+def stack_order(found: ItemHistory) -> Order:
     """Return a linearization of a correct history of a stack."""
     items = sorted((x for x in found.items if x.in_end < x.out_call), key=lambda x: x.in_end)
-    bottoms = _Bottoms(items)
+    bottoms = _BottomRemover(items)
     bottoms.stuck()
     points: list[tuple[float, int, int, Operation]] = []
     for depth, (bottom, opens, closes) in enumerate(bottoms.taken):
@@ -45,7 +45,7 @@ def stack_order(found: Contents) -> Order:
     return [operation for *_, operation in points]
 
 
-class _Bottoms:
+class _BottomRemover:
     """Removes bottom items, the earliest group first.  Each item is known by its place."""
 
     def __init__(self, items: list[Item]) -> None:
@@ -54,11 +54,11 @@ class _Bottoms:
         self._calls = sorted(range(len(items)), key=lambda i: -items[i].in_call)
         in_ends = [x.in_end for x in items]
         self._until = [bisect_left(in_ends, x.out_call) for x in items]
-        self._cover = _Cover(len(items))
+        self._cover = _CoverageTree(len(items))
         for i, until in enumerate(self._until):
             self._cover.add(i + 1, until, 1)
-        self._candidates = _Greatest([-1] * len(items))
-        self._outs = _Greatest([x.out_call for x in items])
+        self._candidates = _MaxTree([-1] * len(items))
+        self._outs = _MaxTree([x.out_call for x in items])
         self.taken: list[tuple[int, int, int]] = []
         """(bottom, first return of an insert, last call of a removal) of each group, in turn."""
 
@@ -100,7 +100,7 @@ class _Bottoms:
             self._candidates.set(i, self._items[i].out_end)
 
 
-class _Greatest:
+class _MaxTree:
     """Finds the greatest of a range of numbers, which may change: a segment tree."""
 
     def __init__(self, values: Sequence[int]) -> None:
@@ -140,7 +140,7 @@ class _Greatest:
 _GONE = 1 << 60
 
 
-class _Cover:
+class _CoverageTree:
     """Counts the items that cover each place: adds to a range, and finds the first
     uncovered place.
     """

@@ -52,7 +52,7 @@ class Item:
 
 
 @dataclass(slots=True)
-class Contents:
+class ItemHistory:
     """A history, grouped by item."""
 
     items: list[Item]
@@ -61,12 +61,12 @@ class Contents:
     lost: list[tuple[int, Operation]]
     """The removals that never returned, as (call, removal), in order."""
 
-    def only(self, chosen: Sequence[Item]) -> Contents:
+    def only(self, chosen: Sequence[Item]) -> ItemHistory:
         """Return the history of these items alone."""
-        return Contents([replace(item) for item in chosen], [], self.lost)
+        return ItemHistory([replace(item) for item in chosen], [], self.lost)
 
 
-def contents(operations: Sequence[Operation], key: Any) -> Contents | Contradiction | None:
+def contents(operations: Sequence[Operation], key: Any) -> ItemHistory | Contradiction | None:
     """Return the history by items; None if an item goes in twice or a function is unknown."""
     calls, ends = ranks(operations)
     items: dict[Any, Item] = {}
@@ -98,14 +98,14 @@ def contents(operations: Sequence[Operation], key: Any) -> Contents | Contradict
         if item.out_end < item.in_call:
             return Contradiction(key, (operation,), f"{item.value} came out before it went in")
     happened = [x for x in items.values() if x.removal is not None or x.insert.end is not None]
-    return Contents(happened, empties, sorted(lost, key=lambda x: x[0]))
+    return ItemHistory(happened, empties, sorted(lost, key=lambda x: x[0]))
 
 
-Rule = Callable[[Contents], tuple[Any, ...] | None]
+Rule = Callable[[ItemHistory], tuple[Any, ...] | None]
 """Returns items (or a removal that found nothing, and items) that contradict each other."""
 
 
-class Covered:
+class IntervalUnion:
     """A growing union of open intervals of ranks."""
 
     def __init__(self) -> None:
@@ -146,10 +146,10 @@ _RULES = {
 }
 
 
-def judge(
+def check_container(
     name: str,
     rule: Rule,
-    order: Callable[[Contents], Order],
+    order: Callable[[ItemHistory], Order],
     operations: Sequence[Operation],
     key: Any,
 ) -> Order | Contradiction | None:
@@ -171,14 +171,14 @@ def judge(
     return Contradiction(key, tuple(core), f"{_RULES[name]}; {why(core)}")
 
 
-def queue(found: Contents) -> tuple[Any, ...] | None:
+def queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return items (and removals that found nothing) that contradict each other, or None.
 
     First in, first out: item a goes before b when its insert returns before the insert of b is
     called, or its removal before the removal of b.  Two items that go before each other contradict.
     Every longer cycle contains such a short one (of two pairs of intervals in order, one crosses).
     """
-    short = _hand_out(found) or _crossed(found)
+    short = _assign_lost_removals(found) or _crossed(found)
     if short is not None:
         return short
     by_in_end = sorted(found.items, key=lambda x: x.in_end)
@@ -191,10 +191,10 @@ def queue(found: Contents) -> tuple[Any, ...] | None:
             at += 1
         if latest is not None and item.out_end < latest.out_call:
             return latest, item
-    return full(found)
+    return false_empty(found)
 
 
-def _crossed(found: Contents) -> tuple[Item, ...] | None:
+def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
     """Return two items that one process removed in an order in which they cannot have
     been inserted.
 
@@ -215,7 +215,7 @@ def _crossed(found: Contents) -> tuple[Item, ...] | None:
     return None
 
 
-def _hand_out(found: Contents) -> tuple[Item, ...] | None:
+def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
     """Assign removals that never returned to the items that must be out first.
 
     An item that stays must be out before the first removal of a later one returns.  If there are
@@ -241,7 +241,7 @@ def _hand_out(found: Contents) -> tuple[Item, ...] | None:
     return None
 
 
-def unordered_queue(found: Contents) -> tuple[Any, ...] | None:
+def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return a removal that found nothing, with items that were certainly inside at the time.
 
     Removals that never returned take the remaining items, the first called the first inserted: any
@@ -250,12 +250,12 @@ def unordered_queue(found: Contents) -> tuple[Any, ...] | None:
     staying = sorted((x for x in found.items if x.removal is None), key=lambda x: x.in_end)
     for item, (call, removal) in zip(staying, found.lost, strict=False):
         item.removal, item.out_call, item.out_end = removal, call, NEVER
-    return full(found)
+    return false_empty(found)
 
 
-def full(found: Contents) -> tuple[Any, ...] | None:
+def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return a removal that found nothing, with items that were certainly inside at the time."""
-    covered = Covered()
+    covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
     for call, end, operation in found.empties:
@@ -277,7 +277,7 @@ def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
     return chosen
 
 
-def priority_queue(found: Contents) -> tuple[Any, ...] | None:
+def priority_queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return items that contradict each other, or None.
 
     The greatest item comes out only when it is the only one inside: its removal needs a moment at
@@ -285,7 +285,7 @@ def priority_queue(found: Contents) -> tuple[Any, ...] | None:
     the next greatest.  So, from the smallest upwards, every item needs a moment that the smaller
     ones leave free.
     """
-    covered = Covered()
+    covered = IntervalUnion()
     smaller: list[Item] = []
     for item in sorted(found.items, key=lambda x: x.value):
         if item.removal is not None:
@@ -294,4 +294,4 @@ def priority_queue(found: Contents) -> tuple[Any, ...] | None:
                 return (item, *_cover(smaller, low, item.out_end))
         covered.add(*inside(item))
         smaller.append(item)
-    return full(found)
+    return false_empty(found)

@@ -31,15 +31,15 @@ from comitia.history.models import READS
 from comitia.history.operation import UNKNOWN, Operation
 from comitia.history.registers.operation_kinds import Order
 from comitia.history.timeline import NEVER, ranks
-from comitia.history.verdict import Expired, GaveUp, never
+from comitia.history.verdict import Expired, SearchTimeout, never
 
-_NARROW: Final = 64
+_INITIAL_WIDTH: Final = 64
 """The number of choices followed for one sum at first; if none survives, four times as many."""
-_MORE: Final = 16
+_CANDIDATE_FACTOR: Final = 16
 """The factor by which more choices are examined to find them."""
-_WIDEST: Final = 1 << 16
+_MAX_TABLE_SUM: Final = 1 << 16
 """Up to this difference a table of the reachable sums is used."""
-_PATIENCE: Final = 256
+_TIMEOUT_CHECK_INTERVAL: Final = 256
 """The number of choices examined between two looks at the clock."""
 
 Choice = tuple[int, ...]
@@ -59,7 +59,7 @@ def adds_nothing(operation: Operation) -> bool:
     return operation.f not in READS and operation.output is None and not gain(operation)
 
 
-def one_way(operations: Sequence[Operation]) -> bool:
+def is_monotonic(operations: Sequence[Operation]) -> bool:
     """Do all these operations add whole numbers of one sign, and show whole numbers?"""
     if any(type(o.output) is not int and o.output not in (None, UNKNOWN) for o in operations):
         return False
@@ -76,7 +76,7 @@ class _Cut(NamedTuple):
     """Additions called after this rank came later."""
 
 
-class Sums:
+class CounterSearch:
     """The sums that a counter passes, and the additions that may have led to each."""
 
     def __init__(
@@ -119,9 +119,9 @@ class Sums:
     def order(self) -> Order | int:
         """Return an order, or the place of a sum that cannot be passed.
 
-        Raises GaveUp when time is up.
+        Raises SearchTimeout when time is up.
         """
-        width = _NARROW
+        width = _INITIAL_WIDTH
         while True:
             path, all_followed = self._follow(0, len(self.levels), width)
             if len(path) == len(self.levels):
@@ -178,7 +178,7 @@ class Sums:
             found: dict[Choice, Choice] = {}
             for before in choices:
                 for count, after in enumerate(self._ways(before, due, n, is_open)):
-                    if count == _MORE * width:
+                    if count == _CANDIDATE_FACTOR * width:
                         all_followed = False
                         break
                     found.setdefault(after, before)
@@ -252,7 +252,7 @@ class Sums:
         wanted = left // unit
         tables = [1]
         """Bit by bit: the sums that the last kinds can reach."""
-        if wanted <= _WIDEST:
+        if wanted <= _MAX_TABLE_SUM:
             for amount, same, due in reversed(kinds):
                 table = tables[-1]
                 for _ in range(len(same) - due):
@@ -269,7 +269,7 @@ class Sums:
                 return
             if left > most[place]:
                 return
-            if wanted <= _WIDEST and not tables[place] >> left // unit & 1:
+            if wanted <= _MAX_TABLE_SUM and not tables[place] >> left // unit & 1:
                 return
             amount, same, due = kinds[place]
             for count in range(min(len(same) - due, left // amount), -1, -1):
@@ -280,8 +280,8 @@ class Sums:
 
     def _look_at_clock(self) -> None:
         self._looks += 1
-        if self._looks % _PATIENCE == 0 and self._expired():
-            raise GaveUp(f"out of time after {self._looks} choices")
+        if self._looks % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
+            raise SearchTimeout(f"out of time after {self._looks} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
         """Return the place of a sum shortly before `place` from which that one
@@ -302,7 +302,7 @@ class Sums:
         Additions that returned before one of these operations was called, and those with
         answers, are assumed.
         """
-        first = self._begins(place, _NARROW * _MORE) or 0
+        first = self._begins(place, _INITIAL_WIDTH * _CANDIDATE_FACTOR) or 0
         first = bisect_left(self._asked, self._asked[first])  # observers called that late
         # observers that returned that early
         last = bisect_right(self._known, self._known[place]) - 1
@@ -320,10 +320,14 @@ class Sums:
                 return False
             kept = set(hard)
             others = [relaxed(o) for o in near if o not in kept and gain(o)]
-            sums = Sums([self._operations[latest], *hard, *others], reached, bounded(self._expired))
+            sums = CounterSearch(
+                [self._operations[latest], *hard, *others], reached, bounded(self._expired)
+            )
             try:
-                path, all_followed = sums._follow(0, len(sums.levels), _NARROW * _MORE)
-            except GaveUp:
+                path, all_followed = sums._follow(
+                    0, len(sums.levels), _INITIAL_WIDTH * _CANDIDATE_FACTOR
+                )
+            except SearchTimeout:
                 return False
             return all_followed and len(path) < len(sums.levels)
 

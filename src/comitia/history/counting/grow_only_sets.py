@@ -27,7 +27,7 @@ from comitia.history.verdict import Contradiction
 _NOBODY = -1
 
 
-def twice(read: Operation) -> str:
+def describe_duplicate(read: Operation) -> str:
     """Say which element a read of a set shows more than once."""
     value, count = Counter(read.output).most_common(1)[0]
     return f"one read shows {in_words(value)} {count} times"
@@ -54,14 +54,14 @@ class _Element:
     """Tests that did not find it."""
 
 
-def growing(operations: Sequence[Operation], key: Any) -> Order | Contradiction | None:
+def check_grow_only_set(operations: Sequence[Operation], key: Any) -> Order | Contradiction | None:
     """Return an order, a contradiction, or None if an element was removed."""
     if any(o.f == "remove" for o in operations):
         return None
-    return _Growing(operations, key).answer()
+    return _GrowOnlyChecker(operations, key).answer()
 
 
-class _Growing:
+class _GrowOnlyChecker:
     def __init__(self, operations: Sequence[Operation], key: Any) -> None:
         self._operations, self._key = operations, key
         self._calls, self._ends = ranks(operations)
@@ -139,7 +139,7 @@ class _Growing:
         sizes = {i: len(set(self._operations[i].output or ())) for i in self._reads}
         for i, size in sizes.items():
             if size < len(self._operations[i].output or ()):
-                return self._wrong([i], twice(self._operations[i]))
+                return self._wrong([i], describe_duplicate(self._operations[i]))
         self._reads.sort(key=lambda i: (sizes[i], self._calls[i]))
         before: set[Any] = set()
         last, place = _NOBODY, 0

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from comitia.history.counting.grow_only_sets import twice
+from comitia.history.counting.grow_only_sets import describe_duplicate
 from comitia.history.models import READS, Bank
 from comitia.history.operation import UNKNOWN, HistoryError, Operation, in_words
 from comitia.history.timeline import NEVER
@@ -42,7 +42,7 @@ def elements(operations: Sequence[Operation], key: Any) -> Tally:
     known = {value: add.end for value, add in adds.items() if add.end is not None}
     for read, shown in reads:
         if len(shown) < len(read.output or ()):
-            return "", Contradiction(key, (read,), twice(read))
+            return "", Contradiction(key, (read,), describe_duplicate(read))
         for value in shown:
             if value not in adds:
                 return "", Contradiction(key, (read,), f"nobody added {in_words(value)}")

@@ -21,7 +21,7 @@ write the event.
 """
 
 
-def joined(events: Sequence[Event]) -> list[int] | None:
+def merged_order(events: Sequence[Event]) -> list[int] | None:
     """Return the chronological order of events that were written client by client,
     otherwise None.
     """
@@ -30,11 +30,11 @@ def joined(events: Sequence[Event]) -> list[int] | None:
         return None
     order: list[int] = []
     for _, same in groupby(sorted(range(len(known)), key=known.__getitem__), known.__getitem__):
-        order.extend(_at_once(events, list(same)))
+        order.extend(_order_ties(events, list(same)))
     return order
 
 
-def goes_back(events: Sequence[Event]) -> int | None:
+def first_time_reversal(events: Sequence[Event]) -> int | None:
     """Return the first event that is earlier than the one before it by more than the
     jitter of threads.
     """
@@ -46,7 +46,7 @@ def goes_back(events: Sequence[Event]) -> int | None:
     return next(backwards, None)
 
 
-def namesake(events: Sequence[Event]) -> int | None:
+def first_name_collision(events: Sequence[Event]) -> int | None:
     """Return the first event whose process is far back in its own past.
 
     Joined files of several machines look like this if their clients share a name, and then neither
@@ -80,7 +80,7 @@ def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
     return False
 
 
-def _at_once(events: Sequence[Event], same: list[int]) -> list[int]:
+def _order_ties(events: Sequence[Event], same: list[int]) -> list[int]:
     """Order events with equal times: calls first, since no return is known to precede them."""
     seen: set[Any] = set()
     calls: list[int] = []

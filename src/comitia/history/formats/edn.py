@@ -30,7 +30,7 @@ class Map(dict[Any, Any]):
     """An EDN map."""
 
 
-class CutError(HistoryError):
+class TruncatedError(HistoryError):
     """The text ends inside a value."""
 
 
@@ -74,11 +74,11 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
             value = _DISCARD
         elif token[0] == ";" or (token[0] == "#" and token[1:2] not in ('"', "#")):
             if token == "#":
-                raise _strange(text, found.start(1))
+                raise _syntax_error(text, found.start(1))
             continue
         else:
             if token in ('"', "\\"):
-                raise CutError("the text ends inside a string")
+                raise TruncatedError("the text ends inside a string")
             value = _scalar(token)
             if token[0] == ":":
                 known[token] = value
@@ -89,10 +89,10 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
         else:
             inside.append(value)
     if stack:
-        raise CutError(f"the text ends inside {opened}")
+        raise TruncatedError(f"the text ends inside {opened}")
 
 
-def _strange(text: str, position: int) -> HistoryError:
+def _syntax_error(text: str, position: int) -> HistoryError:
     return HistoryError(f"line {line_of(text, position)}: not EDN: {text[position:][:20]!r}")
 
 

@@ -16,8 +16,12 @@ from typing import Any
 
 import msgspec
 
-from comitia.history.formats.client_merge import goes_back, joined, namesake
-from comitia.history.formats.edn import CutError, line_of
+from comitia.history.formats.client_merge import (
+    first_name_collision,
+    first_time_reversal,
+    merged_order,
+)
+from comitia.history.formats.edn import TruncatedError, line_of
 from comitia.history.models import INSERTS, WRITES
 from comitia.history.operation import Event, EventError, HistoryError, freeze
 
@@ -39,7 +43,7 @@ _BETWEEN = re.compile(r"[\s,\ufeff]*")
 
 
 @dataclass
-class Recorded:
+class ParsedHistory:
     """The contents of a history's text."""
 
     text: str
@@ -66,19 +70,19 @@ class Recorded:
         return line_of(self.text, self.places[event])
 
 
-def gathered(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> Recorded:
+def parse_history(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
     """Return the events among `entries`, which have positions.  Raises HistoryError for others."""
-    found = collected(text, entries, echoes=echoes)
+    found = collect_events(text, entries, echoes=echoes)
     if all(event.type == "info" for event in found.events):
         seen = f", but entries {'; '.join(list(found.strange)[:5])}" if found.strange else ""
         raise HistoryError(f"no events: no client's invoke, ok or fail{seen}")
-    settle(found)
+    finish_history(found)
     return found
 
 
-def collected(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> Recorded:
+def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
     """Return the events among `entries` in their order; they may be only a part of a history."""
-    found = Recorded(text, echoes=echoes)
+    found = ParsedHistory(text, echoes=echoes)
     reached = 0
     try:
         for place, entry in entries:
@@ -88,20 +92,20 @@ def collected(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) ->
                 found.events.append(event)
                 found.places.append(place)
                 found.echoes |= "index" in entry or str(entry.get("type")).startswith(":")
-    except CutError as error:
+    except TruncatedError as error:
         if not found.events or len(_NAMES_TYPE.findall(text, reached)) > 1:
             raise HistoryError(f"after line {line_of(text, reached)}: {error}") from error
         found.notes.append("the end is cut off: judged without the last line")
     return found
 
 
-def settle(found: Recorded) -> None:
+def finish_history(found: ParsedHistory) -> None:
     """Decide the questions that concern a whole history: who its clients are, and its order."""
-    _named(found)
+    _check_process_names(found)
     _put_in_order(found)
 
 
-def _named(found: Recorded) -> None:
+def _check_process_names(found: ParsedHistory) -> None:
     """If no event names a process, assign all events to one client."""
     nameless = [n for n, event in enumerate(found.events) if event.process == _ONLY]
     if len(nameless) == len(found.events):
@@ -111,19 +115,19 @@ def _named(found: Recorded) -> None:
         raise HistoryError(f"line {line}: no process")
 
 
-def _put_in_order(found: Recorded) -> None:
-    order = joined(found.events)
+def _put_in_order(found: ParsedHistory) -> None:
+    order = merged_order(found.events)
     if order is not None:
         found.events = [found.events[n] for n in order]
         found.places = [found.places[n] for n in order]
         found.notes.append("clients' histories one behind the other: put in the order of time")
-    elif (back := namesake(found.events)) is not None:
+    elif (back := first_name_collision(found.events)) is not None:
         line = found.line(back)
         raise HistoryError(
             f"line {line}: process {found.events[back].process} goes far back in time: clients of "
             "one name, in files that were joined?  Give each its own, or leave out the times"
         )
-    elif (back := goes_back(found.events)) is not None:
+    elif (back := first_time_reversal(found.events)) is not None:
         line = found.line(back)
         found.notes.append(f"line {line}: the time goes back; judged in the order of the file")
 
@@ -146,7 +150,7 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
         strange[f"of type {spelled!r}" if spelled else f"with {', '.join(entry)[:60]}"] = None
         return None
     if isinstance(spelled, str) and spelled[0] == ":":
-        entry = _bare(entry)
+        entry = _strip_colons(entry)
     for name in entry.keys() - _FIELDS if kind in ("invoke", "ok") else ():
         if _VALUES.fullmatch(str(name)) and _is_missed(entry, name, kind):
             raise HistoryError(
@@ -177,14 +181,14 @@ def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
     return entry["value"] is None and told and (kind == "invoke" or entry.get("f") not in _PUT_IN)
 
 
-def _bare(value: Any) -> Any:
+def _strip_colons(value: Any) -> Any:
     """Return a value without the colons of keywords that were written as text."""
     if isinstance(value, str):
         return value.removeprefix(":")
     if isinstance(value, list):
-        return [_bare(item) for item in value]
+        return [_strip_colons(item) for item in value]
     if isinstance(value, dict):
-        return {_bare(key): _bare(item) for key, item in value.items()}
+        return {_strip_colons(key): _strip_colons(item) for key, item in value.items()}
     return value
 
 
@@ -201,14 +205,14 @@ def json_values(text: str) -> Iterator[tuple[int, Any]]:
         try:
             value, end = decode(text, position)
         except json.JSONDecodeError as error:
-            if _cut(text[position:]):
-                raise CutError("the text ends inside an event") from error
+            if _is_truncated(text[position:]):
+                raise TruncatedError("the text ends inside an event") from error
             line = line_of(text, error.pos)
             raise HistoryError(f"line {line}: not JSON: {error.msg}") from error
         yield end, value
         position = _after(text, end)
     if array:
-        raise CutError("the array does not end")
+        raise TruncatedError("the array does not end")
 
 
 def _after(text: str, position: int) -> int:
@@ -217,7 +221,7 @@ def _after(text: str, position: int) -> int:
     return found.end()
 
 
-def _cut(text: str) -> bool:
+def _is_truncated(text: str) -> bool:
     try:
         msgspec.json.decode(text)
     except msgspec.DecodeError as error:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from comitia.history.formats import edn
-from comitia.history.formats.edn import CutError, line_of
+from comitia.history.formats.edn import TruncatedError, line_of
 from comitia.history.operation import HistoryError
 
 _EVENT = r"(?P<process>:?[\w.\-]+)[ \t]+:(?P<type>invoke|ok|fail|info)[ \t]+:(?P<f>\S+)"
@@ -49,7 +49,7 @@ def _history_txt(text: str) -> Iterator[tuple[int, dict[str, Any]]]:
             told_error = "\t" in (found["value"] or "")
             yield start + len(line), _event(text, start, found)
         elif position >= len(text.rstrip()):
-            raise CutError("the last line is no event")
+            raise TruncatedError("the last line is no event")
         elif not told_error:  # an error message may take several lines
             raise HistoryError(f"line {line_of(text, start)}: no event: {line[:40]!r}")
 
@@ -63,7 +63,7 @@ def _event(text: str, start: int, found: re.Match[str]) -> dict[str, Any]:
         event["process"] = int(process)
     try:
         event["value"] = _one(value or "")
-    except CutError:
+    except TruncatedError:
         if "\n" in text[start:].rstrip():
             raise HistoryError(f"line {line_of(text, start)}: the value does not end") from None
         raise

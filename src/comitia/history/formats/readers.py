@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
-from comitia.history.completions import as_jepsen_means
+from comitia.history.completions import resolve_jepsen_echoes
 from comitia.history.formats import edn, jepsen_lines, spreadsheets
-from comitia.history.formats.entries import Recorded, gathered, json_values
+from comitia.history.formats.entries import ParsedHistory, json_values, parse_history
 from comitia.history.models import READS
 from comitia.history.operation import Event, HistoryError, Operation, Pairs, operations
 
@@ -28,7 +28,7 @@ def read(text: str) -> list[Operation]:
     found = recorded(text)
     with found.placed():
         history = operations(found.events)
-    return as_jepsen_means(history) if found.echoes else history
+    return resolve_jepsen_echoes(history) if found.echoes else history
 
 
 def events(text: str) -> Iterator[Event]:
@@ -36,19 +36,19 @@ def events(text: str) -> Iterator[Event]:
     return iter(recorded(text).events)
 
 
-def recorded(text: str) -> Recorded:
+def recorded(text: str) -> ParsedHistory:
     """Return the contents of a history in any of the formats; raise HistoryError for others."""
     start = text.lstrip("\ufeff \t\r\n")[:100]
     if _JSON.match(start):
-        return gathered(text, json_values(text), echoes=False)
+        return parse_history(text, json_values(text), echoes=False)
     cells = spreadsheets.rows(text)
     if cells is not None:
-        return gathered(text, cells, echoes=False)
+        return parse_history(text, cells, echoes=False)
     if _EDN.match(start):
-        return gathered(text, edn.items(text), echoes=True)
+        return parse_history(text, edn.items(text), echoes=True)
     lines = jepsen_lines.lines(text)
     if lines is not None:
-        return gathered(text, lines, echoes=True)
+        return parse_history(text, lines, echoes=True)
     raise HistoryError(
         f"not a history: it begins with {start[:30]!r}; known forms: JSON, Jepsen's EDN, log and "
         "history.txt, and CSV with the headings type, process, f, value"

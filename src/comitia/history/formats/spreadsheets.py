@@ -19,16 +19,16 @@ from comitia.history.formats.edn import line_of
 from comitia.history.operation import HistoryError
 
 _NEEDED = {"type", "process"}
-_MOST = 10
+_MAX_HEADING_LINE = 10
 """The most lines above the headings, such as a title."""
 _ROUNDED = re.compile(r"-?\d([.,]\d+)?E[+-]\d+")
 _NUMBER_OR_MORE = re.compile(r'-?(0|[1-9]\d*)(\.\d+)?|["\[{].*|true|false|null', re.DOTALL)
-_TRUTHS = {"TRUE": True, "True": True, "FALSE": False, "False": False}
+_BOOLEANS = {"TRUE": True, "True": True, "FALSE": False, "False": False}
 
 
 def rows(text: str) -> Iterator[tuple[int, dict[str, Any]]] | None:
     """Return (position, event) of each row; None if no line has the headings."""
-    for above, line in enumerate(text.split("\n")[:_MOST]):
+    for above, line in enumerate(text.split("\n")[:_MAX_HEADING_LINE]):
         for delimiter in ",;\t|":
             names = [
                 name.strip(" \ufeff").lower()
@@ -75,8 +75,8 @@ def _value(cell: str, text: str, place: int) -> Any:
             f"line {line_of(text, place)}: {cell} was rounded by a spreadsheet: "
             "format the column as text before the values come in"
         )
-    if cell in _TRUTHS:
-        return _TRUTHS[cell]
+    if cell in _BOOLEANS:
+        return _BOOLEANS[cell]
     if not _NUMBER_OR_MORE.fullmatch(cell):
         return cell or None
     try:

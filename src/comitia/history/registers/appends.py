@@ -18,7 +18,7 @@ from typing import Any
 from comitia.history.model import IMPOSSIBLE
 from comitia.history.models import READS, WRITES, Store
 from comitia.history.operation import UNKNOWN, Operation, in_words
-from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Moves
+from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, RegisterHistory
 from comitia.history.verdict import Contradiction
 
 
@@ -28,7 +28,7 @@ class _Unseen:
     __slots__ = ()
 
 
-def log(operations: Sequence[Operation], key: Any) -> Moves | Contradiction | None:
+def log(operations: Sequence[Operation], key: Any) -> RegisterHistory | Contradiction | None:
     """Return a log's operations as moves on its length; None if items are not all different."""
     appends: dict[Any, Operation] = {}
     reads: list[Operation] = []
@@ -44,7 +44,7 @@ def log(operations: Sequence[Operation], key: Any) -> Moves | Contradiction | No
             return None
     longest = max(reads, key=lambda o: len(o.output or ()), default=None)
     items = tuple(longest.output or ()) if longest is not None else ()
-    moves = Moves(0)
+    moves = RegisterHistory(0)
     for read in reads:
         shown = tuple(read.output or ())
         if shown != items[: len(shown)]:
@@ -53,7 +53,7 @@ def log(operations: Sequence[Operation], key: Any) -> Moves | Contradiction | No
         moves.add(read, READ, len(shown))
     place = {item: n for n, item in enumerate(items)}
     if longest is not None and (len(place) < len(items) or not place.keys() <= appends.keys()):
-        return Contradiction(key, (longest,), _strange(items, appends))
+        return Contradiction(key, (longest,), _describe_bad_item(items, appends))
     for item, append in appends.items():
         if item in place:
             moves.add(append, SWAP, place[item], place[item] + 1)
@@ -109,7 +109,7 @@ def _reversed(
     )
 
 
-def _strange(items: tuple[Any, ...], appends: dict[Any, Operation]) -> str:
+def _describe_bad_item(items: tuple[Any, ...], appends: dict[Any, Operation]) -> str:
     for n, item in enumerate(items):
         if item not in appends:
             return f"nobody appended {in_words(item)}"
@@ -118,7 +118,9 @@ def _strange(items: tuple[Any, ...], appends: dict[Any, Operation]) -> str:
     raise AssertionError("every item was appended, and shows once")
 
 
-def store(operations: Sequence[Operation], key: Any, initial: Any) -> Moves | Contradiction | None:
+def store(
+    operations: Sequence[Operation], key: Any, initial: Any
+) -> RegisterHistory | Contradiction | None:
     """Return a key's gets, puts and appends as moves on its value.
 
     Return None if a value is ambiguous: appended items are equal, one is the end of another, or a
@@ -131,7 +133,7 @@ def store(operations: Sequence[Operation], key: Any, initial: Any) -> Moves | Co
         wrong = found.resolve(get)
         if wrong is not None or found.ambiguous:
             return None if found.ambiguous else wrong
-    moves = Moves(initial)
+    moves = RegisterHistory(initial)
     for get in found.gets:
         moves.add(get, READ, found.shown(get))
     for put in found.put_operations:
@@ -210,7 +212,7 @@ class _Store:
         return None
 
 
-class Recognized(Store):
+class PrefixPrunedStore(Store):
     """A store that forgets values no `get` can show, for a search where items are appended twice.
 
     Concurrent appends have as many possible results as orders, and few of these results are the

@@ -14,37 +14,37 @@ from typing import Any, Final
 
 from comitia.history.minimal_counterexample import contradicts
 from comitia.history.registers.dominance import Configuration
-from comitia.history.registers.open_operations import Opened
-from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Moves, Order
-from comitia.history.registers.sweep import Stuck, Sweep
+from comitia.history.registers.open_operations import OpenOperations
+from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Order, RegisterHistory
+from comitia.history.registers.sweep import DeadEnd, Sweep
 from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, never
 
 _WIDTH: Final = 4
 """The number of configurations kept at first."""
-_ENOUGH: Final = 4
+_PLACEMENTS: Final = 4
 """The number of ways to place one operation that are tried from one configuration, at first."""
-_STRIDE: Final = 64
+_CHECKPOINT_INTERVAL: Final = 64
 """The number of events between two saved moments."""
-_DEEPEST: Final = 6
+_MAX_BACKTRACKS: Final = 6
 """The number of returns to one moment, each time further and with three times as many kept."""
-_SAVED: Final = 16
+_MAX_CHECKPOINTS: Final = 16
 """The number of saved moments, which limits how far to go back."""
 
 
-def decide(moves: Moves, expired: Expired = never) -> Order | Stuck:
+def decide(moves: RegisterHistory, expired: Expired = never) -> Order | DeadEnd:
     """Return a linearization, or the place where the returned operations have no explanation.
 
-    Raises GaveUp if time runs out.
+    Raises SearchTimeout if time runs out.
     """
     unwritten = _unwritten(moves)
     if unwritten is not None:
         return unwritten
-    answer = Beam(moves, expired).follow()
+    answer = BeamSearch(moves, expired).follow()
     return Sweep(moves, expired).run() if answer is None else answer
 
 
-def _unwritten(moves: Moves) -> Stuck | None:
+def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
     """Return the place where an operation found a value before any call to write it."""
     calls, ends = ranks(moves.operations)
     first: dict[Any, int] = {moves.initial: -1}
@@ -57,23 +57,25 @@ def _unwritten(moves: Moves) -> Stuck | None:
     return None
 
 
-class Beam(Sweep):
+class BeamSearch(Sweep):
     """A sweep that keeps at most `width` configurations."""
 
-    def __init__(self, moves: Moves, expired: Expired = never) -> None:
+    def __init__(self, moves: RegisterHistory, expired: Expired = never) -> None:
         super().__init__(moves, expired)
         self._widen(0)
-        self._saved: deque[tuple[int, Opened, list[Configuration], bool]] = deque(maxlen=_SAVED)
+        self._saved: deque[tuple[int, OpenOperations, list[Configuration], bool]] = deque(
+            maxlen=_MAX_CHECKPOINTS
+        )
 
     def _widen(self, depth: int) -> None:
-        self.width, self._enough = _WIDTH * 3**depth, _ENOUGH * 3**depth
+        self.width, self._enough = _WIDTH * 3**depth, _PLACEMENTS * 3**depth
 
-    def follow(self) -> Order | Stuck | None:
+    def follow(self) -> Order | DeadEnd | None:
         """Do as `run`, or return None if even a wide beam dies without a contradiction nearby."""
         events = self._events()
         at, died_at, depth = 0, -1, 0
         while at < len(events):
-            if at % _STRIDE == 0:
+            if at % _CHECKPOINT_INTERVAL == 0:
                 self._saved.append((at, self._open.copy(), self._configurations, self.cut))
             rank, i, returns = events[at]
             at += 1
@@ -81,7 +83,7 @@ class Beam(Sweep):
                 self._call(i)
                 continue
             if self._return(i, rank):
-                if depth and at > died_at + _STRIDE:
+                if depth and at > died_at + _CHECKPOINT_INTERVAL:
                     depth, died_at = depth - 1, at
                     self._widen(depth)
                 continue
@@ -89,14 +91,15 @@ class Beam(Sweep):
             depth += 1
             # Looking for a contradiction is expensive, and usually the beam was only too narrow.
             if not self.cut or (
-                depth > 1 and contradicts(self.moves, stuck, _STRIDE << depth, self._expired)
+                depth > 1
+                and contradicts(self.moves, stuck, _CHECKPOINT_INTERVAL << depth, self._expired)
             ):
                 return stuck
-            if depth > _DEEPEST:
+            if depth > _MAX_BACKTRACKS:
                 return None
             died_at = max(at, died_at)
             self._widen(depth)
-            at = self._go_back(at - 2 * depth * _STRIDE)
+            at = self._go_back(at - 2 * depth * _CHECKPOINT_INTERVAL)
         return self._linearization()
 
     def _go_back(self, to: int) -> int:

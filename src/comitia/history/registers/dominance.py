@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from comitia.history.registers.linearization import Trail
-from comitia.history.registers.lookahead import Future
-from comitia.history.registers.open_operations import Opened
+from comitia.history.registers.lookahead import Lookahead
+from comitia.history.registers.open_operations import OpenOperations
 from comitia.history.timeline import NEVER
 
 UNSEEN = object()
@@ -34,18 +34,18 @@ these are placed.
 
 
 @dataclass(frozen=True, slots=True)
-class Spare:
+class SpareChanges:
     """The changes that can become spare at one moment."""
 
     now: int
-    opened: Opened
-    future: Future
+    opened: OpenOperations
+    future: Lookahead
     writes: list[Change]
     changes: list[Change]
     """Open blind writes and compare-and-sets."""
 
     @classmethod
-    def at(cls, now: int, opened: Opened, future: Future) -> Spare:
+    def at(cls, now: int, opened: OpenOperations, future: Lookahead) -> SpareChanges:
         """Find the spare changes among the open ones."""
         writes, changes = [], []
         for value, makers in opened.makers.items():
@@ -80,7 +80,7 @@ class Spare:
         return first <= need
 
 
-def forgetful(found: list[Configuration], spare: Spare) -> list[Configuration]:
+def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Configuration]:
     """Return the configurations without details that make no difference any more."""
     simpler: list[Configuration] = []
     for value, done, used, free, trail in found:
@@ -95,7 +95,7 @@ def forgetful(found: list[Configuration], spare: Spare) -> list[Configuration]:
 
 
 def undominated(
-    found: list[Configuration], opened: Opened, changes: list[Change]
+    found: list[Configuration], opened: OpenOperations, changes: list[Change]
 ) -> list[Configuration]:
     """Return the configurations that no other of the same value, or of any if unseen, dominates."""
     distinct = {c[:4]: c for c in found}
@@ -104,14 +104,14 @@ def undominated(
         groups.setdefault(c[0], []).append(c)
     unseen = groups.pop(UNSEEN, [])
     kept: list[Configuration] = []
-    order = _Order(opened, changes)
+    order = _DominanceOrder(opened, changes)
     for group in groups.values():
         kept.extend(order.maximal(group, []) if len(group) > 1 else group)
     kept.extend(order.maximal(unseen, kept))
     return kept
 
 
-class _Order:
+class _DominanceOrder:
     """When one configuration dominates another of the same value, or of an unseen one.
 
     It has placed at least the same operations that change nothing, used no more of those that never
@@ -119,7 +119,7 @@ class _Order:
     many blind writes.
     """
 
-    def __init__(self, opened: Opened, changes: list[Change]) -> None:
+    def __init__(self, opened: OpenOperations, changes: list[Change]) -> None:
         self._changes = changes
         self._writes, self._swaps = opened.blind, opened.swap_mask()
         self._all_changes = self._writes | self._swaps

@@ -5,14 +5,14 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any
 
-from comitia.history.registers.operation_kinds import OTHER, WRITE, Moves, Order
+from comitia.history.registers.operation_kinds import OTHER, WRITE, Order, RegisterHistory
 from comitia.history.timeline import NEVER
 
 Trail = tuple[Any, int, int] | None
 """(trail before, operation placed, rank at which it was placed): changes of the value only."""
 
 
-def unroll(moves: Moves, calls: list[int], ends: list[int], trail: Trail) -> Order:
+def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Trail) -> Order:
     """Return the linearization that a trail of changes represents.
 
     Reads go where their value held while they were open.  An unobserved write goes directly before

@@ -5,14 +5,14 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any
 
-from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Moves
+from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, RegisterHistory
 from comitia.history.timeline import NEVER
 
 
-class Future:
+class Lookahead:
     """For each value, the future calls that write it or must find it."""
 
-    def __init__(self, moves: Moves, calls: list[int], ends: list[int]) -> None:
+    def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         self._writes: dict[Any, list[int]] = {}
         needs: dict[Any, list[tuple[int, int]]] = {}
         for i, kind in enumerate(moves.kind):
@@ -61,7 +61,7 @@ class Future:
 class _FirstReturns:
     """Least returns of the operations called after a moment."""
 
-    def __init__(self, moves: Moves, calls: list[int], ends: list[int]) -> None:
+    def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         order = sorted(range(len(calls)), key=calls.__getitem__)
         self._calls = [calls[i] for i in order]
         self._least: list[tuple[int, Any, int]] = [(NEVER, _NOTHING, NEVER)] * (len(order) + 1)

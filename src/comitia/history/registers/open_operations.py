@@ -5,18 +5,18 @@ from __future__ import annotations
 from bisect import insort
 from typing import Any
 
-from comitia.history.registers.operation_kinds import OTHER, READ, WRITE, Moves
+from comitia.history.registers.operation_kinds import OTHER, READ, WRITE, RegisterHistory
 from comitia.history.timeline import NEVER
 
 
-class Opened:
+class OpenOperations:
     """Tables of the open operations.
 
     An operation that will return has a bit, which is reused after its return.  One that never
     returns stays in its table, oldest first, and has a bit among its own kind.
     """
 
-    def __init__(self, moves: Moves, calls: list[int], ends: list[int]) -> None:
+    def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         self._moves, self._ends = moves, ends
         late = sorted((call, i) for i, call in enumerate(calls) if ends[i] == NEVER)
         self.late_bits = {i: 1 << n for n, (_, i) in enumerate(late)}
@@ -43,9 +43,9 @@ class Opened:
         self.late_makers: dict[Any, int] = {}
         """Value -> mask of the pending operations called so far that write it."""
 
-    def copy(self) -> Opened:
+    def copy(self) -> OpenOperations:
         """Return a copy of the present tables."""
-        twin = object.__new__(Opened)
+        twin = object.__new__(OpenOperations)
         for name, value in vars(self).items():
             shared = name == "late_bits" or not isinstance(value, dict | list)
             setattr(twin, name, value if shared else value.copy())

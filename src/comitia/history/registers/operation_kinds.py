@@ -24,7 +24,7 @@ OTHER: Final = 3
 
 
 @dataclass(slots=True)
-class Moves:
+class RegisterHistory:
     """Parallel lists with one element per operation; operations without effect or
     answer are left out.
     """
@@ -42,9 +42,9 @@ class Moves:
         self.old.append(old)
         self.new.append(new)
 
-    def only(self, chosen: Iterable[int]) -> Moves:
+    def only(self, chosen: Iterable[int]) -> RegisterHistory:
         """Return the operations at these positions."""
-        less = Moves(self.initial)
+        less = RegisterHistory(self.initial)
         for i in chosen:
             less.add(self.operations[i], self.kind[i], self.old[i], self.new[i])
         return less
@@ -58,9 +58,9 @@ Answer = Order | Contradiction | Explain
 """A linearization, or the reason why there is none."""
 
 
-def register(operations: Sequence[Operation], initial: Any) -> Moves | None:
+def register(operations: Sequence[Operation], initial: Any) -> RegisterHistory | None:
     """Return reads, writes and compare-and-sets as moves; None if there are other operations."""
-    moves = Moves(initial)
+    moves = RegisterHistory(initial)
     add = moves.add
     for operation in operations:
         f, output = operation.f, operation.output
@@ -82,12 +82,12 @@ def register(operations: Sequence[Operation], initial: Any) -> Moves | None:
     return moves
 
 
-def member(operations: Sequence[Operation]) -> Moves | None:
+def member(operations: Sequence[Operation]) -> RegisterHistory | None:
     """Return the operations on one member of a set as moves on its presence.
 
     Return None if an operation shows more than this member.
     """
-    moves = Moves(False)
+    moves = RegisterHistory(False)
     for operation in operations:
         f, output = operation.f, operation.output
         if f == "contains":

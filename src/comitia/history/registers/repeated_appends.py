@@ -17,7 +17,7 @@ from comitia.history.search import Search
 from comitia.history.verdict import Contradiction, Expired
 
 
-class _Listed(AppendLog):
+class _LogLength(AppendLog):
     def __init__(self, items: tuple[Any, ...]) -> None:
         self._items = items
 
@@ -33,7 +33,7 @@ class _Listed(AppendLog):
         return state + 1 if self._items[state] == value else IMPOSSIBLE
 
 
-def listed(
+def linearize_log(
     operations: Sequence[Operation], key: Any, expired: Expired
 ) -> list[Operation] | Contradiction | None:
     """Return an order that explains the operations of a log, or None if there is none.
@@ -47,4 +47,4 @@ def listed(
         shown = tuple(read.output or ())
         if longest is not None and shown != items[: len(shown)]:
             return Contradiction(key, (read, longest), "neither list is the beginning of the other")
-    return Search(operations, _Listed(items), expired).explain(0)
+    return Search(operations, _LogLength(items), expired).explain(0)

@@ -24,18 +24,31 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
-from comitia.history.registers.dominance import UNSEEN, Configuration, Spare, forgetful, undominated
+from comitia.history.registers.dominance import (
+    UNSEEN,
+    Configuration,
+    SpareChanges,
+    canonicalize,
+    undominated,
+)
 from comitia.history.registers.linearization import unroll
-from comitia.history.registers.lookahead import Future
-from comitia.history.registers.open_operations import Opened
-from comitia.history.registers.operation_kinds import OTHER, READ, SWAP, WRITE, Moves, Order
+from comitia.history.registers.lookahead import Lookahead
+from comitia.history.registers.open_operations import OpenOperations
+from comitia.history.registers.operation_kinds import (
+    OTHER,
+    READ,
+    SWAP,
+    WRITE,
+    Order,
+    RegisterHistory,
+)
 from comitia.history.timeline import NEVER, ranks
-from comitia.history.verdict import Expired, GaveUp, never
+from comitia.history.verdict import Expired, SearchTimeout, never
 
 _BRANCHES: Final = 64
 """The number of configurations tried to place one operation, unless all ways are wanted."""
 
-Stuck = tuple[int, int]
+DeadEnd = tuple[int, int]
 """(rank at which no configuration was left, rank of the last return considered in advance)."""
 
 
@@ -43,14 +56,14 @@ class Sweep:
     """One pass over the operations of one register."""
 
     def __init__(
-        self, moves: Moves, expired: Expired = never, most_steps: int | None = None
+        self, moves: RegisterHistory, expired: Expired = never, most_steps: int | None = None
     ) -> None:
         """Give up once `expired` returns True, or after `most_steps` configurations."""
         self.moves, self._expired, self._most_steps = moves, expired, most_steps
         self.calls, self.ends = ranks(moves.operations)
         self._any_other = OTHER in moves.kind
-        self._future = Future(moves, self.calls, self.ends)
-        self._open = Opened(moves, self.calls, self.ends)
+        self._future = Lookahead(moves, self.calls, self.ends)
+        self._open = OpenOperations(moves, self.calls, self.ends)
         self._steps = 0
         self._looked_ahead = -1
         self._begun = 0
@@ -75,17 +88,17 @@ class Sweep:
     def _finders(self) -> Iterator[int]:
         return (i for i, kind in enumerate(self.moves.kind) if kind in (READ, SWAP))
 
-    def run(self) -> Order | Stuck:
+    def run(self) -> Order | DeadEnd:
         """Return a linearization, or the place where the returned operations have no explanation.
 
-        Raises GaveUp if time runs out.
+        Raises SearchTimeout if time runs out.
         """
         stuck = self.stuck()
         return self._linearization() if stuck is None else stuck
 
-    def stuck(self) -> Stuck | None:
+    def stuck(self) -> DeadEnd | None:
         """Return the place without explanation for the returned operations, if any; raise
-        GaveUp as `run`.
+        SearchTimeout as `run`.
         """
         for rank, i, returns in self._events()[self._begun :]:
             if not returns:
@@ -142,8 +155,8 @@ class Sweep:
             return found
         if self._any_other:  # the value may matter to operations that must not find it
             return undominated(found, self._open, [])
-        spare = Spare.at(now, self._open, self._future)
-        return undominated(forgetful(found, spare), self._open, spare.changes)
+        spare = SpareChanges.at(now, self._open, self._future)
+        return undominated(canonicalize(found, spare), self._open, spare.changes)
 
     def _findable(self, value: Any, done: int, now: int) -> bool:
         """Could any operation still find `value`, if it is written now?"""
@@ -226,9 +239,9 @@ class Sweep:
     def _count_step(self) -> None:
         self._steps += 1
         if self._steps & 1023 == 0 and self._expired():
-            raise GaveUp(f"out of time after {self._steps} configurations")
+            raise SearchTimeout(f"out of time after {self._steps} configurations")
         if self._most_steps is not None and self._steps > self._most_steps:
-            raise GaveUp(f"no answer within {self._most_steps} configurations")
+            raise SearchTimeout(f"no answer within {self._most_steps} configurations")
 
     def _steps_from(
         self, configuration: Configuration, observed: bool, target: int, now: int

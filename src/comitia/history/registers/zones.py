@@ -20,7 +20,14 @@ from itertools import pairwise
 from typing import Any
 
 from comitia.history.operation import Operation, in_words
-from comitia.history.registers.operation_kinds import OTHER, READ, SWAP, WRITE, Moves, Order
+from comitia.history.registers.operation_kinds import (
+    OTHER,
+    READ,
+    SWAP,
+    WRITE,
+    Order,
+    RegisterHistory,
+)
 from comitia.history.timeline import NEVER
 from comitia.history.verdict import Contradiction
 
@@ -41,14 +48,14 @@ class _Block:
     """The operation with the greatest call."""
 
 
-def zones(moves: Moves, key: Any = None) -> Order | Contradiction | None:
+def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | None:
     """Return the answer, or None if written values are not all different."""
     found = _Zones(moves, key)
     return found.answer() if found.applies else None
 
 
 class _Zones:
-    def __init__(self, moves: Moves, key: Any) -> None:
+    def __init__(self, moves: RegisterHistory, key: Any) -> None:
         self.key, self.moves = key, moves
         self.operations = moves.operations
         cluster: dict[Any, int] = {moves.initial: 0}

@@ -33,10 +33,10 @@ LEVELS: Final = {
 }
 """The dependencies that must not form a cycle; `apart`: rw, unless two of them are neighbours."""
 
-SILENT: Final = ("", None, None)
+PASS_THROUGH: Final = ("", None, None)
 """The reason of an edge that only passes on another edge's."""
 
-_TRIED: Final = 200
+_MAX_START_EDGES: Final = 200
 """From how many edges of one component a cycle is searched."""
 
 
@@ -45,7 +45,7 @@ def among(kinds: tuple[str, ...]) -> Callable[[Any], bool]:
     return lambda why: why[0] in kinds
 
 
-def circles(
+def forbidden_cycles(
     graph: Graph, transactions: int, kinds: tuple[str, ...], expired: Expired
 ) -> Iterator[tuple[str, list[Edge]]]:
     """Yield (name, cycle) for the cycles that a level forbids, the simplest first, each name once
@@ -88,7 +88,7 @@ def _by_kind(
             if single is not None:
                 yield "G-single, read skew", single
     if "apart" in kinds:
-        yield from _apart(graph, transactions, kept)
+        yield from _nonadjacent_cycles(graph, transactions, kept)
     elif "rw" in kinds:
         for component in graph.components(among((*kept, "rw"))):
             circle = graph.circle(component, among((*kept, "rw")))
@@ -107,7 +107,7 @@ def _through(
             if to not in inside or why[0] != kind:
                 continue
             tried += 1
-            if best is not None and (tried > _TRIED or expired()):
+            if best is not None and (tried > _MAX_START_EDGES or expired()):
                 return best
             path = graph.path(to, node, inside, among(back))
             if path is not None and (best is None or len(path) < len(best) - 1):
@@ -115,7 +115,7 @@ def _through(
     return best
 
 
-def _apart(
+def _nonadjacent_cycles(
     graph: Graph, transactions: int, kept: tuple[str, ...]
 ) -> Iterator[tuple[str, list[Edge]]]:
     """Yield cycles in which no two rw are neighbours, by when transactions begin and commit."""
@@ -134,7 +134,7 @@ def begins_and_commits(graph: Graph, transactions: int, kept: tuple[str, ...]) -
     """Return the order of begins (even nodes) and commits (odd ones) that dependencies require."""
     moments = Graph()
     for node in range(transactions):
-        moments.add(2 * node, 2 * node + 1, SILENT)
+        moments.add(2 * node, 2 * node + 1, PASS_THROUGH)
     for source, targets in graph.edges.items():
         for target, why in targets.items():
             if source >= transactions:  # it passes incoming edges on, to a begin or to a commit

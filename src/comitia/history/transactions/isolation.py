@@ -26,28 +26,28 @@ from typing import Any, Final, NamedTuple
 
 from comitia.history.graph import Graph
 from comitia.history.operation import Event, in_words
-from comitia.history.strict_equality import told_apart
-from comitia.history.transactions.cycles import LEVELS, SILENT, circles
-from comitia.history.transactions.registers import Registers, unordered
+from comitia.history.strict_equality import to_strict
+from comitia.history.transactions.cycles import LEVELS, PASS_THROUGH, forbidden_cycles
+from comitia.history.transactions.registers import RegisterChecker, version_order_anomalies
 from comitia.history.transactions.transaction import (
     READS,
     Transaction,
-    of_circle,
+    contradiction_of,
+    cycle_contradiction,
     transactions,
-    wrong,
 )
-from comitia.history.transactions.version_order import Arrow, Versions
+from comitia.history.transactions.version_order import Dependency, Versions
 from comitia.history.verdict import (
     Contradiction,
     Expired,
-    GaveUp,
     Part,
+    SearchTimeout,
     Verdict,
     given,
     never,
 )
 
-_MOST: Final = 100
+_MAX_ANOMALIES: Final = 100
 """After this many anomalies the check stops."""
 
 
@@ -67,18 +67,20 @@ def isolation(
     found, on_registers = transactions(events, initial)
     history = tuple(t.operation for t in found)
     kinds = LEVELS[level]
-    late, nodes = _late(found, kinds)
+    late, nodes = _time_order(found, kinds)
     judged = (
-        Registers(found, kinds, late, nodes, told_apart(initial), expired) if on_registers else None
+        RegisterChecker(found, kinds, late, nodes, to_strict(initial), expired)
+        if on_registers
+        else None
     )
     anomalies: list[Contradiction] = []
     gave_up = False
     try:
-        for anomaly in (judged or _Lists(found, kinds, late, nodes, expired)).anomalies():
+        for anomaly in (judged or _ListChecker(found, kinds, late, nodes, expired)).anomalies():
             anomalies.append(anomaly)
-            if len(anomalies) == _MOST or expired():
+            if len(anomalies) == _MAX_ANOMALIES or expired():
                 break
-    except GaveUp:
+    except SearchTimeout:
         gave_up = True
     parts = [Part(None, False, "cycles", len(history), explain=given(a)) for a in anomalies]
     if not parts:
@@ -86,13 +88,13 @@ def isolation(
     return Verdict("registers" if on_registers else "lists", tuple(parts), history, level)
 
 
-def _late(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[Arrow], int]:
+def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[Dependency], int]:
     """Return the order that sessions or real time require, and the resulting number of nodes.
 
     The nodes after those of the transactions represent moments, so that a few arrows suffice.
     """
     nodes = len(found)
-    arrows: list[Arrow] = []
+    arrows: list[Dependency] = []
     moments: list[tuple[int, bool, int]] = []
     for n, t in enumerate(found):
         if t.outcome != "fail":
@@ -107,21 +109,21 @@ def _late(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[Arrow]
             moment, nodes = nodes, nodes + 1
             arrows.append((n, moment, ("rt" if who is None else "so", None, None)))
             if who in latest:
-                arrows.append((latest[who], moment, SILENT))
+                arrows.append((latest[who], moment, PASS_THROUGH))
             latest[who] = moment
         elif who in latest:
-            arrows.append((latest[who], n, SILENT))
+            arrows.append((latest[who], n, PASS_THROUGH))
     return arrows, nodes
 
 
-class _Unread:
+class _UnreadAppends:
     """The transactions whose append to a key was never read: they come after all versions read.
 
     Each of those that read the last version precedes all of them but itself.  Extra nodes represent
     the first few and the last few of them, so that two edges each suffice.
     """
 
-    def __init__(self, parent: _Lists, writers: list[int]) -> None:
+    def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
         self._graph = parent.graph
         count = len(writers)
         self._first = [parent.node() for _ in writers]
@@ -129,9 +131,9 @@ class _Unread:
         self._place = {n: place for place, n in enumerate(writers)}
         for place, n in enumerate(writers):
             for nodes, beside in ((self._first, place - 1), (self._last, place + 1)):
-                self._graph.add(nodes[place], n, SILENT)
+                self._graph.add(nodes[place], n, PASS_THROUGH)
                 if 0 <= beside < count:
-                    self._graph.add(nodes[place], nodes[beside], SILENT)
+                    self._graph.add(nodes[place], nodes[beside], PASS_THROUGH)
 
     def follow(self, n: int, why: Any) -> None:
         """Add edges from `n` to all of them except `n` itself."""
@@ -142,7 +144,7 @@ class _Unread:
             self._graph.add(n, self._last[place + 1], why)
 
 
-class _Look(NamedTuple):
+class _ListRead(NamedTuple):
     """The result of one read of a list."""
 
     reader: int
@@ -153,12 +155,12 @@ class _Look(NamedTuple):
     """The whole list, which ends with the reader's own items."""
 
 
-class _Lists:
+class _ListChecker:
     def __init__(
         self,
         found: list[Transaction],
         kinds: tuple[str, ...],
-        late: list[Arrow],
+        late: list[Dependency],
         nodes: int,
         expired: Expired,
     ) -> None:
@@ -166,8 +168,8 @@ class _Lists:
         self._late, self._nodes = late, nodes
         self._writer: dict[tuple[Any, Any], int] = {}
         self._appended: dict[tuple[int, Any], list[Any]] = {}
-        self._looks: list[_Look] = []
-        self._longest: dict[Any, _Look] = {}
+        self._looks: list[_ListRead] = []
+        self._longest: dict[Any, _ListRead] = {}
         self._committed = "wr" in kinds
         """Must a value be committed before it may be read?"""
         self._repeatable = "rw" in kinds or "apart" in kinds
@@ -189,8 +191,10 @@ class _Lists:
         self._depend()
         for arrow in self._late:
             self.graph.add(*arrow)
-        for name, circle in circles(self.graph, len(self.transactions), self._kinds, self._expired):
-            yield of_circle(self.transactions, name, circle)
+        for name, circle in forbidden_cycles(
+            self.graph, len(self.transactions), self._kinds, self._expired
+        ):
+            yield cycle_contradiction(self.transactions, name, circle)
 
     def _appends(self) -> Iterator[Contradiction]:
         for n, t in enumerate(self.transactions):
@@ -254,7 +258,9 @@ class _Lists:
                 known[key] = shown
             if shown not in read.setdefault(key, set()):
                 read[key].add(shown)
-                self._looks.append(_Look(n, key, self._kept(key, others), self._kept(key, shown)))
+                self._looks.append(
+                    _ListRead(n, key, self._kept(key, others), self._kept(key, shown))
+                )
 
     def _kept(self, key: Any, shown: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a list without items that may have been aborted, if these may be read."""
@@ -263,7 +269,7 @@ class _Lists:
         writers = [(item, self._writer.get((key, item))) for item in shown]
         return tuple([i for i, n in writers if n is None or self.transactions[n].outcome == "ok"])
 
-    def _versions(self, longest: _Look) -> Iterator[Contradiction]:
+    def _versions(self, longest: _ListRead) -> Iterator[Contradiction]:
         """Check that all transactions appended to this list in the order that it shows."""
         key, places = longest.key, dict[int, int]()
         for item in longest.shown:
@@ -303,7 +309,7 @@ class _Lists:
                     (look.reader, writer, ("rw", look.key, None))
                     for writer in unread[look.key].writers
                 )
-        yield from unordered(
+        yield from version_order_anomalies(
             self.transactions,
             self._nodes,
             [arrow for arrow in known if arrow[0] != arrow[1]],
@@ -323,7 +329,7 @@ class _Lists:
                 unread.setdefault(key, {})[n] = None
         return {key: list(writers) for key, writers in unread.items()}
 
-    def _known(self) -> Iterator[Arrow]:
+    def _known(self) -> Iterator[Dependency]:
         """Yield the order of transactions that the reads show: ww, then wr, then rw.
 
         Between two transactions the first reason stays, the one that the fewest levels allow.
@@ -340,13 +346,13 @@ class _Lists:
             if following and (key, following[0]) in writer:
                 yield n, writer[key, following[0]], ("rw", key, following[0])
 
-    def _last(self, longest: _Look) -> int:
+    def _last(self, longest: _ListRead) -> int:
         """Return the transaction that appended the last item read, or -1."""
         return self._writer.get((longest.key, longest.shown[-1]), -1) if longest.shown else -1
 
     def _depend(self) -> None:
         """Add the edges ww, wr and rw."""
-        after = {key: _Unread(self, writers) for key, writers in self._unread().items()}
+        after = {key: _UnreadAppends(self, writers) for key, writers in self._unread().items()}
         for key, longest in self._longest.items():
             last = self._last(longest)
             if last >= 0 and key in after:
@@ -358,4 +364,4 @@ class _Lists:
                 after[key].follow(n, ("rw", key, None))
 
     def _wrong(self, which: list[int], why: str) -> Contradiction:
-        return wrong(self.transactions, which, why)
+        return contradiction_of(self.transactions, which, why)

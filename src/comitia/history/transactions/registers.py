@@ -12,23 +12,28 @@ from typing import Any
 
 from comitia.history.graph import Graph
 from comitia.history.operation import HistoryError, Operation, in_words
-from comitia.history.transactions.cycles import circles
-from comitia.history.transactions.transaction import READS, Transaction, of_circle, wrong
-from comitia.history.transactions.version_order import Arrow, Ordering, Versions
+from comitia.history.transactions.cycles import forbidden_cycles
+from comitia.history.transactions.transaction import (
+    READS,
+    Transaction,
+    contradiction_of,
+    cycle_contradiction,
+)
+from comitia.history.transactions.version_order import Dependency, VersionOrderSearch, Versions
 from comitia.history.verdict import Contradiction, Expired
 
 
-def unordered(
+def version_order_anomalies(
     found: Sequence[Transaction],
     nodes: int,
-    known: Sequence[Arrow],
+    known: Sequence[Dependency],
     keys: Sequence[Versions],
     kinds: tuple[str, ...],
     expired: Expired,
 ) -> Iterator[Contradiction]:
     """Yield cycles that the level forbids, unless some order of the versions has none."""
     ends = [_moment(t.operation) for t in found] + [-1] * (nodes - len(found))
-    arrows, ordered = Ordering(nodes, known, keys, kinds, ends, expired).find()
+    arrows, ordered = VersionOrderSearch(nodes, known, keys, kinds, ends, expired).find()
     if ordered:
         return
     graph = Graph()
@@ -37,9 +42,9 @@ def unordered(
     for one, two, why in sorted(arrows, key=lambda arrow: rank[arrow[2][0]]):
         graph.add(one, two, why)
     named = False
-    for name, circle in circles(graph, len(found), kinds, expired):
+    for name, circle in forbidden_cycles(graph, len(found), kinds, expired):
         named = True
-        yield of_circle(found, name, circle)
+        yield cycle_contradiction(found, name, circle)
     assert named, "arrows without an order have a circle that the level forbids"
 
 
@@ -47,14 +52,14 @@ def _moment(operation: Operation) -> int:
     return operation.call if operation.end is None else operation.end
 
 
-class Registers:
+class RegisterChecker:
     """The transactions of one history on registers."""
 
     def __init__(
         self,
         found: list[Transaction],
         kinds: tuple[str, ...],
-        late: list[Arrow],
+        late: list[Dependency],
         nodes: int,
         initial: Any,
         expired: Expired,
@@ -73,7 +78,7 @@ class Registers:
         self._keys: dict[Any, Versions] = {}
 
     def anomalies(self) -> Iterator[Contradiction]:
-        """Yield the anomalies, the simplest first; raise GaveUp if time runs out."""
+        """Yield the anomalies, the simplest first; raise SearchTimeout if time runs out."""
         self._written()
         sound = True
         for contradiction in self._reads():
@@ -84,7 +89,9 @@ class Registers:
         initial = self._nodes
         known = [*self._depend(initial), *self._late]
         versions = list(self._keys.values())
-        yield from unordered(self._found, initial + 1, known, versions, self._kinds, self._expired)
+        yield from version_order_anomalies(
+            self._found, initial + 1, known, versions, self._kinds, self._expired
+        )
 
     def _written(self) -> None:
         for n, t in enumerate(self._found):
@@ -126,25 +133,31 @@ class Registers:
                 if f not in READS or (self._repeatable and key not in held):
                     held[key] = value
                 elif held.get(key, value) != value:
-                    yield wrong(found, [n], f"internal: it contradicts itself about {key}")
+                    yield contradiction_of(
+                        found, [n], f"internal: it contradicts itself about {key}"
+                    )
         for n, key, value in self._seen():
             writer = self._writer.get((key, value))
             if value == self._initial:
                 continue
             if writer is None:
-                yield wrong(found, [n], f"garbage: nobody wrote {in_words(value)} to {key}")
+                yield contradiction_of(
+                    found, [n], f"garbage: nobody wrote {in_words(value)} to {key}"
+                )
             elif writer == n:
-                yield wrong(found, [n], f"future read: it read {value} of {key} before writing it")
+                yield contradiction_of(
+                    found, [n], f"future read: it read {value} of {key} before writing it"
+                )
             elif not self._committed:
                 continue
             elif found[writer].outcome == "fail":
                 why = f"G1a, aborted read: {value} of {key} was aborted, and read"
-                yield wrong(found, [writer, n], why)
+                yield contradiction_of(found, [writer, n], why)
             elif self._last[writer, key] != value:
                 why = f"G1b, intermediate read: {value} was not the last that was written to {key}"
-                yield wrong(found, [writer, n], why)
+                yield contradiction_of(found, [writer, n], why)
 
-    def _depend(self, initial: int) -> Iterator[Arrow]:
+    def _depend(self, initial: int) -> Iterator[Dependency]:
         """Yield the known part of the order; `initial` represents the versions
         before all others.
         """

@@ -14,7 +14,7 @@ from typing import Any
 
 from comitia.history.graph import Edge
 from comitia.history.operation import Event, EventError, HistoryError, Operation, in_words
-from comitia.history.strict_equality import mixed, told_apart
+from comitia.history.strict_equality import has_confusable_types, to_strict
 from comitia.history.verdict import Contradiction
 from comitia.kernel.message import replace
 
@@ -58,8 +58,8 @@ def transactions(events: Iterable[Event], initial: Any = None) -> tuple[list[Tra
     Only registers can have a first value, `initial`.
     """
     events = tuple(events)
-    if mixed((initial, *(event.value for event in events))):
-        events = tuple([replace(event, value=told_apart(event.value)) for event in events])
+    if has_confusable_types((initial, *(event.value for event in events))):
+        events = tuple([replace(event, value=to_strict(event.value)) for event in events])
     closed: list[tuple[int, Event, int | None, Event | None]] = []
     open_calls: dict[Any, tuple[int, Event]] = {}
     for position, event in enumerate(events):
@@ -158,7 +158,7 @@ def _unknown(step: Any, registers: bool) -> str:
     )
 
 
-def wrong(found: Sequence[Transaction], which: Iterable[int], why: str) -> Contradiction:
+def contradiction_of(found: Sequence[Transaction], which: Iterable[int], why: str) -> Contradiction:
     """Return a contradiction between transactions, which describes their steps."""
     chosen = [found[n] for n in dict.fromkeys(which)]
     told = "; ".join([why, *(str(t) for t in chosen)])
@@ -166,7 +166,9 @@ def wrong(found: Sequence[Transaction], which: Iterable[int], why: str) -> Contr
     return Contradiction(None, tuple(operations), told)
 
 
-def of_circle(found: Sequence[Transaction], name: str, circle: list[Edge]) -> Contradiction:
+def cycle_contradiction(
+    found: Sequence[Transaction], name: str, circle: list[Edge]
+) -> Contradiction:
     """Return a cycle of dependencies as a contradiction, with the reason of every edge.
 
     Nodes that are not transactions only pass on an edge and its reason.
@@ -183,7 +185,7 @@ def of_circle(found: Sequence[Transaction], name: str, circle: list[Edge]) -> Co
             nodes.append(target)
             lines.append(_edge(found[source], found[target], why or ("rt", None, None)))
             source, why = target, None
-    return wrong(found, nodes, f"{name}; " + "; ".join(lines))
+    return contradiction_of(found, nodes, f"{name}; " + "; ".join(lines))
 
 
 def _edge(one: Transaction, two: Transaction, why: Any) -> str:

@@ -21,14 +21,14 @@ from heapq import heappop, heappush
 from itertools import pairwise
 from typing import Any, Final
 
-from comitia.history.verdict import Expired, GaveUp
+from comitia.history.verdict import Expired, SearchTimeout
 
 Pair = tuple[int, int, Any]
 """Two transactions that wrote one key."""
-Arrow = tuple[int, int, Any]
+Dependency = tuple[int, int, Any]
 """(from, to, why), between transactions."""
 
-_MOST: Final = 20_000
+_MAX_TRANSACTIONS: Final = 20_000
 """With more transactions, not every pair is examined, because each needs a bit for
 every successor.
 """
@@ -44,7 +44,7 @@ class Versions:
     readers: dict[int, list[int]] = field(default_factory=dict)
     """Writer -> the transactions that read its version."""
 
-    def before(self, one: int, two: int) -> Iterator[Arrow]:
+    def before(self, one: int, two: int) -> Iterator[Dependency]:
         """Yield the arrows that follow if `one` wrote before `two`."""
         value = self.writers[two]
         yield one, two, ("ww", self.key, value)
@@ -53,13 +53,13 @@ class Versions:
                 yield reader, two, ("rw", self.key, value)
 
 
-class Ordering:
+class VersionOrderSearch:
     """A search for an order of all versions."""
 
     def __init__(
         self,
         count: int,
-        known: Sequence[Arrow],
+        known: Sequence[Dependency],
         keys: Sequence[Versions],
         kinds: tuple[str, ...],
         ends: Sequence[int],
@@ -72,10 +72,10 @@ class Ordering:
         self._known = list(known)
         self._pairs: dict[Pair, Versions] = {}
 
-    def find(self) -> tuple[list[Arrow], bool]:
+    def find(self) -> tuple[list[Dependency], bool]:
         """Return the arrows of an order without a forbidden cycle, and True.
 
-        If every order has one, return arrows with a cycle, and False.  Raises GaveUp if
+        If every order has one, return arrows with a cycle, and False.  Raises SearchTimeout if
         time runs out.
         """
         guessed = self._guessed(self._known)
@@ -83,18 +83,20 @@ class Ordering:
             return guessed, True
         if self._order(self._known) is None:
             return self._known, False
-        if self._count > _MOST:
-            raise GaveUp(f"more than {_MOST} transactions, and no order at first sight")
+        if self._count > _MAX_TRANSACTIONS:
+            raise SearchTimeout(
+                f"more than {_MAX_TRANSACTIONS} transactions, and no order at first sight"
+            )
         for versions in self._keys:
             writers = list(versions.writers)
             for n, one in enumerate(writers):
                 self._pairs.update({(one, two, versions.key): versions for two in writers[n + 1 :]})
         return self._search(self._known, list(self._pairs))
 
-    def _search(self, arrows: list[Arrow], pairs: list[Pair]) -> tuple[list[Arrow], bool]:
+    def _search(self, arrows: list[Dependency], pairs: list[Pair]) -> tuple[list[Dependency], bool]:
         while True:
             if self._expired():
-                raise GaveUp("out of time in search of an order of versions")
+                raise SearchTimeout("out of time in search of an order of versions")
             guessed = self._guessed(arrows)
             if self._order(guessed) is not None:
                 return guessed, True
@@ -125,7 +127,7 @@ class Ordering:
             return failed, True
         return self._search([*arrows, *versions.before(two, one)], pairs[1:])
 
-    def _ends_of(self, arrow: Arrow) -> tuple[int, int] | None:
+    def _ends_of(self, arrow: Dependency) -> tuple[int, int] | None:
         """Return the moments that an arrow orders: begins are even, commits odd."""
         one, two, (kind, *_) = arrow
         if kind == "rw":
@@ -134,7 +136,7 @@ class Ordering:
             return (2 * one, 2 * two + 1) if self._apart else (2 * one + 1, 2 * two)
         return 2 * one + 1, 2 * two
 
-    def _order(self, arrows: Sequence[Arrow]) -> tuple[list[int], list[set[int]]] | None:
+    def _order(self, arrows: Sequence[Dependency]) -> tuple[list[int], list[set[int]]] | None:
         """Return all moments, the last first, with the successors of each; None if
         there is a cycle.
         """
@@ -150,7 +152,7 @@ class Ordering:
         except CycleError:
             return None
 
-    def _reached(self, arrows: Sequence[Arrow]) -> list[int] | None:
+    def _reached(self, arrows: Sequence[Dependency]) -> list[int] | None:
         """Return the successors of each moment, as bits; None if there is a cycle."""
         found = self._order(arrows)
         if found is None:
@@ -164,7 +166,7 @@ class Ordering:
             reached[moment] = bits
         return reached
 
-    def _closes(self, reached: list[int], arrows: Sequence[Arrow]) -> bool:
+    def _closes(self, reached: list[int], arrows: Sequence[Dependency]) -> bool:
         """Would one of these arrows close a cycle?"""
         for arrow in arrows:
             moments = self._ends_of(arrow)
@@ -172,7 +174,7 @@ class Ordering:
                 return True
         return False
 
-    def _guessed(self, arrows: list[Arrow]) -> list[Arrow]:
+    def _guessed(self, arrows: list[Dependency]) -> list[Dependency]:
         """Return the arrows together with those of the most likely order of versions."""
         place = self._places(arrows)
         guessed = list(arrows)
@@ -182,7 +184,7 @@ class Ordering:
                 guessed.extend(versions.before(one, two))
         return guessed
 
-    def _places(self, arrows: list[Arrow]) -> list[int]:
+    def _places(self, arrows: list[Dependency]) -> list[int]:
         """Return the place of each transaction in an order that fits the arrows and the time."""
         before: dict[int, set[int]] = {node: set() for node in range(self._count)}
         for one, two, (kind, *_) in arrows:

@@ -12,7 +12,7 @@ from comitia.cli.support.node_options import DEFAULT_NODES, cluster_status, node
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from comitia.explorer.cluster_monitor import Change, Picture
+    from comitia.explorer.cluster_monitor import ClusterChange, ClusterView
 
 COLOURS = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
 BARS = " ▁▂▃▄▅▆▇█"
@@ -29,27 +29,27 @@ def command(nodes: tuple[str, ...], once: bool) -> None:
     from rich.console import Console
     from rich.live import Live
 
-    from comitia.explorer.cluster_monitor import WATCHED_S, Watch
+    from comitia.explorer.cluster_monitor import POLL_INTERVAL_S, ClusterMonitor
 
     cluster_status(nodes)  # or report at once that no node answers
-    watch, console = Watch(nodes or DEFAULT_NODES), Console(highlight=False)
+    watch, console = ClusterMonitor(nodes or DEFAULT_NODES), Console(highlight=False)
     watch.look(time.time_ns() // 1_000_000)
     if once or not console.is_terminal:
-        time.sleep(WATCHED_S)
+        time.sleep(POLL_INTERVAL_S)
         watch.look(time.time_ns() // 1_000_000)
         console.print(render(watch.picture))
         return
     with Live(render(watch.picture), console=console, screen=True, auto_refresh=False) as live:
         try:
             while True:
-                time.sleep(WATCHED_S)
+                time.sleep(POLL_INTERVAL_S)
                 watch.look(time.time_ns() // 1_000_000)
                 live.update(render(watch.picture, console.height), refresh=True)
         except KeyboardInterrupt:
             return
 
 
-def render(picture: Picture, height: int = 40) -> RenderableType:
+def render(picture: ClusterView, height: int = 40) -> RenderableType:
     """Return `picture` for a terminal of `height` lines."""
     from rich.console import Group
     from rich.table import Table
@@ -110,7 +110,7 @@ def sparkline(rates: list[float]) -> str:
     return "".join(BARS[round(rate / most * (len(BARS) - 1))] for rate in rates)
 
 
-def describe_change(change: Change) -> str:
+def describe_change(change: ClusterChange) -> str:
     """Return an event as one line."""
     texts = {
         "leads": f"n{change.who} leads, term {change.epoch}",

@@ -350,10 +350,10 @@ def show(cluster: LocalCluster, gateway: LocalGateway | None = None) -> None:
 def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:
     """Serve the cluster's page, and print its address; without its port the cluster runs on."""
     from comitia.explorer.dashboard import Dashboard
-    from comitia.explorer.server import listening
+    from comitia.explorer.server import listen_on
 
     try:
-        listener = listening(port)
+        listener = listen_on(port)
     except OSError as error:
         click.echo(f"  no dashboard: port {port} is taken ({error.strerror})")
         return

@@ -78,9 +78,9 @@ def command(
 
 
 def _specification_app(wanted: Recording) -> Starlette:
-    from comitia.explorer.specification_page import Page
+    from comitia.explorer.specification_page import SpecificationPage
 
-    return Page(wanted, load_specification(wanted)).app()
+    return SpecificationPage(wanted, load_specification(wanted)).app()
 
 
 def _counterexample_app(what: str) -> Starlette | None:
@@ -98,7 +98,7 @@ def _counterexample_app(what: str) -> Starlette | None:
 
 
 def _protocol_app(what: str, seed: int, refines: str | None) -> Starlette:
-    from comitia.explorer.page import of_protocols
+    from comitia.explorer.page import protocols_data
     from comitia.explorer.server import Explorer
 
     own = None
@@ -108,7 +108,7 @@ def _protocol_app(what: str, seed: int, refines: str | None) -> Starlette:
         own = protocol_named(what)
         if refines is not None:
             own = with_refinement(own, refines)
-        about = {**of_protocols(own), "scenario": {"protocol": own.name, "seed": seed}}
+        about = {**protocols_data(own), "scenario": {"protocol": own.name, "seed": seed}}
         if ":" in what:  # a place where a test finds it
             path, _, name = what.rpartition(":")
             about["own"] = [Path(path).stem if path.endswith(".py") else path, name]
@@ -120,12 +120,12 @@ def _is_file(what: str) -> bool:
 
 
 def _read_trace(path: Path) -> dict[str, Any]:
-    from comitia.explorer.page import of_trace
+    from comitia.explorer.page import trace_data
     from comitia.history.trace import TraceError, read_trace
 
     try:
         with path.open("rb") as file:
-            return of_trace(*read_trace(lines_in(file)))
+            return trace_data(*read_trace(lines_in(file)))
     except OSError as error:
         raise click.ClickException(f"{path} cannot be read: {error.strerror}") from error
     except (TraceError, TextError) as error:

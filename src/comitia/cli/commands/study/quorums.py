@@ -13,8 +13,8 @@ import click
 from comitia.cli.support.quorum_report import as_json, format_number, print_report, print_table
 from comitia.quorums import ExpressionError, ReadWrite, parse
 from comitia.quorums.byzantine import check_dissemination, check_masking
-from comitia.quorums.evaluation import TooIntricate
-from comitia.quorums.intersection import TooLittleShared
+from comitia.quorums.evaluation import TooComplex
+from comitia.quorums.intersection import InsufficientOverlap
 from comitia.quorums.linear_program import Infeasible
 from comitia.quorums.optimal_strategy import Goal, Objective, best_strategy
 from comitia.quorums.parse import names_in, number
@@ -210,7 +210,7 @@ def analyze(
         report = analyse(system, workload, goal, up, exact=exact)
     except Infeasible as refused:
         _fail(f"{refused}; raise a limit or leave it out")
-    except TooLittleShared as refused:
+    except InsufficientOverlap as refused:
         _fail(refused.show(names))
     except (ValueError, ArithmeticError) as refused:
         _fail(str(refused))
@@ -252,13 +252,13 @@ def search(
 
     Example: comitia quorums search a,b,c,d,e --survive 1 --capacity a=2
     """
-    from comitia.quorums.search import Found, search
+    from comitia.quorums.search import Candidate, search
 
     ids = _members(members)
     names = _names(ids)
     workload = _workload(ids, fractions, capacities, latencies)
     goal = Goal(optimize, load_limit, latency_limit, network_limit, failures)
-    best: Found | None = None
+    best: Candidate | None = None
     looked, complete, until = 0, True, time.monotonic() + seconds
     for found in search(ids.values(), workload, goal, survive):
         looked += 1
@@ -326,10 +326,10 @@ def _system(reads: str, writes: str | None) -> tuple[dict[str, int], ReadWrite]:
         raise click.UsageError(f"{refused}\nSee the forms: comitia quorums list") from None
     try:
         return ids, ReadWrite(*expressions)
-    except TooLittleShared as refused:
+    except InsufficientOverlap as refused:
         hint = "" if writes == reads else "\nWithout --writes you get those that fit."
         _fail(refused.show(_names(ids)) + hint)
-    except TooIntricate as refused:
+    except TooComplex as refused:
         _fail(str(refused))
 
 
