@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Protocol
 from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.net.config import Config
-from comitia.net.disk.syncing import sync
+from comitia.net.disk.syncing import sync, sync_directory
 from comitia.net.journal import Journal
 
 if TYPE_CHECKING:
@@ -228,6 +228,7 @@ def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
         for path in making.iterdir():  # another node was faster: its keys are used by all
             path.unlink()
         making.rmdir()
+    sync_directory(directory.parent)
 
 
 def certificates_in(path: Path) -> dict[NodeId, bytes]:
@@ -318,3 +319,4 @@ def write_whole(path: Path, text: str, mode: int) -> None:
         file.flush()
         sync(file.fileno())
     making.rename(path)
+    sync_directory(path.parent)
