@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import ClassVar
 
 import pytest
-from power_loss import BROKEN, NO_SPACE, Disk
+from power_loss import BROKEN, NO_SPACE, Disk, Image, lay_out
 
 from comitia.kernel import Log, Node, Table
 from comitia.kernel.stable import StableCodec, Values
 from comitia.net.disk.rewriting import parts, read_state
-from comitia.net.disk.segment import FIRST, STOP, Identity
+from comitia.net.disk.segment import CHANGE, FIRST, STOP, Identity
 from comitia.net.disk.storage import Storage
 from comitia.net.disk.wal import Wal
 
@@ -56,7 +56,6 @@ class Machine:
         self.rng = random.Random(seed)
         self.data, self.copy = directory / "data", directory / "copy"
         (self.data / "wal").mkdir(parents=True)
-        self.copy.mkdir()
         self.disk = Disk(self.data / "wal", patch)
         self.disk.refuses = self.refuses
         self.durable: Values | None = None  # what the node was told is on disk
@@ -79,14 +78,11 @@ class Machine:
         if self.rng.random() < 0.01:
             raise Killed
 
-    def found(self, files: dict[str, bytes]) -> Values | None:
+    def found(self, image: Image) -> Values | None:
         on_call, self.disk.on_call = self.disk.on_call, lambda: None
-        for path in self.copy.iterdir():
-            path.unlink()
-        for name, content in files.items():
-            (self.copy / name).write_bytes(content)
-        wal = Wal(self.copy, WHO, SEGMENT)
         refuses, self.disk.refuses = self.disk.refuses, lambda call: 0
+        lay_out(image, self.copy)
+        wal = Wal(self.copy, WHO, SEGMENT)
         found = read_state(wal, CODEC)
         wal.close()
         self.disk.refuses, self.disk.on_call = refuses, on_call
@@ -181,6 +177,40 @@ def test_wherever_the_node_or_the_machine_stops_the_last_durable_state_is_found(
     for _ in range(8):
         asyncio.run(machine.life())
     assert machine.looked > 40
+
+
+def test_a_frame_whose_sync_failed_is_durable_once_the_next_start_has_read_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (directory := tmp_path / "wal").mkdir()
+    disk, wal = Disk(directory, monkeypatch), Wal(directory, WHO, SEGMENT)
+    assert read_state(wal, CODEC) is None
+    disk.refuses = lambda call: BROKEN if call == "fsync" else 0
+    with pytest.raises(OSError, match="Input/output error"):
+        wal.append([(CHANGE, CODEC.difference(None, NEW))])
+    disk.refuses = lambda call: 0
+    for _ in range(2):
+        wal.close()
+        wal = Wal(directory, WHO, SEGMENT)
+        assert read_state(wal, CODEC) == NEW
+        disk.replace(disk.after_power_loss(None))
+    wal.close()
+
+
+def test_a_reused_segment_never_comes_back_under_its_old_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (directory := tmp_path / "wal").mkdir()
+    disk, wal = Disk(directory, monkeypatch), Wal(directory, WHO, SEGMENT)
+    assert read_state(wal, CODEC) is None
+    wal.roll()
+    wal.forget_before(2)
+    first, left = wal.path(1).name, list[Image]()
+    before = disk.after_power_loss(None)[first]
+    disk.on_call = lambda: left.extend(disk.extremes())
+    wal.roll()
+    wal.close()
+    assert left and all(image.get(first, before) == before for image in left)
 
 
 def test_many_registers_are_written_again_in_small_parts_while_they_change(
