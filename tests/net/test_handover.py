@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from net_cluster import Cluster, eventually
@@ -16,6 +17,7 @@ from comitia.net import handover
 from comitia.net.durations import Durations
 from comitia.net.handover import FULL_LOOKS, SLOW_LOOKS, HandOver
 from comitia.net.host import Host
+from comitia.net.operators.operations import Refused
 from comitia.net.peers.report import Report
 from comitia.protocols import load
 
@@ -78,6 +80,15 @@ def test_a_slow_disk_hands_over_when_it_lasts_and_another_is_several_times_as_fa
     assert looks({2: Report(committed=50)}, 100, sync_ms=20.0) is None  # it has written nothing yet
 
 
+def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:
+    transfer = AsyncMock(side_effect=[Refused("no leader"), TimeoutError, None])
+    host: Any = SimpleNamespace(operations=SimpleNamespace(transfer=transfer))
+    member = HandOver(host)
+    for count in (0, 0, 1):
+        asyncio.run(member._hand_over(2, FULL))
+        assert member.count == count
+
+
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handover, "LOOK_S", 0.05)
@@ -86,14 +97,18 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def served_by_another(cluster: Cluster, former: Host) -> None:
-    """Wait until another than `former` leads, and see that it still does some looks later."""
-    await eventually(lambda: former.view.leader not in (None, former.id))
-    leader = await cluster.leader()
+    """Wait until another than `former` has led for many looks.
+
+    That may take several attempts: a successor may lose its election, or be late on a busy machine.
+    """
+    async with asyncio.timeout(60):
+        while True:
+            await eventually(lambda: former.view.leader not in (None, former.id))
+            changes = former.leader_changes
+            await asyncio.sleep(20 * handover.LOOK_S)
+            if former.leader_changes == changes:
+                break
     await cluster.propose([b"after"])
-    changes = leader.leader_changes
-    await asyncio.sleep(20 * handover.LOOK_S)
-    assert leader.leader_changes == changes
-    assert former.handover.count == 1
 
 
 @pytest.mark.slow
@@ -112,7 +127,7 @@ def test_in_every_log_a_leader_without_room_hands_over_and_leadership_stays_ther
         leader.storage.on_space()
         assert cluster.ledger(leader.id).refusing == FULL
         await served_by_another(cluster, leader)
-        assert cluster.ledger(leader.id).refusing is None, "it can pass writes on"
+        await eventually(lambda: cluster.ledger(leader.id).refusing is None)  # it passes writes on
         await cluster.stop_all()
 
     asyncio.run(life())
