@@ -11,6 +11,8 @@ import gc
 import os
 import re
 import shutil
+import threading
+from collections.abc import Iterator
 from pathlib import Path
 from zlib import crc32
 
@@ -92,6 +94,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
                 if os.environ.get("COMITIA_REQUIRE_PEERS"):
                     pytest.fail(reason)
                 pytest.skip(reason)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def no_member_is_left() -> Iterator[None]:
+    """An embedded member that goes on running takes time from later tests, and writes to them."""
+    before = set(threading.enumerate())
+    yield
+    for thread in set(threading.enumerate()) - before:
+        if thread.name == "comitia":
+            thread.join(30)
+            assert not thread.is_alive(), "a test of this file has not closed its replicated object"
 
 
 @pytest.fixture

@@ -152,6 +152,7 @@ counter = comitia.open(Counter, data)
     assert names["counter"].add() == 11
     assert older.add() == 21
     comitia.close(names["counter"])
+    comitia.close(older)  # the member runs until its last user has closed it
 
 
 @contextlib.contextmanager
