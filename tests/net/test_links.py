@@ -97,6 +97,7 @@ def test_each_thing_that_must_agree_is_objected_to_by_name() -> None:
     assert objection(HELLO, ME) is None
     for wrong, word in (
         (replace(HELLO, wire=9), "n2 and n1 do not understand each other"),
+        (replace(HELLO, wire=0), "n2 and n1 do not understand each other"),
         (
             replace(HELLO, identity=replace(HELLO.identity, cluster="prod")),
             "n2 belongs to the cluster 'prod'",
@@ -106,6 +107,7 @@ def test_each_thing_that_must_agree_is_objected_to_by_name() -> None:
             "n2 runs zab, and n1 runs raft",
         ),
         (replace(HELLO, identity=replace(HELLO.identity, version=2)), "n2 runs version 2 of raft"),
+        (replace(HELLO, identity=replace(HELLO.identity, version=0)), "n2 runs version 0 of raft"),
         (replace(HELLO, to=3), "n3 is not at its address: n1 answers there"),
         (replace(HELLO, identity=ME), "another node"),
     ):

@@ -436,6 +436,57 @@ def test_a_removed_member_says_so_at_once(leader: int | None) -> None:
     assert client.replies == [NO_MEMBER, NO_MEMBER]
 
 
+def test_a_removed_member_does_not_call_a_write_that_it_has_sent_not_executed() -> None:
+    cluster = Cluster()
+    client, cluster.slow = Client(cluster.hosts[3]), []
+    client.write("INCR n")
+    cluster.run()
+    cluster.members = {1, 2}
+    cluster.later(100)
+    assert client.replies == []
+    cluster.log += cluster.slow
+    cluster.run()
+    assert client.replies == [1]
+
+
+def test_the_refusal_of_one_copy_says_nothing_of_an_earlier_one() -> None:
+    cluster = Cluster()
+    client, cluster.losing = Client(cluster.hosts[2]), True
+    client.write("INCR n")
+    cluster.run()
+    cluster.refusing = True
+    for _ in range(60):
+        cluster.later(100)
+    assert client.replies == [UNKNOWN]
+
+
+def test_the_refusal_of_a_batch_from_before_a_restart_says_nothing_of_a_later_one() -> None:
+    earlier, cluster = Cluster(), Cluster()
+    Client(earlier.hosts[2]).write("INCR n")
+    earlier.hosts[2].turn()
+    cluster.now_ms += 1000
+    client, cluster.losing = Client(cluster.hosts[2]), True
+    client.write("INCR n")
+    cluster.run()
+    cluster.forwards, cluster.refusing = earlier.forwards, True
+    cluster.run()
+    cluster.later(6000)
+    assert client.replies == [UNKNOWN]
+
+
+@pytest.mark.parametrize("sent", [False, True])
+def test_a_command_is_withdrawn_only_while_no_copy_of_it_is_under_way(sent: bool) -> None:
+    cluster = Cluster()
+    cluster.leader, cluster.slow = 1 if sent else None, []
+    service, command, replies = cluster.hosts[2].service, [b"INCR", b"n"], []
+    service.write([command], 5, replies.extend)
+    cluster.run()
+    assert service.withdraw(command, [b"GET", b"n"]) is not sent
+    cluster.leader, cluster.log, cluster.slow = 1, cluster.slow, None
+    cluster.run()
+    assert replies == [1 if sent else None]
+
+
 def test_a_batch_without_an_answer_has_an_unknown_outcome_and_is_not_executed_twice() -> None:
     cluster = Cluster()
     cluster.losing = True

@@ -114,6 +114,21 @@ def test_a_user_does_what_its_rules_say_and_nothing_else(client: Connect) -> Non
     assert b"acl|setuser" in (newest if isinstance(newest, list) else newest.values())
 
 
+def test_a_user_that_is_off_cannot_log_in(client: Connect) -> None:
+    for password in (">pw", "nopass"):
+        client().execute_command("ACL", "SETUSER", "bob", "off", password, "~*", "+@all")
+        with pytest.raises(redis.AuthenticationError, match="user is disabled"):
+            client("bob", "pw").get("x")
+
+
+def test_a_user_with_all_keys_publishes_by_a_script_only_on_its_channels(client: Connect) -> None:
+    client().execute_command("ACL", "SETUSER", "bob", "on", "nopass", "~*", "&news", "+@all")
+    bob, script = client("bob", "any"), "return redis.call('publish', ARGV[1], 'm')"
+    assert bob.eval(script, 0, "news") == 0
+    with pytest.raises(redis.ResponseError, match="The user executing the script can't"):
+        bob.eval(script, 0, "else")
+
+
 def test_a_selector_allows_what_it_allows_alone(client: Connect) -> None:
     admin = client()
     admin.execute_command(

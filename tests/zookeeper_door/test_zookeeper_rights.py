@@ -317,6 +317,20 @@ def test_identities_are_no_guesses_but_wrong_passwords_are(tmp_path: Path) -> No
         assert admitted.is_closed()
 
 
+def test_super_passes_no_acl_once_the_default_user_is_no_operator(tmp_path: Path) -> None:
+    with Guarded(tmp_path) as guarded:
+        guarded.client("super:sesame").do(create("/closed", acl=CLOSED))
+        guarded.acl("SETUSER default -@all +@zookeeper")
+        assert guarded.client("super:sesame")(get("/closed")).error == NO_AUTH
+
+
+def test_sasl_refuses_the_configured_password_once_acl_has_replaced_it(tmp_path: Path) -> None:
+    with Guarded(tmp_path) as guarded:
+        guarded.acl("SETUSER default resetpass >new")
+        assert sasl(Raw(guarded.port), "default", "sesame").error == AUTH_FAILED
+        assert sasl(Raw(guarded.port), "default", "new").error == 0
+
+
 def test_a_service_user_is_no_operator(guarded: Guarded) -> None:
     front = guarded.member.front
     assert (front.admits("kafka", "topics"), front.admits("admin", "keys")) == (False, True)
