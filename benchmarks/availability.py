@@ -196,7 +196,7 @@ class Client:
             at = Address("127.0.0.1", self.ports[self.node])
             self._client = await RedisConnection.open(at, CLIENT_PATIENCE_S)
         self.asked += 1
-        [reply] = await self._client.ask(command)
+        [reply] = await self._client.execute(command)
         if isinstance(reply, hiredis.ReplyError):
             raise Unserved(str(reply))
         return reply

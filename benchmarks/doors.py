@@ -202,7 +202,7 @@ async def first_write(door: str, ports: Sequence[int]) -> None:
         except (RequestRefused, IndeterminateOutcome):
             return
         finally:
-            client.hang_up()
+            client.disconnect()
 
     attempts = []
     async with asyncio.timeout(WITHIN_S):

@@ -36,7 +36,7 @@ class Scripted(RedisClient):
         self.replies = list(replies)
         self.asked: list[tuple[bytes, ...]] = []
 
-    async def ask(self, *args: bytes) -> object:
+    async def execute(self, *args: bytes) -> object:
         self.asked.append(args)
         reply = self.replies.pop(0)
         if isinstance(reply, Exception):

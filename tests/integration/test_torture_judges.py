@@ -157,15 +157,15 @@ def test_a_restore_excuses_only_what_no_watch_could_see_any_more() -> None:
 
 def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
     async def scene() -> None:
-        curtain = RequestGate()
-        before = await curtain.wait()
-        with curtain.closed():
-            waiting = asyncio.create_task(curtain.wait())
+        gate = RequestGate()
+        before = await gate.wait()
+        with gate.closed():
+            waiting = asyncio.create_task(gate.wait())
             await asyncio.sleep(0)
             assert not waiting.done()
-        curtain.check(await waiting)
+        gate.check(await waiting)
         with pytest.raises(IndeterminateOutcome):
-            curtain.check(before)
+            gate.check(before)
 
     asyncio.run(scene())
 

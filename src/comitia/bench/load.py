@@ -79,8 +79,8 @@ class _Client(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # uvloop's are no subclasses
-        if credentials.greeting:
-            transport.write(credentials.greeting)  # type: ignore[attr-defined]
+        if credentials.auth_command:
+            transport.write(credentials.auth_command)  # type: ignore[attr-defined]
         else:
             self.send()
 

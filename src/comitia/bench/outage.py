@@ -86,7 +86,7 @@ class _Watch:
 
     async def _keep_asking(self, client: RedisConnection, command: Sequence[bytes]) -> None:
         while True:
-            [reply] = await client.ask(command)
+            [reply] = await client.execute(command)
             if isinstance(reply, hiredis.ReplyError):
                 await asyncio.sleep(PAUSE_S)
             else:

@@ -30,7 +30,7 @@ class _Caller:
         command = [b"SET", key.encode(), value.encode()] if value else [b"GET", key.encode()]
         note("invoke", process, f, value, key)
         try:
-            reply = await self._asking.ask(*command)
+            reply = await self._asking.execute(*command)
         except (RequestRefused, IndeterminateOutcome) as error:
             unknown = isinstance(error, IndeterminateOutcome)
             note("info" if unknown else "fail", process, f, value, key)
@@ -60,7 +60,7 @@ class _Caller:
             value = f"{process}-{number}" if random.random() < 0.5 else None
             if await self._call(process, value, key) is None:
                 process = next(processes)  # a process with an open call makes no further call
-        self._asking.hang_up()
+        self._asking.disconnect()
 
 
 async def record(

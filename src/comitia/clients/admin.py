@@ -1,8 +1,7 @@
-"""The requests of other programs to a running node, over its HTTP port."""
+"""The client of a node's admin API (HTTP), and the credentials with which a program logs in."""
 
 from __future__ import annotations
 
-import asyncio
 import http.client
 import json
 import socket
@@ -12,81 +11,79 @@ from typing import Any
 
 import msgspec
 
+from comitia.clients.streams import Stream, open_stream
 from comitia.node.admin.status import Status
 from comitia.node.tls.certificates import by_the_clock
-from comitia.node.transport.dialer import Dialler, reached
+from comitia.node.transport.dialer import reached
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 20.0
 STATUS_TIMEOUT_S = 3.0
-"""How long a node may take to report its status."""
+"""The default timeout of a status request."""
 
 
 class Credentials:
-    """The identity with which this program reaches protected nodes."""
+    """The TLS settings, user name and password with which this program connects to nodes."""
 
     def __init__(self) -> None:
         self.tls: ssl.SSLContext | None = None
-        """The TLS settings that identify encrypted nodes: `certificates.trusting`."""
+        """The TLS context that verifies the nodes' certificates; None for plain TCP."""
 
         self.user, self.password = "default", ""
         """The user name and password, if any."""
 
     @property
     def headers(self) -> dict[str, str]:
-        """Return the headers of HTTP requests."""
-        said = {"content-type": "application/json"}
+        """The headers of an admin request, with basic authentication if a password is set."""
+        headers = {"content-type": "application/json"}
         if self.password:
             token = b64encode(f"{self.user}:{self.password}".encode()).decode()
-            said["authorization"] = f"Basic {token}"
-        return said
+            headers["authorization"] = f"Basic {token}"
+        return headers
 
     @property
-    def greeting(self) -> bytes:
-        """Return the first command for Redis: nothing, or the authentication."""
+    def auth_command(self) -> bytes:
+        """The encoded Redis AUTH command; empty if no password is set."""
         if not self.password:
             return b""
         words = (b"AUTH", self.user.encode(), self.password.encode())
         return b"*3\r\n" + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
 
-    async def open(self, at: Address) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Return a connection to a node's Redis port.  Raises OSError."""
-        reader = asyncio.StreamReader()
-        protocol = asyncio.StreamReaderProtocol(reader)
-        transport, _ = await Dialler().open(lambda: protocol, at.host, at.port, self.tls)
-        writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
-        if self.greeting:
-            writer.write(self.greeting)
+    async def open(self, at: Address) -> Stream:
+        """Connect to a node's Redis port and log in.  Raises OSError."""
+        reader, writer = await open_stream(at, self.tls)
+        if self.auth_command:
+            writer.write(self.auth_command)
             _check_auth_reply(await reader.readline())
         return reader, writer
 
     def connect(self, at: Address, timeout_s: float) -> socket.socket:
-        """Return a connection to a node's Redis port.  Raises OSError."""
-        found = reached(at.host, at.port, timeout_s)
+        """Like `open`, but return a blocking socket.  Raises OSError."""
+        connection = reached(at.host, at.port, timeout_s)
         try:
             if self.tls is not None:
-                found = self.tls.wrap_socket(found, server_hostname=at.host)
-            if self.greeting:
-                found.sendall(self.greeting)
-                _check_auth_reply(found.recv(1 << 10))
+                connection = self.tls.wrap_socket(connection, server_hostname=at.host)
+            if self.auth_command:
+                connection.sendall(self.auth_command)
+                _check_auth_reply(connection.recv(1 << 10))
         except OSError:
-            found.close()
+            connection.close()
             raise
-        return found
+        return connection
 
 
 def _check_auth_reply(reply: bytes) -> None:
-    """Raise ConnectionRefusedError if a greeting was answered with an error."""
+    """Raise ConnectionRefusedError if `reply`, the reply to AUTH, is an error."""
     if not reply.startswith(b"+"):
         raise ConnectionRefusedError(reply.decode(errors="replace").strip().removeprefix("-"))
 
 
 credentials = Credentials()
-"""Set once, when the program starts, by the options of the `comitia` command."""
+"""This process's credentials.  The `comitia` command sets them from its options at start-up."""
 
 
 class _HttpConnection(http.client.HTTPConnection):
-    """A connection that a name server delays no longer than its timeout."""
+    """An HTTP connection whose timeout also covers the DNS lookup."""
 
     def connect(self) -> None:
         self.sock = reached(self.host, self.port, self.timeout)
@@ -102,7 +99,7 @@ class _HttpsConnection(_HttpConnection):
 
 
 def call(method: str, at: str, path: str, body: object = None, timeout_s: float = TIMEOUT_S) -> Any:
-    """Return (code, decoded JSON) of a node's answer.  Raises OSError."""
+    """Send an admin request; return the HTTP status and the decoded JSON.  Raises OSError."""
     connection = http_connection(at, timeout_s)
     try:
         data = None if body is None else json.dumps(body)
@@ -126,20 +123,20 @@ def call(method: str, at: str, path: str, body: object = None, timeout_s: float 
 
 
 def http_connection(at: str, timeout_s: float) -> http.client.HTTPConnection:
-    """Return a connection, not opened yet, to the node at `at`.  Raises ValueError."""
+    """Return an unopened HTTP or HTTPS connection to the node at `at`.  Raises ValueError."""
     address = Address.parse(at)
     kind = _HttpConnection if credentials.tls is None else _HttpsConnection
     return kind(address.host, address.port, timeout=timeout_s)
 
 
 def _speaks_tls(at: str) -> bool:
-    """Return whether the server at `at` answers a client that speaks TLS."""
+    """Return whether the server at `at` completes a TLS handshake."""
     address = Address.parse(at)
-    asking = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    asking.check_hostname, asking.verify_mode = False, ssl.CERT_NONE  # it is sent no data
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent
     try:
         with reached(address.host, address.port, STATUS_TIMEOUT_S) as plain:
-            asking.wrap_socket(plain).close()
+            context.wrap_socket(plain).close()
     except OSError:
         return False
     return True
@@ -161,9 +158,9 @@ def _explain_tls_error(error: ssl.SSLError) -> str:
     return f"no encrypted connection: {error.reason or error}"
 
 
-def status_of(at: str, patience_s: float = STATUS_TIMEOUT_S) -> Status:
+def status_of(at: str, timeout_s: float = STATUS_TIMEOUT_S) -> Status:
     """Return the status of the node at `at`.  Raises OSError."""
-    code, answer = call("GET", at, "/status", timeout_s=patience_s)
+    code, answer = call("GET", at, "/status", timeout_s=timeout_s)
     if code != 200:
         raise ConnectionError(f"{at}: {answer.get('error', code)}")
     try:

@@ -8,11 +8,19 @@ REQUEST_TIMEOUT_S = 10.0
 """By default, a request without a reply after this long has an indeterminate outcome."""
 
 
-class RequestRefused(Exception):
+class RequestError(Exception):
+    """A request did not succeed.  `code` is the server's error code, if the server sent one."""
+
+    def __init__(self, message: str = "", code: int | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class RequestRefused(RequestError):
     """The request was not executed, and never will be."""
 
 
-class IndeterminateOutcome(Exception):
+class IndeterminateOutcome(RequestError):
     """The request may have been executed, or may yet be executed, at most once."""
 
 

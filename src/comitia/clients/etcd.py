@@ -1,14 +1,17 @@
-"""A client of etcd's JSON gateway that retries nothing, so its caller knows every outcome."""
+"""A client of etcd's JSON gateway, for unary and streaming calls."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import json
+import ssl
 from base64 import b64encode
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator
 from random import Random
 from typing import Any, Final
+
+import h11
 
 from comitia.clients.errors import (
     REQUEST_TIMEOUT_S,
@@ -17,110 +20,141 @@ from comitia.clients.errors import (
     UnexpectedReply,
 )
 from comitia.clients.request_gate import RequestGate
-from comitia.system.addresses import Address
+from comitia.clients.streams import Stream, Targets, open_stream
 
 INDETERMINATE_CODES: Final = (1, 2, 4, 8, 14)
-"""The codes of gRPC for cancelled, unknown, deadline exceeded, exhausted and unavailable."""
+"""The gRPC codes Cancelled, Unknown, DeadlineExceeded, ResourceExhausted and Unavailable."""
 NOT_EXECUTED: Final = "there is no connection available"
-"""After this message, and no other, etcd's own client repeats a write."""
+"""The only error message after which etcd's own client retries a write."""
 
 
 class EtcdErrorReply(UnexpectedReply):
-    """The server has answered with an error that a healthy cluster would give as well."""
+    """The server answered with an error that a healthy cluster would give as well."""
+
+
+class UnknownEtcdMethod(UnexpectedReply):
+    """The server answered 404 without a gRPC code: it does not have the requested path."""
 
 
 class EtcdClient:
-    """A connection to one of several servers, renewed when necessary."""
+    """Sends one request at a time to a random server, and reconnects after a failure."""
 
     def __init__(
-        self, targets: Callable[[], Sequence[Address]], random: Random, curtain: RequestGate
+        self,
+        targets: Targets,
+        rng: Random | None = None,
+        gate: RequestGate | None = None,
+        *,
+        tls: ssl.SSLContext | None = None,
+        token: str = "",
     ) -> None:
-        self._targets, self._random, self.curtain = targets, random, curtain
-        self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        """`token` is the result of etcd's Authenticate call, if the cluster requires one."""
+        self._targets, self._rng, self.gate = targets, rng or Random(), gate or RequestGate()
+        self._tls, self._token = tls, token
+        self._stream: Stream | None = None
+        self._host = ""
 
     async def call(
-        self, path: str, patience_s: float = REQUEST_TIMEOUT_S, /, **request: object
+        self, path: str, timeout_s: float = REQUEST_TIMEOUT_S, /, **request: object
     ) -> Any:
-        """Return the only answer to a request.  Raises Refused, Unknown, Declined."""
-        answers = [answer async for answer in self.answers(path, patience_s, **request)]
-        if len(answers) != 1:
-            raise IndeterminateOutcome(f"{path} gave {len(answers)} answers")
-        return answers[0]
+        """Post `request` to /v3/`path`, and return the single response.  Raises RequestError."""
+        responses = [response async for response in self.stream(path, timeout_s, **request)]
+        if len(responses) != 1:
+            raise IndeterminateOutcome(f"{path} gave {len(responses)} answers")
+        return responses[0]
 
-    async def answers(
-        self, path: str, patience_s: float, /, **request: object
+    async def stream(
+        self, path: str, timeout_s: float, /, **request: object
     ) -> AsyncGenerator[Any, None]:
-        """Yield the answers to a request as they come.  Raises Refused, Unknown, Declined."""
-        act = await self.curtain.wait()
-        reader, writer = await self._connection()
-        body = json.dumps(request, default=lambda value: b64encode(value).decode()).encode()
-        head = f"POST /v3/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
-        writer.write(head.encode() + body)
-        lines, complete = _lines(reader), False
-        try:
-            while True:
-                async with asyncio.timeout(patience_s):
-                    line = await anext(lines, None)
-                if line is None:
-                    break
-                self.curtain.check(act)
-                yield _result(path, line)
-            complete = True
-        except (OSError, EOFError) as error:
-            raise IndeterminateOutcome(str(error) or "no answer in time") from error
-        finally:
-            if not complete:
-                self.hang_up()
+        """Post `request` to /v3/`path`, and yield each response as it arrives.
 
-    async def _connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        Values of type bytes are sent as base64.  The call times out when the server is silent for
+        `timeout_s`.  Raises RequestError.
+        """
+        epoch = await self.gate.wait()
+        reader, writer = await self._connect()
+        http, reusable = h11.Connection(h11.CLIENT), False
+        try:
+            writer.write(self._encode(http, path, request))
+            async with contextlib.aclosing(_body_lines(http, reader, timeout_s)) as lines:
+                async for status, line in lines:
+                    self.gate.check(epoch)
+                    yield _decode(path, status, line)
+            reusable = http.their_state is h11.DONE
+        except OSError as error:
+            raise IndeterminateOutcome(str(error) or "no answer in time") from error
+        except h11.RemoteProtocolError as error:
+            raise IndeterminateOutcome(f"no complete HTTP response: {error}") from error
+        finally:
+            if not reusable:
+                self.disconnect()
+
+    def _encode(self, http: h11.Connection, path: str, request: object) -> bytes:
+        body = json.dumps(request, default=lambda value: b64encode(value).decode()).encode()
+        headers = [("host", self._host), ("content-length", str(len(body)))]
+        if self._token:
+            headers.append(("authorization", self._token))
+        head = h11.Request(method="POST", target=f"/v3/{path}", headers=headers)
+        return http.send(head) + http.send(h11.Data(body)) + http.send(h11.EndOfMessage())
+
+    async def _connect(self) -> Stream:
         if self._stream is not None and self._stream[0].at_eof():
-            self.hang_up()
+            self.disconnect()
         if self._stream is None:
-            at = self._random.choice(self._targets())
+            at = self._rng.choice(self._targets())
             try:
                 async with asyncio.timeout(REQUEST_TIMEOUT_S):
-                    self._stream = await asyncio.open_connection(at.host, at.port)
+                    self._stream, self._host = await open_stream(at, self._tls), str(at)
             except OSError as error:
-                raise RequestRefused(f"{at} is not reached: {error}") from error
+                raise RequestRefused(f"cannot connect: {str(error) or 'timed out'}") from error
         return self._stream
 
-    def hang_up(self) -> None:
-        """Ask any server next time."""
+    def disconnect(self) -> None:
+        """Close the connection; the next request reconnects to a random server."""
         if self._stream is not None:
             self._stream[1].transport.abort()
             self._stream = None
 
 
-async def _lines(reader: asyncio.StreamReader) -> AsyncGenerator[bytes, None]:
-    """Yield the lines in the body of one response."""
-    head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower()
-    _, sized, size = head.partition("\r\ncontent-length:")
-    rest = await reader.readexactly(int(size.split()[0])) if sized else b""
-    while not sized:
-        length = int(await reader.readuntil(b"\r\n"), 16)
-        if not length:
-            while await reader.readuntil(b"\r\n") != b"\r\n":
-                continue  # a trailer
-            break
-        *lines, rest = (rest + (await reader.readexactly(length + 2))[:-2]).split(b"\n")
-        for line in filter(None, lines):
-            yield line
-    for line in rest.splitlines():
-        yield line
+async def _body_lines(
+    http: h11.Connection, reader: asyncio.StreamReader, timeout_s: float
+) -> AsyncGenerator[tuple[int, bytes], None]:
+    """Read one HTTP response; yield each line of its body, paired with the status code."""
+    status, partial = 0, bytearray()
+    while not isinstance(event := http.next_event(), h11.EndOfMessage):
+        if event is h11.NEED_DATA:
+            async with asyncio.timeout(timeout_s):
+                data = await reader.read(1 << 16)
+            if not data and not status:
+                raise ConnectionResetError("the server closed the connection")
+            http.receive_data(data)
+        elif isinstance(event, h11.Response):
+            status = event.status_code
+        elif isinstance(event, h11.Data):
+            partial += event.data
+            if b"\n" in event.data:
+                *lines, partial = partial.split(b"\n")
+                for line in filter(None, lines):
+                    yield status, bytes(line)
+    if partial or status != 200:
+        yield status, bytes(partial)
 
 
-def _result(path: str, line: bytes) -> Any:
-    """Return the answer in a line.  Raises Refused, Unknown, Declined."""
-    answer = None
+def _decode(path: str, status: int, line: bytes) -> Any:
+    """Return the response in `line`, or raise the RequestError that it stands for."""
+    if status == 404 and b'"code"' not in line:
+        raise UnknownEtcdMethod(f"{path} was answered with 404 {line[:80]!r}")
+    response = None
     with contextlib.suppress(ValueError):
-        answer = json.loads(line)
-    if not isinstance(answer, dict):
-        raise UnexpectedReply(f"{path} was answered with {line[:80]!r}")
-    if "error" not in answer:
-        return answer.get("result", answer)
-    error = answer["error"] if isinstance(answer["error"], dict) else answer  # in a stream or not
-    message = f"{path}: {error.get('message', answer['error'])}"
+        response = json.loads(line)
+    if not isinstance(response, dict):
+        raise UnexpectedReply(f"{path} was answered with {status} {line[:80]!r}")
+    if status == 200 and "error" not in response:
+        return response.get("result", response)
+    # A stream nests its error; a unary call has the fields at the top level.
+    error = response["error"] if isinstance(response.get("error"), dict) else response
+    message = f"{path}: {error.get('message', response.get('error', status))}"
+    code = error.get("code", error.get("grpc_code"))
     if NOT_EXECUTED in message:
-        raise RequestRefused(message)
-    unknown = error.get("code", error.get("grpc_code")) in INDETERMINATE_CODES
-    raise (IndeterminateOutcome if unknown else EtcdErrorReply)(message)
+        raise RequestRefused(message, code)
+    raise (IndeterminateOutcome if code in INDETERMINATE_CODES else EtcdErrorReply)(message, code)

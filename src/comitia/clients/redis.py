@@ -1,9 +1,9 @@
-"""A client of a Redis port for internal tools that act as users: torture, bench, dashboard."""
+"""The Redis client of the project's own tools: torture, benchmarks, import and the dashboard."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
@@ -11,34 +11,35 @@ import hiredis
 
 from comitia.clients.admin import credentials
 from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, RequestRefused
+from comitia.clients.streams import Targets
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
 from comitia.wire.redis.outcomes import CommandOutcome, said
 
 
 class RedisConnection:
-    """One connection.  After an error it cannot be used any more."""
+    """A connection to one Redis server, with pipelining.  An OSError makes it unusable."""
 
     def __init__(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, patience_s: float
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, timeout_s: float
     ) -> None:
-        self._reader, self._writer, self._patience_s = reader, writer, patience_s
+        self._reader, self._writer, self._timeout_s = reader, writer, timeout_s
         self._parser = hiredis.Reader()
 
     @classmethod
-    async def open(cls, at: Address, patience_s: float) -> RedisConnection:
-        """Connect within `patience_s`, and wait as long for each answer.  Raises OSError."""
-        async with asyncio.timeout(patience_s):
-            return cls(*await credentials.open(at), patience_s)
+    async def open(cls, at: Address, timeout_s: float) -> RedisConnection:
+        """Connect and log in.  `timeout_s` limits that, and each `execute`.  Raises OSError."""
+        async with asyncio.timeout(timeout_s):
+            return cls(*await credentials.open(at), timeout_s)
 
-    async def ask(self, *commands: Sequence[bytes]) -> list[Any]:
-        """Return the replies; errors of the server are `hiredis.ReplyError` objects among them.
+    async def execute(self, *commands: Sequence[bytes]) -> list[Any]:
+        """Send `commands` and return their replies; an error reply is a `hiredis.ReplyError`.
 
         Raises OSError if replies are missing: unanswered commands may have been executed.
         """
         self._writer.write(b"".join(map(bulk_command, commands)))
         replies: list[Any] = []
-        async with asyncio.timeout(self._patience_s):
+        async with asyncio.timeout(self._timeout_s):
             while len(replies) < len(commands):
                 try:
                     reply = self._parser.gets()
@@ -53,53 +54,57 @@ class RedisConnection:
         return replies
 
     def close(self) -> None:
-        """Close the connection, whatever is under way."""
+        """Close the connection at once, even with commands in flight."""
         self._writer.transport.abort()
 
 
 class RedisClient:
-    """A connection to the Redis port of one of several nodes, renewed when necessary."""
+    """Sends one command at a time to a random server, and reconnects after a failure."""
 
-    def __init__(self, targets: Callable[[], Sequence[Address]], random: Random) -> None:
-        self._targets, self._random = targets, random
-        self._client: RedisConnection | None = None
+    def __init__(self, targets: Targets, rng: Random) -> None:
+        self._targets, self._rng = targets, rng
+        self._connection: RedisConnection | None = None
 
-    async def ask(self, *args: bytes) -> object:
-        """Return the reply.  Raises Refused or Unknown."""
-        if self._client is None:
-            at = self._random.choice(self._targets())
+    async def execute(self, *args: bytes) -> object:
+        """Return the reply, with bytes decoded.  Raises Refused or Unknown."""
+        if self._connection is None:
+            at = self._rng.choice(self._targets())
             try:
-                self._client = await RedisConnection.open(at, REQUEST_TIMEOUT_S)
+                self._connection = await RedisConnection.open(at, REQUEST_TIMEOUT_S)
             except OSError as error:
                 raise RequestRefused(f"{at} is not reached: {error}") from error
         try:
-            [reply] = await self._client.ask(args)
+            [reply] = await self._connection.execute(args)
         except OSError as error:
-            self.hang_up()
+            self.disconnect()
             raise IndeterminateOutcome(str(error) or "no answer in time") from error
         if isinstance(reply, hiredis.ReplyError):
-            if self._random.random() < 0.5:
-                self.hang_up()  # another node may know better
+            if self._rng.random() < 0.5:
+                self.disconnect()  # another node may be able to serve
             refused = said(str(reply)) is CommandOutcome.NOT_EXECUTED
             raise (RequestRefused if refused else IndeterminateOutcome)(str(reply))
         return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
 
     async def read(self, key: bytes) -> object:
-        return await self.ask(b"GET", key)
+        """Return the value of `key` as text, or None."""
+        return await self.execute(b"GET", key)
 
     async def write(self, key: bytes, value: bytes) -> None:
-        await self.ask(b"SET", key, value)
+        """Set `key` to `value`."""
+        await self.execute(b"SET", key, value)
 
     async def increment(self, key: bytes) -> int:
-        value = await self.ask(b"INCR", key)
+        """Add one to the counter `key`, and return its new value."""
+        value = await self.execute(b"INCR", key)
         assert isinstance(value, int)
         return value
 
     async def count(self, key: bytes) -> int:
+        """Return the value of the counter `key`."""
         return int(str(await self.read(key) or 0))
 
-    def hang_up(self) -> None:
-        """Ask another node next time."""
-        if self._client is not None:
-            self._client.close()
-            self._client = None
+    def disconnect(self) -> None:
+        """Close the connection; the next command reconnects to a random server."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None

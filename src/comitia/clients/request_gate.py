@@ -1,4 +1,4 @@
-"""Keeps clients from seeing the writes that restoring a backup is bound to lose."""
+"""Holds clients' requests back while a cluster is backed up and then restored from that backup."""
 
 from __future__ import annotations
 
@@ -11,35 +11,36 @@ from comitia.clients.errors import IndeterminateOutcome
 
 
 class RequestGate:
-    """Stands between the clients and the cluster, and is closed from a backup to its restoration.
+    """While the gate is closed, clients send no request and accept no reply to an earlier one.
 
-    The backup then holds everything that any client has learnt, so every judge stays valid.
+    A backup that is taken while the gate is closed contains every write that a client has seen, so
+    restoring it loses nothing that a history check could miss.  Each closing starts a new epoch.
     """
 
     def __init__(self) -> None:
         self.closed_s: list[float] = []
-        """The times at which the curtain has closed."""
+        """The times at which the gate was closed."""
         self._open = asyncio.Event()
         self._open.set()
 
     @property
-    def act(self) -> int:
-        """The number of the present act, from 0."""
+    def epoch(self) -> int:
+        """The number of times that the gate has been closed."""
         return len(self.closed_s)
 
     async def wait(self) -> int:
-        """Wait until a client may send a request; return the number of the present act."""
+        """Wait until the gate is open; return the current epoch."""
         await self._open.wait()
-        return self.act
+        return self.epoch
 
-    def check(self, act: int) -> None:
-        """Raise Unknown unless a client may see the answer to a request that it sent in `act`."""
-        if act != self.act:
+    def check(self, epoch: int) -> None:
+        """Raise IndeterminateOutcome if the gate has closed since a request was sent in `epoch`."""
+        if epoch != self.epoch:
             raise IndeterminateOutcome("a backup was taken meanwhile")
 
     @contextlib.contextmanager
     def closed(self) -> Iterator[None]:
-        """Hold new requests back, and drop the answers to earlier ones."""
+        """Keep the gate closed for the duration of the block."""
         self.closed_s.append(time.monotonic())
         self._open.clear()
         try:

@@ -1,15 +1,16 @@
-"""A ZooKeeper session that sends one request at a time, and moves between servers when it must.
+"""A ZooKeeper client that sends one request at a time, and moves its session between servers.
 
-Unlike a library's session, it retries nothing and sends no pings by itself: its caller knows the
-outcome of every request, and can fall silent like a program that has crashed.
+Unlike a client library, it sends no pings by itself, so its caller can fall silent like a program
+that has crashed.  It shares no encoding with the front end, so a test through this client notices
+where the front end misreads the protocol.
 """
 
 from __future__ import annotations
 
 import asyncio
+import ssl
 import struct
 import time
-from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final
 
@@ -21,107 +22,128 @@ from comitia.clients.errors import (
     expiry_error,
 )
 from comitia.clients.request_gate import RequestGate
-from comitia.system.addresses import Address
+from comitia.clients.streams import Stream, Targets, open_stream
 
-CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, PING, SET_WATCHES = (
-    1, 2, 3, 4, 5, 8, 11, 101,
-)  # fmt: skip
-XIDS: Final = {PING: -2, SET_WATCHES: -8}
+CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, SYNC, PING = 1, 2, 3, 4, 5, 8, 9, 11
+CLOSE, AUTH, SET_WATCHES = -11, 100, 101
+XIDS: Final = {PING: -2, AUTH: -4, SET_WATCHES: -8}
+"""The fixed xids of the operations that have one."""
 EVENT_XID: Final = -1
 EPHEMERAL, SEQUENTIAL = 1, 2
 NO_NODE, NODE_EXISTS, EXPIRED = -101, -110, -112
 INDETERMINATE_CODES: Final = (-4, -7, -118, -122)
-"""Connection lost, operation timed out, session moved, request timed out."""
+"""The error codes ConnectionLoss, OperationTimeout, SessionMoved and RequestTimeout."""
 STAT: Final = struct.Struct(">qqqqiiiqiiq")
+MAX_HANDSHAKE_BYTES: Final = 1024
 CHILDREN: Final = 9
-"""The place of the number of children in a Stat."""
+"""The index of numChildren in an unpacked Stat."""
 
 
 def integer(number: int) -> bytes:
-    """Return an `int` of the protocol."""
+    """Encode an `int` of Jute, ZooKeeper's serialization format."""
     return struct.pack(">i", number)
 
 
 def buffer(content: bytes) -> bytes:
-    """Return a `buffer` of the protocol, or a frame."""
+    """Prefix `content` with its length, as in a Jute `buffer` or a frame."""
     return integer(len(content)) + content
 
 
 def buffer_at(record: bytes, at: int) -> bytes:
-    """Return the content of the buffer that begins at `at`."""
+    """Return the content of the Jute `buffer` at offset `at` of `record`."""
     (size,) = struct.unpack_from(">i", record, at)
     return record[at + 4 : at + 4 + max(size, 0)]
+
+
+def connect_request(
+    timeout_ms: int, session: int = 0, password: bytes = bytes(16), zxid: int = 0
+) -> bytes:
+    """Return the frame that opens a new session, or resumes `session`."""
+    return buffer(struct.pack(">iqiq", 0, zxid, timeout_ms, session) + buffer(password) + b"\0")
+
+
+def request_frame(operation: int, body: bytes = b"", xid: int = 1) -> bytes:
+    """Return the frame of a request."""
+    return buffer(integer(xid) + integer(operation) + body)
 
 
 OPEN_ACL: Final = integer(1) + integer(31) + buffer(b"world") + buffer(b"anyone")
 
 
 class ZooKeeperClient:
-    """Every request raises Refused or Unknown; after Ended, the next one opens a new session."""
+    """A session.  Requests raise RequestError; after an expiry, the next opens a new session."""
 
     def __init__(
         self,
-        targets: Callable[[], Sequence[Address]],
-        random: Random,
-        curtain: RequestGate,
-        timeout_s: float,
+        targets: Targets,
+        session_timeout_s: float,
+        rng: Random | None = None,
+        gate: RequestGate | None = None,
+        *,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
-        self._targets, self._random, self._curtain = targets, random, curtain
-        self._timeout_s = timeout_s
-        self._stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        self._xid = self._zxid = self._act = 0
-        self.vanish()
+        self._targets, self._rng, self._gate = targets, rng or Random(), gate or RequestGate()
+        self._timeout_s, self._tls = session_timeout_s, tls
+        self._stream: Stream | None = None
+        self._xid = self._epoch = 0
+        self.zxid = 0
+        """The highest zxid in any reply."""
+        self.abandon()
 
-    def vanish(self) -> None:
+    def abandon(self) -> None:
         """Forget the session without closing it."""
-        self.hang_up()
+        self.disconnect()
         self.id, self._password = 0, bytes(16)
-        self.sure_s = 0.0
-        """Clients trust their session for two thirds of its timeout after an answer."""
+        self.valid_until_s = 0.0
+        """The session is certainly alive until this time.
+
+        As in ZooKeeper's clients, that is two thirds of its timeout after the last answered request
+        was sent.
+        """
         self.watched: set[bytes] = set()
-        """The nodes whose data watches have not fired yet."""
+        """The paths whose data watches have not fired yet."""
 
     @property
-    def outdated(self) -> bool:
-        """Whether a backup was restored since the last answer: a request then ends the session."""
-        return self._act != self._curtain.act
+    def predates_restore(self) -> bool:
+        """Whether a backup was restored since the last reply; if so, the session may be gone."""
+        return self._epoch != self._gate.epoch
 
-    def hang_up(self) -> None:
-        """Continue the session at any server next time."""
+    def disconnect(self) -> None:
+        """Close the connection; the next request resumes the session at a random server."""
         if self._stream is not None:
             self._stream[1].transport.abort()
             self._stream = None
 
     async def create(self, path: bytes, data: bytes = b"", flags: int = 0) -> bytes | None:
-        """Return the path of the new node; None if it exists already."""
+        """Create a node and return its path, or None if it exists already."""
         request = buffer(path) + buffer(data) + OPEN_ACL + integer(flags)
-        reply = await self._ask(CREATE, request, NODE_EXISTS)
+        reply = await self._call(CREATE, request, NODE_EXISTS)
         return None if reply is None else buffer_at(reply, 0)
 
     async def delete(self, path: bytes) -> bool:
-        """Return whether there was such a node."""
-        return await self._ask(DELETE, buffer(path) + integer(-1), NO_NODE) is not None
+        """Delete a node; return whether it existed."""
+        return await self._call(DELETE, buffer(path) + integer(-1), NO_NODE) is not None
 
     async def set_data(self, path: bytes, data: bytes) -> bool:
-        """Return whether there is such a node."""
+        """Set a node's data; return whether the node exists."""
         request = buffer(path) + buffer(data) + integer(-1)
-        return await self._ask(SET_DATA, request, NO_NODE) is not None
+        return await self._call(SET_DATA, request, NO_NODE) is not None
 
     async def get_data(self, path: bytes, watch: bool = False) -> bytes | None:
-        """Return the data of a node, if it exists; only then can it be watched."""
-        reply = await self._ask(GET_DATA, buffer(path) + bytes([watch]), NO_NODE)
+        """Return a node's data, or None if it is missing; in that case no watch is set."""
+        reply = await self._call(GET_DATA, buffer(path) + bytes([watch]), NO_NODE)
         if reply is not None and watch:
             self.watched.add(path)
         return None if reply is None else buffer_at(reply, 0)
 
     async def stat(self, path: bytes) -> tuple[int, ...] | None:
-        """Return the Stat of a node, if it exists."""
-        reply = await self._ask(EXISTS, buffer(path) + b"\0", NO_NODE)
+        """Return a node's Stat, or None if the node is missing."""
+        reply = await self._call(EXISTS, buffer(path) + b"\0", NO_NODE)
         return None if reply is None else STAT.unpack(reply)
 
     async def children(self, path: bytes) -> list[bytes]:
         """Return the names of a node's children; a missing node has none."""
-        reply = await self._ask(GET_CHILDREN, buffer(path) + b"\0", NO_NODE) or b""
+        reply = await self._call(GET_CHILDREN, buffer(path) + b"\0", NO_NODE) or b""
         names, at = [], 4
         while at < len(reply):
             names.append(buffer_at(reply, at))
@@ -129,61 +151,76 @@ class ZooKeeperClient:
         return names
 
     async def ping(self) -> None:
-        """Tell the server that this client is alive."""
-        await self._ask(PING, b"")
+        """Send a ping, which keeps the session alive."""
+        await self._call(PING, b"")
 
-    async def _ask(self, kind: int, request: bytes, *expected: int) -> bytes | None:
-        """Return the body of the reply; None for an `expected` error."""
-        act, sent = await self._curtain.wait(), False
-        try:
-            async with asyncio.timeout(min(REQUEST_TIMEOUT_S, self._timeout_s * 2 / 3)):
-                if self._stream is None:
-                    await self._attach(act)
-                sent, asked_s = True, time.monotonic()
-                error, reply = await self._exchange(kind, request, act)
-        except (OSError, EOFError) as broken:
-            self.hang_up()
-            raise (IndeterminateOutcome if sent else RequestRefused)(
-                str(broken) or "no answer in time"
-            ) from broken
-        except IndeterminateOutcome:
-            self.hang_up()
-            raise
+    async def _call(self, operation: int, body: bytes, *expected: int) -> bytes | None:
+        """Return the body of the reply, or None if its error code is among the `expected` ones."""
+        error, reply = await self.request(operation, body)
         if error and error not in expected:
-            self.hang_up()
+            self.disconnect()
             raise UnexpectedReply(
-                f"request type {kind} was answered with error {error}: {request[:60]!r}"
+                f"request type {operation} was answered with error {error}: {body[:60]!r}", error
             )
-        self.sure_s, self._act = asked_s + self._timeout_s * 2 / 3, act
         return None if error else reply
 
-    async def _attach(self, act: int) -> None:
-        """Connect to any server, and set the session's watches there."""
-        at = self._random.choice(self._targets())
-        self._stream = await asyncio.open_connection(at.host, at.port)
-        asked = struct.pack(">iqiq", 0, self._zxid, round(self._timeout_s * 1000), self.id)
-        self._stream[1].write(buffer(asked + buffer(self._password) + b"\0"))
-        answer = await self._frame(act)
+    async def request(
+        self, operation: int, body: bytes, timeout_s: float | None = None
+    ) -> tuple[int, bytes]:
+        """Send any request; return the reply's error code, 0 for success, and its body.
+
+        By default, the request times out after two thirds of the session's timeout at the latest.
+        Raises RequestError, and then closes the connection.
+        """
+        epoch, sent = await self._gate.wait(), False
+        timeout_s = timeout_s or min(REQUEST_TIMEOUT_S, self._timeout_s * 2 / 3)
+        try:
+            async with asyncio.timeout(timeout_s):
+                if self._stream is None:
+                    await self._connect(epoch)
+                sent, sent_s = True, time.monotonic()
+                reply = await self._exchange(operation, body, epoch)
+        except (OSError, EOFError) as error:
+            self.disconnect()
+            reason = "the server closed the connection" if isinstance(error, EOFError) else error
+            kind = IndeterminateOutcome if sent else RequestRefused
+            raise kind(str(reason) or "no answer in time") from error
+        except struct.error as error:
+            self.disconnect()
+            raise UnexpectedReply(f"a reply is too short: {error}") from error
+        except IndeterminateOutcome:
+            self.disconnect()
+            raise
+        self.valid_until_s, self._epoch = sent_s + self._timeout_s * 2 / 3, epoch
+        return reply
+
+    async def _connect(self, epoch: int) -> None:
+        """Open or resume the session at a random server, and set its watches there again."""
+        at = self._rng.choice(self._targets())
+        self._stream = await open_stream(at, self._tls)
+        timeout_ms = round(self._timeout_s * 1000)
+        self._stream[1].write(connect_request(timeout_ms, self.id, self._password, self.zxid))
+        answer = await self._frame(epoch, MAX_HANDSHAKE_BYTES)
         _, timeout_ms, id = struct.unpack_from(">iiq", answer)
         if timeout_ms <= 0:
-            raise self._ended()
+            raise self._expired()
         if self.id not in (0, id):
             raise UnexpectedReply(f"session {self.id:#x} was continued as {id:#x}")
         self.id, self._password, self._timeout_s = id, buffer_at(answer, 16), timeout_ms / 1000
         if self.watched:
             paths = integer(len(self.watched)) + b"".join(map(buffer, self.watched))
-            request = struct.pack(">q", self._zxid) + paths + integer(0) + integer(0)
-            if (error := (await self._exchange(SET_WATCHES, request, act))[0]) != 0:
+            request = struct.pack(">q", self.zxid) + paths + integer(0) + integer(0)
+            if (error := (await self._exchange(SET_WATCHES, request, epoch))[0]) != 0:
                 raise UnexpectedReply(f"setWatches was answered with error {error}")
 
-    async def _exchange(self, kind: int, request: bytes, act: int) -> tuple[int, bytes]:
-        """Send a request; note the events before its reply; return its error code and body."""
+    async def _exchange(self, operation: int, request: bytes, epoch: int) -> tuple[int, bytes]:
+        """Send a request; return its error code and body.  Watch events update `watched`."""
         assert self._stream is not None
         self._xid += 1
-        xid = XIDS.get(kind, self._xid)
-        self._stream[1].write(buffer(integer(xid) + integer(kind) + request))
+        xid = XIDS.get(operation, self._xid)
+        self._stream[1].write(request_frame(operation, request, xid))
         while True:
-            frame = await self._frame(act)
+            frame = await self._frame(epoch)
             answered, zxid, error = struct.unpack_from(">iqi", frame)
             if answered != EVENT_XID:
                 break
@@ -191,21 +228,25 @@ class ZooKeeperClient:
         if answered != xid:
             raise UnexpectedReply(f"request {xid} got the reply to request {answered}")
         if error == EXPIRED:
-            raise self._ended()
+            raise self._expired()
         if error in INDETERMINATE_CODES:
-            raise IndeterminateOutcome(f"error {error}")
-        if kind not in XIDS:
-            self._zxid = max(self._zxid, zxid)
+            raise IndeterminateOutcome(f"error {error}", error)
+        if operation not in XIDS:
+            self.zxid = max(self.zxid, zxid)
         return error, frame[16:]
 
-    async def _frame(self, act: int) -> bytes:
+    async def _frame(self, epoch: int, max_bytes: int = 1 << 31) -> bytes:
         assert self._stream is not None
         reader = self._stream[0]
-        frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
-        self._curtain.check(act)
+        if (size := int.from_bytes(await reader.readexactly(4))) > max_bytes:
+            raise UnexpectedReply("the server does not speak ZooKeeper's protocol")
+        frame = await reader.readexactly(size)
+        self._gate.check(epoch)
         return frame
 
-    def _ended(self) -> IndeterminateOutcome:
-        error = expiry_error(f"session {self.id:#x}", 0 if self.outdated else self.sure_s)
-        self.vanish()
+    def _expired(self) -> IndeterminateOutcome:
+        error = expiry_error(
+            f"session {self.id:#x}", 0 if self.predates_restore else self.valid_until_s
+        )
+        self.abandon()
         return error

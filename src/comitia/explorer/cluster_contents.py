@@ -44,10 +44,10 @@ class CountingClient:
     def __init__(self, client: RedisConnection, count: Callable[[int], None]) -> None:
         self._client, self._count = client, count
 
-    async def ask(self, *commands: Sequence[bytes]) -> list[Any]:
+    async def execute(self, *commands: Sequence[bytes]) -> list[Any]:
         """Return the replies, as `RedisConnection.ask` does."""
         self._count(len(commands))  # before: a node may be asked for its load meanwhile
-        replies = await self._client.ask(*commands)
+        replies = await self._client.execute(*commands)
         self._count(-sum(isinstance(reply, hiredis.ReplyError) for reply in replies))
         return replies
 
@@ -97,7 +97,7 @@ async def _scan(client: CountingClient, prefix: bytes) -> ClusterContents:
     names: list[bytes] = []
     cursor = b"0"
     for _ in range(MAX_SCANS):
-        [reply] = await client.ask([b"SCAN", cursor, b"MATCH", pattern, b"COUNT", b"1000"])
+        [reply] = await client.execute([b"SCAN", cursor, b"MATCH", pattern, b"COUNT", b"1000"])
         if isinstance(reply, hiredis.ReplyError):
             return ClusterContents(error=str(reply))
         cursor = reply[0]
@@ -117,14 +117,16 @@ async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
     if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
         raise ValueError(types[0])
     ttls = await _ask_per_key(client, b"PTTL", names)
-    sizes = await client.ask(
+    sizes = await client.execute(
         *(
             [SIZE_COMMANDS.get(kind, b"EXISTS"), name]
             for kind, name in zip(types, names, strict=True)
         )
     )
     strings = [name for kind, name in zip(types, names, strict=True) if kind == b"string"]
-    found = await client.ask(*([b"GETRANGE", name, b"0", b"%d" % (LENGTH - 1)] for name in strings))
+    found = await client.execute(
+        *([b"GETRANGE", name, b"0", b"%d" % (LENGTH - 1)] for name in strings)
+    )
     starts = dict(zip(strings, found, strict=True))
     return [
         Key(
@@ -140,11 +142,11 @@ async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
 
 
 async def _ask_per_key(client: CountingClient, word: bytes, names: Sequence[bytes]) -> list[Any]:
-    return await client.ask(*([word, name] for name in names))
+    return await client.execute(*([word, name] for name in names))
 
 
 async def _held_locks(client: CountingClient) -> list[Held]:
-    [places] = await client.ask([b"COORDINATION.ASK", b"PLACES"])
+    [places] = await client.execute([b"COORDINATION.ASK", b"PLACES"])
     if isinstance(places, hiredis.ReplyError):
         return []  # no log, or some member does not know of locks yet
     return [

@@ -96,13 +96,13 @@ class TortureWorkload:
     def __init__(self, plan: TorturePlan, targets: Callable[[], Sequence[Address]]) -> None:
         """The front door listens at `targets`."""
         self._plan = plan
-        self.findings, self.curtain = WorkloadResults(), RequestGate()
+        self.findings, self.gate = WorkloadResults(), RequestGate()
         self._ledgers: etcd.Histories = {}
         cast = ClientPool(plan.seed, plan.pause_ms / 1000, self.findings)
         if plan.door == "zookeeper":
-            zookeeper.add_clients(cast, targets, self.curtain)
+            zookeeper.add_clients(cast, targets, self.gate)
         elif plan.door == "etcd":
-            etcd.add_clients(cast, targets, self.curtain, self._ledgers)
+            etcd.add_clients(cast, targets, self.gate, self._ledgers)
         else:
             asking = partial(RedisClient, targets)
             cast.add(6, RegisterClient, asking)
@@ -125,7 +125,7 @@ class TortureWorkload:
             await _final_checks(self.clients, self.findings, self._plan.slack * RECOVERY_TIMEOUT_S)
         finally:
             for client in self.clients:
-                client.asking.hang_up()
+                client.asking.disconnect()
 
     def judge(self) -> None:
         """Check whether every client was served correctly, and write the histories down."""
@@ -139,9 +139,9 @@ class TortureWorkload:
         if findings.tenures:
             (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
             findings.wrong += islice(lock_history.find_violations(findings.tenures), MAX_VIOLATIONS)
-        for act, each in self._ledgers.items():
-            each.restored_s = [*self.curtain.closed_s, inf][act]
-            (data / f"ledger-{act}.json").write_bytes(msgspec.json.encode(each))
+        for epoch, each in self._ledgers.items():
+            each.restored_s = [*self.gate.closed_s, inf][epoch]
+            (data / f"ledger-{epoch}.json").write_bytes(msgspec.json.encode(each))
             findings.wrong += islice(history_check.find_violations(each), MAX_VIOLATIONS)
 
 
@@ -177,9 +177,9 @@ async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureRepo
 
     audience, guest = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
     findings = audience.findings
-    curtain = None if plan.door == "redis" or plan.program else audience.curtain
+    gate = None if plan.door == "redis" or plan.program else audience.gate
     random = Random(f"{plan.seed} faults")
-    faults = FaultInjector(cluster, relay, random, plan.slack, curtain, at_leader=plan.at_leader)
+    faults = FaultInjector(cluster, relay, random, plan.slack, gate, at_leader=plan.at_leader)
     try:
         cluster.start_all()
         if cluster.gateway is not None:

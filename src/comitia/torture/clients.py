@@ -46,7 +46,7 @@ class WorkloadResults:
 class ConnectionAPI(Protocol):
     """A client's way to the cluster.  Every request raises Refused or Unknown."""
 
-    def hang_up(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection; the next request opens another."""
 
 
@@ -219,7 +219,7 @@ class RedisLockClient(WorkloadClient[RedisClient]):
         lock, me = self.random.randrange(3), f"{self.number}-{self.random.getrandbits(40)}"
         asked_s = time.monotonic()
         key = b"lock:%d" % lock
-        taken = await self.asking.ask(b"SET", key, me.encode(), b"NX", b"PX", b"%d" % LOCK_MS)
+        taken = await self.asking.execute(b"SET", key, me.encode(), b"NX", b"PX", b"%d" % LOCK_MS)
         answered_s = time.monotonic()
         if taken is None:
             return
@@ -235,7 +235,7 @@ class RedisLockClient(WorkloadClient[RedisClient]):
         """Check that every lock ends, and not much later than it should."""
         await asyncio.sleep(LOCK_MS / 1000 + 1)
         for lock in self.locks.held:
-            if (holder := await self.asking.ask(b"GET", b"lock:%d" % lock)) is not None:
+            if (holder := await self.asking.execute(b"GET", b"lock:%d" % lock)) is not None:
                 self.findings.wrong.append(f"lock:{lock} is still held by {holder}")
 
 

@@ -62,16 +62,16 @@ class FaultInjector:
         relay: PartitionProxy,
         random: Random,
         slack: float = 1.0,
-        curtain: RequestGate | None = None,
+        gate: RequestGate | None = None,
         *,
         at_leader: bool = False,
     ) -> None:
         """Every step may take `slack` times as long as on a quiet machine.
 
-        Backups are restored only if the clients stand behind a `curtain`.  With `at_leader`, every
+        Backups are restored only if the clients stand behind a `gate`.  With `at_leader`, every
         fault of one member hits the leader.
         """
-        self.slack, self.curtain, self.at_leader = slack, curtain, at_leader
+        self.slack, self.gate, self.at_leader = slack, gate, at_leader
         self.cluster, self.relay, self.random = cluster, relay, random
         self.counts: dict[str, int] = {}
         self.wrong: list[str] = []
@@ -89,7 +89,7 @@ class FaultInjector:
             left_out.add("wrong-clock")
         if sys.platform != "linux":
             left_out.add("full-disk")
-        if self.curtain is None:
+        if self.gate is None:
             left_out.add("restore")
         return [name for name in FAULTS if name not in left_out]
 
@@ -280,10 +280,10 @@ class FaultInjector:
 
     async def restore(self) -> None:
         """Take a backup, lose all disks, and make a new cluster of the backup at the same ports."""
-        assert self.curtain is not None
+        assert self.gate is not None
         cluster = self.cluster
         backup, made = cluster.data / "backup", cluster.data / "restored"
-        with self.curtain.closed():
+        with self.gate.closed():
             await self._operate("backup", str(backup), *self._naming(cluster.ids))
             for id in cluster.ids:
                 await self.end(id)

@@ -28,7 +28,7 @@ CRASH_PROBABILITY = {LOCK: 0.04, ELECTION: 0.3}
 class LockSessionAPI(ConnectionAPI, Protocol):
     """A session with one place in a queue.  Its requests raise Refused and Unknown."""
 
-    sure_s: float
+    valid_until_s: float
     """The cluster has promised that the session lasts until this time."""
 
     async def win(self, name: str, owner: str) -> int:
@@ -40,7 +40,7 @@ class LockSessionAPI(ConnectionAPI, Protocol):
     async def resign(self) -> None:
         """Leave the queue."""
 
-    def vanish(self) -> None:
+    def abandon(self) -> None:
         """Forget the session without telling the cluster, like a program that crashes."""
 
     async def first(self, name: str) -> tuple[str, int] | None:
@@ -65,16 +65,18 @@ class LockContender(WorkloadClient[LockSessionAPI]):
         owner = f"{self.number}-{self.random.getrandbits(40)}"
         try:
             token = await self.asking.win(self.name, owner)
-            tenure = HoldInterval(self.name, owner, token, time.monotonic(), self.asking.sure_s)
+            tenure = HoldInterval(
+                self.name, owner, token, time.monotonic(), self.asking.valid_until_s
+            )
             self.findings.tenures.append(tenure)
             await self._hold(tenure)
             if self.random.random() < CRASH_PROBABILITY[self.name]:
-                self.asking.vanish()
+                self.asking.abandon()
             else:
                 tenure.until_s = min(tenure.until_s, time.monotonic())
                 await self.asking.resign()
         except (RequestRefused, IndeterminateOutcome):
-            self.asking.vanish()
+            self.asking.abandon()
             raise
 
     async def _hold(self, tenure: HoldInterval) -> None:
@@ -89,7 +91,7 @@ class LockContender(WorkloadClient[LockSessionAPI]):
             except (RequestRefused, IndeterminateOutcome):
                 continue
             finally:
-                tenure.until_s = self.asking.sure_s
+                tenure.until_s = self.asking.valid_until_s
 
 
 class LockObserver(WorkloadClient[LockSessionAPI]):

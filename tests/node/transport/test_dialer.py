@@ -123,7 +123,7 @@ def test_what_a_slow_name_server_says_is_used_by_who_asks_again_and_others_do_no
         port = server.sockets[0].getsockname()[1]
         dialler = Dialler()
         with pytest.raises(TimeoutError, match="where slow"):
-            status_of(f"slow.example:{port}", patience_s=0.01)
+            status_of(f"slow.example:{port}", timeout_s=0.01)
         asked.clear()
         for _ in range(50):  # more than any pool of threads has
             with pytest.raises(TimeoutError):

@@ -101,7 +101,7 @@ def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
 ) -> None:
     monkeypatch.setattr(importer, "LARGE_BYTES", 0)  # all containers are built step by step
     monkeypatch.setattr(importer, "RETRY_DELAY_S", 0.0)
-    ask, asked = RedisConnection.ask, 0
+    ask, asked = RedisConnection.execute, 0
 
     async def broken(self: RedisConnection, *commands: Any) -> list[Any]:
         nonlocal asked
@@ -111,7 +111,7 @@ def test_whatever_breaks_off_is_done_again_and_nothing_is_there_twice(
             raise ConnectionResetError("it was executed, and nobody knows")
         return replies
 
-    monkeypatch.setattr(RedisConnection, "ask", broken)
+    monkeypatch.setattr(RedisConnection, "execute", broken)
     result = imported(port, FILES[0])
     assert result.exit_code == 0, result.output
     assert client.lrange("list", 0, -1) == [*"abcdefghi", "70000", "x" * 70]

@@ -66,7 +66,7 @@ class EtcdKeys:
     """Single keys."""
 
     def __init__(self, gateway: EtcdClient) -> None:
-        self._gateway, self.hang_up = gateway, gateway.hang_up
+        self._gateway, self.disconnect = gateway, gateway.disconnect
 
     async def read(self, key: bytes) -> object:
         found = (await self._gateway.call("kv/range", key=key)).get("kvs")
@@ -81,9 +81,9 @@ class EtcdLockSession:
 
     def __init__(self, renewing: EtcdClient, queueing: EtcdClient) -> None:
         self._renewing, self._queueing = renewing, queueing
-        self._lease, self.sure_s, self._act = "", 0.0, 0
+        self._lease, self.valid_until_s, self._epoch = "", 0.0, 0
 
-    def vanish(self) -> None:
+    def abandon(self) -> None:
         self._lease = ""
 
     async def win(self, name: str, owner: str) -> int:
@@ -91,9 +91,9 @@ class EtcdLockSession:
             if self._lease:
                 await self.renew()
         if not self._lease:
-            asked_s, self._act = time.monotonic(), self._renewing.curtain.act
+            asked_s, self._epoch = time.monotonic(), self._renewing.gate.epoch
             self._lease = (await self._renewing.call("lease/grant", TTL=TTL_S))["ID"]
-            self.sure_s = asked_s + TTL_S
+            self.valid_until_s = asked_s + TTL_S
         waiting = asyncio.create_task(self._wait(name, owner))
         try:
             while not (await asyncio.wait([waiting], timeout=TTL_S / 4))[0]:
@@ -136,14 +136,14 @@ class EtcdLockSession:
         answer = await self._renewing.call("lease/keepalive", TTL_S / 2, ID=self._lease)
         if int(answer.get("TTL", 0)) <= 0:
             error = self._ended()
-            self.vanish()
+            self.abandon()
             raise error
-        self.sure_s = asked_s + TTL_S
+        self.valid_until_s = asked_s + TTL_S
 
     def _ended(self) -> IndeterminateOutcome:
         """Return the error for a lease that is over.  A restored cluster renews no old lease."""
-        restored = self._act != self._renewing.curtain.act
-        return expiry_error(f"lease {self._lease}", 0 if restored else self.sure_s)
+        restored = self._epoch != self._renewing.gate.epoch
+        return expiry_error(f"lease {self._lease}", 0 if restored else self.valid_until_s)
 
     async def resign(self) -> None:
         path, request = self._leaving
@@ -155,13 +155,13 @@ class EtcdLockSession:
         found = (await self._queueing.call("kv/range", **queue, **oldest)).get("kvs")
         return (text(found[0], "value"), entry(found[0]).created) if found else None
 
-    def hang_up(self) -> None:
-        self._renewing.hang_up()
-        self._queueing.hang_up()
+    def disconnect(self) -> None:
+        self._renewing.disconnect()
+        self._queueing.disconnect()
 
 
 Histories = dict[int, EtcdHistory]
-"""One ledger for each act of the curtain, because a restored cluster has no history."""
+"""One ledger for each epoch of the curtain, because a restored cluster has no history."""
 
 
 class HistoryClient(WorkloadClient[EtcdClient]):
@@ -179,12 +179,12 @@ class HistoryClient(WorkloadClient[EtcdClient]):
         self._ledgers = ledgers
 
     async def open_ledger(self) -> None:
-        """Turn to the ledger of the present act, with which each step begins."""
-        act = self.asking.curtain.act
-        if act not in self._ledgers:
+        """Turn to the ledger of the present epoch, with which each step begins."""
+        epoch = self.asking.gate.epoch
+        if epoch not in self._ledgers:
             now = revision(await self.asking.call("kv/range", key=b"ledger"))
-            self._ledgers.setdefault(act, EtcdHistory(f"ledger/{act}/", now, seen=now))
-        self.ledger = self._ledgers[act]
+            self._ledgers.setdefault(epoch, EtcdHistory(f"ledger/{epoch}/", now, seen=now))
+        self.ledger = self._ledgers[epoch]
         prefix = self.ledger.prefix.encode()
         self.keys = [f"{self.ledger.prefix}{number}" for number in range(KEYS)]
         self.all = {"key": prefix, "range_end": prefix + b"~"}
@@ -274,7 +274,7 @@ class WatchClient(HistoryClient):
         watch = RecordedWatch(start)
         self.ledger.watches.append(watch)
         request = {**self.all, "start_revision": start, "progress_notify": True}
-        answers = self.asking.answers("watch", WAIT_TIMEOUT_S, create_request=request)
+        answers = self.asking.stream("watch", WAIT_TIMEOUT_S, create_request=request)
         async with contextlib.aclosing(answers):
             async for answer in answers:
                 if answer.get("compact_revision"):
@@ -316,13 +316,13 @@ def _change(event: Any) -> tuple[str, KeyVersion | None]:
 def add_clients(
     cast: ClientPool,
     targets: Callable[[], Sequence[Address]],
-    curtain: RequestGate,
+    gate: RequestGate,
     ledgers: Histories,
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
     def gateway(random: Random) -> EtcdClient:
-        return EtcdClient(targets, random, curtain)
+        return EtcdClient(targets, random, gate)
 
     def leasing(random: Random) -> EtcdLockSession:
         return EtcdLockSession(gateway(random), gateway(random))

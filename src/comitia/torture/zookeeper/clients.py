@@ -79,8 +79,8 @@ class ZooKeeperKeys:
         stat = await self._session.stat(b"/" + key)
         return 0 if stat is None else stat[CHILDREN]
 
-    def hang_up(self) -> None:
-        self._session.hang_up()
+    def disconnect(self) -> None:
+        self._session.disconnect()
 
 
 class ZooKeeperLockSession:
@@ -88,7 +88,7 @@ class ZooKeeperLockSession:
 
     def __init__(self, session: ZooKeeperClient) -> None:
         self._session, self._node = session, b""
-        self.sure_s = 0.0
+        self.valid_until_s = 0.0
 
     async def win(self, name: str, owner: str) -> int:
         session, parent = self._session, b"/" + name.encode()
@@ -101,7 +101,7 @@ class ZooKeeperLockSession:
                 await with_retries(session.ping)  # raises Ended, if that is the reason
                 raise UnexpectedReply(f"{self._node.decode()} is gone although its session lives")
             if queue[0] == own:
-                self.sure_s = session.sure_s
+                self.valid_until_s = session.valid_until_s
                 return int(own[-DIGITS:])
             await self._outlive(parent + b"/" + queue[queue.index(own) - 1])
 
@@ -137,35 +137,35 @@ class ZooKeeperLockSession:
             )
 
     async def renew(self) -> None:
-        if self._session.outdated:
-            self.sure_s = min(self.sure_s, time.monotonic())
+        if self._session.predates_restore:
+            self.valid_until_s = min(self.valid_until_s, time.monotonic())
         await self._session.ping()
-        self.sure_s = self._session.sure_s
+        self.valid_until_s = self._session.valid_until_s
 
     async def resign(self) -> None:
         await with_retries(lambda: self._session.delete(self._node))
 
-    def vanish(self) -> None:
-        self._session.vanish()
+    def abandon(self) -> None:
+        self._session.abandon()
 
     async def first(self, name: str) -> tuple[str, int] | None:
         queue = await self._queue(b"/" + name.encode())
         return (queue[0][: -DIGITS - 1].decode(), int(queue[0][-DIGITS:])) if queue else None
 
-    def hang_up(self) -> None:
-        self._session.hang_up()
+    def disconnect(self) -> None:
+        self._session.disconnect()
 
 
 def add_clients(
-    cast: ClientPool, targets: Callable[[], Sequence[Address]], curtain: RequestGate
+    cast: ClientPool, targets: Callable[[], Sequence[Address]], gate: RequestGate
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
     def nodes(random: Random) -> ZooKeeperKeys:
-        return ZooKeeperKeys(ZooKeeperClient(targets, random, curtain, LONG_TIMEOUT_S))
+        return ZooKeeperKeys(ZooKeeperClient(targets, LONG_TIMEOUT_S, random, gate))
 
     def queueing(random: Random) -> ZooKeeperLockSession:
-        return ZooKeeperLockSession(ZooKeeperClient(targets, random, curtain, TTL_S))
+        return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, random, gate))
 
     cast.add(4, RegisterClient, nodes)
     cast.add(3, CounterClient, nodes)

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-import http.client
-import json
+import asyncio
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
-from comitia.clients.admin import credentials, http_connection
+from comitia.clients.admin import credentials
+from comitia.clients.errors import RequestError
+from comitia.clients.etcd import EtcdClient, UnknownEtcdMethod
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.bulk_import import NOT_EMPTY
 from comitia.machines.etcd.leases import SHORTEST_S
 from comitia.ops.migrate.differences import Differences, key_name, listing
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
+from comitia.system.addresses import Address
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import DecodeError, Values
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
@@ -62,8 +64,8 @@ class EtcdEndpoints:
                 if credentials.password and not self._token:
                     self._token = self._log_in(at)
                 return self._post(at, name, request)
-            except (OSError, http.client.HTTPException) as error:
-                reasons[at] = f"{at}: {error or type(error).__name__}"
+            except ConnectionError as error:
+                reasons[at] = f"{at}: {error}"
             nobody = not self._reached and len(reasons) == len(set(self._targets))
             if nobody or time.monotonic() > deadline_s:
                 raise MigrationError(
@@ -78,34 +80,36 @@ class EtcdEndpoints:
         return str(answer["token"])
 
     def _post(self, at: str, name: str, request: Values) -> Values:
-        """Raise OSError if another attempt may succeed, and Stopped otherwise."""
-        method, connection = METHODS[name], http_connection(at, REPLY_TIMEOUT_S)
-        headers = {"authorization": self._token} if self._token else {}
+        """Call one member.  Raise ConnectionError if a retry may succeed, else MigrationError."""
+        method = METHODS[name]
+        path = method.json_paths[0]
         try:
-            body = json.dumps(method.request.to_json(request))
-            connection.request("POST", f"/v3/{method.json_paths[0]}", body, headers)
-            response = connection.getresponse()
-            text = response.read()
-        finally:
-            connection.close()
-        if response.status == 404 and name in ("Load", "Range") and b'"code"' not in text:
-            raise MigrationError(
-                f"{at} takes no import: it is not the etcd port of a Comitia cluster"
-            )
-        try:
-            answer = json.loads(text)
-            if response.status == 200:
-                self._reached = True
-                return method.response.from_json(answer)
-            code, message = answer["code"], answer["message"]
-        except (ValueError, DecodeError, LookupError, TypeError) as error:
-            raise ConnectionError(f"it answers {response.status} {text[:60]!r}") from error
+            answer = asyncio.run(self._send(at, path, method.request.to_json(request)))
+        except RequestError as error:
+            if isinstance(error, UnknownEtcdMethod) and name in ("Load", "Range"):
+                raise MigrationError(
+                    f"{at} takes no import: it is not the etcd port of a Comitia cluster"
+                ) from error
+            message = str(error).removeprefix(f"{path}: ")
+            self._reached |= error.code is not None
+            if error.code == EXPIRED_TOKEN and self._token:
+                self._token = ""
+            elif error.code not in (None, *RETRYABLE_CODES):
+                advised = f"{message}; {ADVICE[message]}" if message in ADVICE else message
+                raise MigrationError(advised) from error
+            raise ConnectionError(message) from error
         self._reached = True
-        if code == EXPIRED_TOKEN and self._token:
-            self._token = ""
-        elif code not in RETRYABLE_CODES:
-            raise MigrationError(f"{message}; {ADVICE[message]}" if message in ADVICE else message)
-        raise ConnectionError(message)
+        try:
+            return method.response.from_json(answer)
+        except (ValueError, DecodeError, LookupError, TypeError) as error:
+            raise ConnectionError(f"it answers {str(answer)[:60]}") from error
+
+    async def _send(self, at: str, path: str, request: Values) -> Any:
+        client = EtcdClient(lambda: [Address.parse(at)], tls=credentials.tls, token=self._token)
+        try:
+            return await client.call(path, REPLY_TIMEOUT_S, **request)
+        finally:
+            client.disconnect()
 
 
 def load(

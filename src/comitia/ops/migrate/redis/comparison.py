@@ -177,7 +177,7 @@ class RedisComparison:
                 self._client = self._client or await RedisConnection.open(
                     self._targets[0], REPLY_TIMEOUT_S
                 )
-                selected, *replies = await self._client.ask(
+                selected, *replies = await self._client.execute(
                     [b"SELECT", b"%d" % database], *commands
                 )
                 for reply in (selected, *replies):

@@ -147,11 +147,11 @@ class RedisImporter:
         database = next((item.database for item in items if isinstance(item, RdbEntry)), 0)
         select = [b"SELECT", b"%d" % database]
         if _is_large(items[0]):
-            (selected,) = await client.ask(select)
+            (selected,) = await client.execute(select)
             check_reply(selected)
             replies = [await self._build(client, items[0])]
         else:
-            selected, *replies = await client.ask(select, *map(self._command, items))
+            selected, *replies = await client.execute(select, *map(self._command, items))
             check_reply(selected)
         left = []
         for item, reply in zip(items, replies, strict=True):
@@ -185,7 +185,7 @@ class RedisImporter:
         """Build a large container; return the last reply."""
         assert isinstance(entry, RdbEntry) and isinstance(entry.value, Container)
         if not self._replace:
-            (there,) = await client.ask([b"EXISTS", entry.key])
+            (there,) = await client.execute([b"EXISTS", entry.key])
             if there == 1:
                 return 0
         name = STAGING_PREFIX + os.urandom(8).hex().encode()
@@ -194,7 +194,7 @@ class RedisImporter:
             built = await self._execute(client, some)
             if isinstance(built, hiredis.ReplyError):
                 return built
-        (count,) = await client.ask(counting(name, entry.value))
+        (count,) = await client.execute(counting(name, entry.value))
         if count != len(entry.value):
             raise MigrationError(
                 "the cluster removes keys to make room: it needs a higher `maxmemory`"
@@ -206,7 +206,7 @@ class RedisImporter:
     async def _execute(self, client: RedisConnection, parts: list[list[Command]]) -> Any:
         """Execute each of `parts` as a transaction; return the last replies, or the first error."""
         sent = [[[b"MULTI"], *commands, [b"EXEC"]] for commands in parts]
-        replies = iter(await client.ask(*chain.from_iterable(sent)))
+        replies = iter(await client.execute(*chain.from_iterable(sent)))
         for commands in sent:
             *_, done = islice(replies, len(commands))
             if not isinstance(done, list):
@@ -242,7 +242,7 @@ async def check_reachable(targets: Sequence[Address]) -> int:
         try:
             client = await RedisConnection.open(at, REPLY_TIMEOUT_S)
             with closing(client):
-                pong, now = await client.ask([b"PING"], [b"TIME"])
+                pong, now = await client.execute([b"PING"], [b"TIME"])
         except OSError as error:
             reasons.append(f"{at}: {error or 'no answer'}")
             continue

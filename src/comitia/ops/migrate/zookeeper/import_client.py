@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import socket
+import asyncio
 import ssl
 import struct
 import time
@@ -13,9 +13,11 @@ from typing import Final
 import msgspec
 
 from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
+from comitia.clients.errors import RequestError
+from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
-from comitia.machines.zookeeper.records import INT, RESULT, KeeperError, string
+from comitia.machines.zookeeper.records import INT, KeeperError, string
 from comitia.system.addresses import Address
 
 PART_BYTES: Final = 256 << 10
@@ -26,8 +28,7 @@ REPLY_TIMEOUT_S: Final = 20.0
 CONNECT_S: Final = 10.0
 """The time in which some member must give the first session."""
 RETRY_DELAY_S: Final = 0.3
-SESSION_MS: Final = 30_000
-_CONNECT: Final = struct.pack(">iqiq", 0, 0, SESSION_MS, 0) + string(bytes(16))
+SESSION_TIMEOUT_S: Final = 30.0
 _REFUSALS: Final = {
     records.UNIMPLEMENTED: "it is no Comitia cluster, or some of its members need an upgrade",
     records.AUTH_REQUIRED: "it needs the password of an operator (--password-file)",
@@ -46,7 +47,7 @@ class ImportClient:
     ) -> None:
         """`digests` are the identities of the client, each as USER:PASSWORD."""
         self._targets, self._digests, self._tls = [*targets], digests, tls
-        self._socket: socket.socket | None = None
+        self._session: tuple[asyncio.Runner, ZooKeeperClient] | None = None
         self._reached = False
         self.limit = 0
         """The bytes of the largest request that the cluster takes; known after `try_out`."""
@@ -60,15 +61,16 @@ class ImportClient:
 
     def close(self) -> None:
         """End the session."""
-        if self._socket is not None:
-            with suppress(OSError, KeeperError):
+        if self._session is not None:
+            with suppress(RequestError, KeeperError):
                 self._exchange(records.CLOSE, b"")
             self._drop()
 
     def _drop(self) -> None:
-        if self._socket is not None:
-            self._socket.close()
-        self._socket = None
+        if self._session is not None:
+            (runner, client), self._session = self._session, None
+            client.disconnect()
+            runner.close()
 
     def fits(self, node: Znode) -> bool:
         """Return whether a request can carry `node`."""
@@ -107,11 +109,11 @@ class ImportClient:
         while True:
             at = self._targets[0]
             try:
-                if self._socket is None:
+                if self._session is None:
                     self._connect(at)
                 return self._exchange(operation, request)
-            except (OSError, struct.error) as error:
-                reasons[at] = f"{at}: {error or type(error).__name__}"
+            except (RequestError, struct.error) as error:
+                reasons[at] = f"{at}: {error}"
                 self._drop()
             except KeyboardInterrupt:
                 self._drop()  # its reply may still come
@@ -127,13 +129,8 @@ class ImportClient:
 
     def _connect(self, at: str) -> None:
         address = Address.parse(at)
-        self._socket = socket.create_connection((address.host, address.port), REPLY_TIMEOUT_S)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if self._tls is not None:
-            self._socket = self._tls.wrap_socket(self._socket, server_hostname=address.host)
-        self._socket.sendall(string(_CONNECT))
-        self._frame(most=1024)
-        self._reached = True
+        client = ZooKeeperClient(lambda: [address], SESSION_TIMEOUT_S, tls=self._tls)
+        self._session = asyncio.Runner(loop_factory=asyncio.new_event_loop), client
         try:
             for digest in self._digests:
                 self._exchange(records.AUTH, bytes(4) + string(b"digest") + string(digest.encode()))
@@ -144,25 +141,10 @@ class ImportClient:
             raise MigrationError(f"{at} takes no import: {why}") from refused
 
     def _exchange(self, operation: int, request: bytes) -> bytes:
-        assert self._socket is not None
-        self._socket.sendall(struct.pack(">iii", 8 + len(request), 1, operation) + request)
-        reply = self._frame()
-        self.zxid, error = RESULT.unpack_from(reply, 4)
+        assert self._session is not None
+        runner, client = self._session
+        error, reply = runner.run(client.request(operation, request, REPLY_TIMEOUT_S))
+        self._reached, self.zxid = True, client.zxid
         if error:
             raise KeeperError(error)
-        return reply[4 + RESULT.size :]
-
-    def _frame(self, most: int = 1 << 31) -> bytes:
-        size = int.from_bytes(self._take(4))
-        if size > most:
-            raise ConnectionError("it does not speak ZooKeeper's protocol")
-        return self._take(size)
-
-    def _take(self, size: int) -> bytes:
-        assert self._socket is not None
-        taken = bytearray()
-        while len(taken) < size:
-            if not (data := self._socket.recv(min(size - len(taken), 1 << 20))):
-                raise ConnectionResetError("it closed the connection")
-            taken += data
-        return bytes(taken)
+        return reply
