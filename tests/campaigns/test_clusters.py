@@ -18,8 +18,8 @@ from engines import local_dask
 
 from comitia import campaigns
 from comitia.campaigns import CampaignError, disk_search, engines, worker_pool
+from comitia.campaigns.history_verification import VerifyOptions, verify_file
 from comitia.check import Limits, breadth_first
-from comitia.cli.support.history_verification import VerifyOptions, verify_file
 from comitia.history import Register
 
 from .own import (

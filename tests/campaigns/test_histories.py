@@ -12,10 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns
-from comitia.campaigns import CampaignError, Unsplittable, history_check
+from comitia.campaigns import CampaignError, Unsplittable, history_check, large_histories
+from comitia.campaigns.history_verification import VerifyOptions, make_model, verify_file
 from comitia.cli.commands.test.history import command
-from comitia.cli.support import large_histories
-from comitia.cli.support.history_verification import VerifyOptions, make_model, verify_file
 from comitia.history import HistoryError, Register
 
 from .own import Inline, event, registers, write_history

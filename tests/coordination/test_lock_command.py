@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 from test_locks import ATTENTIVE
 
 from comitia.cli import main
-from comitia.cli.support.locked_process import LockedProcess
+from comitia.coordination.locked_process import LockedProcess
 from comitia.coordination.session import Session
 
 Connect = Callable[..., Session]
@@ -142,9 +142,9 @@ def test_a_signal_that_comes_while_the_command_is_being_started_reaches_it(
 
     program = LockedProcess(["sleep", "20"])
     monkeypatch.setattr(
-        "comitia.cli.support.locked_process.subprocess", SimpleNamespace(**vars(subprocess))
+        "comitia.coordination.locked_process.subprocess", SimpleNamespace(**vars(subprocess))
     )
-    monkeypatch.setattr("comitia.cli.support.locked_process.subprocess.Popen", starting)
+    monkeypatch.setattr("comitia.coordination.locked_process.subprocess.Popen", starting)
     assert program.run({}) == 128 + signal.SIGTERM
 
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from comitia.cli.support.history_verification import ISOLATION_LEVELS as OFFERED
+from comitia.campaigns.history_verification import ISOLATION_LEVELS as OFFERED
 from comitia.history import Event, HistoryError, Operation, Register, check, isolation
 from comitia.history.transactions.cycles import LEVELS
 

@@ -9,13 +9,13 @@ from click.testing import CliRunner
 
 from comitia import __version__, protocols
 from comitia.cli import main
-from comitia.cli.support.backup import verify_backup
 from comitia.frontends.registry import server_factory
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.reply import Failure
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.storage.backup_file import Backup, Header, write
+from comitia.ops.backup import verify_backup
 
 MONDAY_MS, DAY_MS = 1_800_000_000_000, 86_400_000
 PUT = [b"etcd", b"PUT", OPERATOR, encode({"key": b"k"})]

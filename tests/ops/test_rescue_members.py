@@ -12,12 +12,12 @@ from net_cluster import Cluster, eventually
 from replicated_logs import LOGS
 from slowness import copy_in_use
 
-from comitia.cli.support.surviving_data import SurvivingData
 from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.transport.address_book import Place
-from comitia.ops.rescue.electorates import missing_voters
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
+from comitia.ops.rescue.surviving_data import SurvivingData
+from comitia.ops.rescue.voter_sets import missing_voters
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
 from comitia.protocols.raft import Entry

@@ -16,7 +16,6 @@ from net_cluster import Cluster, Ledger, eventually
 
 from comitia.cli import main
 from comitia.cli.commands.operate import backup
-from comitia.cli.support.backup import BackupSummary, verify_backup
 from comitia.kernel import Compact, View
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch
@@ -24,6 +23,7 @@ from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Busy, Compaction
 from comitia.node.storage.wal_segment import Identity
+from comitia.ops.backup import BackupSummary, verify_backup
 from comitia.protocols.raft import PROTOCOL
 from comitia.service.replicated import ReplicatedService
 

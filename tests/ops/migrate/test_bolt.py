@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from comitia.cli import main
-from comitia.cli.support.migration_report import MigrationError
 from comitia.ops.migrate.etcd import snapshot_files
 from comitia.ops.migrate.etcd.snapshot_files import KEY_VALUE, EtcdSnapshot
+from comitia.ops.migrate.report import MigrationError
 from comitia.system.ports import free_ports
 from comitia.wire.etcd import bolt
 

@@ -11,12 +11,12 @@ from click.testing import CliRunner
 from lock_servers import Etcd
 
 from comitia.cli import main
-from comitia.cli.support.migration_report import MigrationError
 from comitia.clients.admin import credentials
 from comitia.node.tls.certificates import trusting
 from comitia.ops.migrate.etcd import snapshot_files, transfer
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
 from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
+from comitia.ops.migrate.report import MigrationError
 from comitia.system.ports import free_ports
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
 

@@ -17,8 +17,8 @@ from lock_servers import ZooKeeper
 from slowness import wait
 from zookeeper_clients import connected
 
-from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.machines.zookeeper.tree import CONTAINER
+from comitia.ops.migrate.report import MigrationError, MigrationReport
 from comitia.ops.migrate.zookeeper import data_directory
 from comitia.wire.zookeeper.data_files import CorruptDataFile, RecoveredTree, transactions
 

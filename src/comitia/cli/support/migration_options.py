@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.cli.support.node_options import TLS_PATH, address
 from comitia.clients.admin import credentials
 from comitia.ops.migrate.differences import listing
+from comitia.ops.migrate.report import MigrationError, MigrationReport
 from comitia.system.event_loop import run
 from comitia.text_files import TextError, text_in
 from comitia.wire.etcd.bolt import is_bolt

@@ -6,14 +6,14 @@ import json
 
 import click
 
-from comitia.cli.support.locked_process import (
+from comitia.cli.support.node_options import ClusterUnreachable, output_option
+from comitia.coordination.locked_process import (
     WrapperCommand,
     run,
     session,
     session_options,
     wrapper_options,
 )
-from comitia.cli.support.node_options import ClusterUnreachable, output_option
 
 
 @click.group(epilog="Example: comitia lock run backup -- pg_dump -f /backup/db shop")

@@ -46,8 +46,8 @@ def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
     appears only when all of it is on disk and was read back.
 
     """
-    from comitia.cli.support.backup import show, verify_backup
     from comitia.node.storage.backup_file import Backup, BackupError
+    from comitia.ops.backup import show, verify_backup
 
     if not file.absolute().parent.is_dir():
         raise click.ClickException(f"{file.absolute().parent} is not a directory: make it first")

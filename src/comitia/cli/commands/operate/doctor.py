@@ -13,7 +13,6 @@ from pathlib import Path
 import click
 
 from comitia import extension
-from comitia.cli.support.membership import tolerated_faults
 from comitia.cli.support.node_options import (
     ClusterUnreachable,
     cluster_status,
@@ -24,6 +23,7 @@ from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.status import Status
 from comitia.node.transport.frames import slow_checksums
 from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
+from comitia.ops.membership import tolerated_faults
 from comitia.system.fsync import sync, sync_data
 
 SYNCS = 200

@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from comitia.cli.support.confirm import confirm, yes_option
-from comitia.cli.support.membership import add_voter, change_members, tolerated_faults
 from comitia.cli.support.node_options import (
     address,
     find_coordinator,
@@ -14,6 +13,7 @@ from comitia.cli.support.node_options import (
     output_option,
 )
 from comitia.node.admin.status import Status
+from comitia.ops.membership import add_voter, change_members, tolerated_faults
 
 
 @click.group(epilog="Example: comitia members add n4 --address 10.0.0.4:7101 --learner")
@@ -124,7 +124,7 @@ def replace(
     place of the old member.  Its configuration may stay as it is.  If the command is interrupted,
     repeat it.
     """
-    from comitia.cli.support.member_replacement import plan_replacement
+    from comitia.ops.member_replacement import plan_replacement
 
     found = plan_replacement(node_id(node), None if heir is None else node_id(heir), address, nodes)
     if not found.done:

@@ -48,7 +48,7 @@ def command(
     """
     import tempfile
 
-    from comitia.cli.support.surviving_data import SurvivingData
+    from comitia.ops.rescue.surviving_data import SurvivingData
 
     refuse_existing(data)
     data.absolute().parent.mkdir(parents=True, exist_ok=True)

@@ -73,10 +73,10 @@ def command(
     machine.
 
     """
-    from comitia.cli.support.backup import show, verify_backup
     from comitia.cli.support.object_names import protocol_named
     from comitia.frontends.registry import further_doors, keeps_log
     from comitia.node.storage.backup_file import Backup, BackupError
+    from comitia.ops.backup import show, verify_backup
 
     try:
         backup = Backup(file)
@@ -188,11 +188,11 @@ def make(
     origins: tuple[Origin, ...] = (),
 ) -> None:
     """Make the directories, all or none.  Raises ClickException."""
-    from comitia.cli.support.backup import load_backup
     from comitia.frontends.registry import further_doors
     from comitia.machines.multiplexer import Multiplexer
     from comitia.machines.sessions import RESTORED
     from comitia.machines.state_machine import Restorable
+    from comitia.ops.backup import load_backup
     from comitia.ops.bootstrap import Bootstrap
 
     gc.collect()  # the state in which the backup was checked

@@ -11,21 +11,21 @@ from pathlib import Path
 
 import click
 
-from comitia.cli.support.engine_options import PROCESSES, on_option
-from comitia.cli.support.history_files import create_history_file, find_histories
-from comitia.cli.support.history_verification import (
+from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
     VerifyOptions,
     load_model_class,
     verify_file,
 )
-from comitia.cli.support.large_histories import (
+from comitia.campaigns.large_histories import (
     too_large,
     verify_by_key,
     verify_large_file,
     why_unsplittable,
 )
+from comitia.cli.support.engine_options import PROCESSES, on_option
+from comitia.cli.support.history_files import create_history_file, find_histories
 from comitia.system.resource_limits import processors
 from comitia.system.signals import stopping_like_ctrl_c
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import MigrationError
+from comitia.ops.migrate.report import MigrationError
 from comitia.system.fsync import sync, sync_directory
 from comitia.wire.etcd import bolt, snapshot_file
 from comitia.wire.etcd.protobuf import DecodeError

@@ -8,7 +8,6 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.clients.admin import credentials
 from comitia.clients.errors import RequestError
 from comitia.clients.etcd import EtcdClient, UnknownEtcdMethod
@@ -17,6 +16,7 @@ from comitia.machines.etcd.bulk_import import NOT_EMPTY
 from comitia.machines.etcd.leases import SHORTEST_S
 from comitia.ops.migrate.differences import Differences, key_name, listing
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.system.addresses import Address
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import DecodeError, Values

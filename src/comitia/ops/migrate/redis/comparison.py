@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import hiredis
 
-from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.databases import COUNT
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
@@ -39,6 +38,7 @@ from comitia.ops.migrate.redis.importer import (
     name_of,
     why_unsupported,
 )
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError
 from comitia.system.addresses import Address
 
 T = TypeVar("T")

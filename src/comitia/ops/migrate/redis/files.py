@@ -16,12 +16,12 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import MigrationError
 from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.rdb.encoding import ByteSource
 from comitia.machines.redis.rdb.reader import CorruptRdb, RdbFile, UnsupportedRdb, is_saved
 from comitia.ops.migrate.redis.aof_replay import AofReplay, Item
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
+from comitia.ops.migrate.report import MigrationError
 from comitia.wire.redis.parser import ProtocolError, split_inline
 
 _has_aof_marker = re.compile(rb"\xfa\x0caof-preamble\xc0\x01|\xfa\x08aof-base\xc0\x01").search

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import hiredis
 
-from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
@@ -25,6 +24,7 @@ from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, version_
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.system.addresses import Address
 
 BATCH_BYTES: Final = 128 << 10

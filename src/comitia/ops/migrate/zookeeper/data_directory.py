@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from comitia.cli.support.migration_report import MigrationError, MigrationReport
 from comitia.machines.zookeeper.bulk_import import Znode
 from comitia.machines.zookeeper.tree import parent_of
+from comitia.ops.migrate.report import MigrationError, MigrationReport
 from comitia.wire.zookeeper import snappy
 from comitia.wire.zookeeper.data_files import (
     GZIP,

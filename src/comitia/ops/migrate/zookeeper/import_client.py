@@ -12,12 +12,12 @@ from typing import Final
 
 import msgspec
 
-from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError
 from comitia.clients.errors import RequestError
 from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
 from comitia.machines.zookeeper.records import INT, KeeperError, string
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError
 from comitia.system.addresses import Address
 
 PART_BYTES: Final = 256 << 10

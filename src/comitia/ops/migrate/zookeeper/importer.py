@@ -17,13 +17,13 @@ from typing import Final
 
 from msgspec.structs import replace as replaced
 
-from comitia.cli.support.migration_report import MigrationReport
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper import bulk_import, records
 from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERIFY, Znode
 from comitia.machines.zookeeper.records import INT, OWNER, STAT, KeeperError, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, parent_of
 from comitia.ops.migrate.differences import Differences
+from comitia.ops.migrate.report import MigrationReport
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
 
 NodeComparison = tuple[int, int, int, int]

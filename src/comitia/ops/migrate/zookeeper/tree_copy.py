@@ -24,9 +24,9 @@ from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandl
 from kazoo.protocol.serialization import SetData
 from kazoo.security import ACL, ANYONE_ID_UNSAFE, Permissions, make_digest_acl
 
-from comitia.cli.support.migration_report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.bulk_import import Znode, counter_of
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
 
 T = TypeVar("T")
 

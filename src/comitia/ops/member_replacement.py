@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import click
 
-from comitia.cli.support.membership import POLL_S, add_voter, check_changeable
 from comitia.cli.support.node_options import (
     ChangeRejected,
     cluster_status,
@@ -17,6 +16,7 @@ from comitia.cli.support.node_options import (
 )
 from comitia.clients.admin import status_of
 from comitia.node.admin.status import Status
+from comitia.ops.membership import POLL_S, add_voter, check_changeable
 
 START_S = 30.0
 REFUSED_S = 3.0

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from comitia.cli.support.engine_options import PROCESSES, bundle_of, slots
-from comitia.cli.support.history_verification import (
+from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
     VerifyOptions,
@@ -24,6 +23,7 @@ from comitia.cli.support.history_verification import (
     suspicious_states,
     verify_file,
 )
+from comitia.cli.support.engine_options import PROCESSES, bundle_of, slots
 from comitia.system.resource_limits import free_memory
 
 if TYPE_CHECKING:

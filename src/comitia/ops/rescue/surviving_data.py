@@ -15,8 +15,6 @@ import click
 import structlog
 
 from comitia import __version__
-from comitia.cli.support.backup import verify_backup
-from comitia.cli.support.membership import node_names
 from comitia.cli.support.object_names import protocol_named
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Ballot, Node, NodeId, Replica, Slot, Table
@@ -31,10 +29,12 @@ from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Corrupt, Identity
 from comitia.node.transport.address_book import decode
+from comitia.ops.backup import verify_backup
 from comitia.ops.bootstrap import BootstrapError, bootstrap_registers
-from comitia.ops.rescue.electorates import NullOut, electorates, missing_voters, started_copy
+from comitia.ops.membership import node_names
 from comitia.ops.rescue.log_recovery import LogRecovery
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
+from comitia.ops.rescue.voter_sets import NullOut, electorates, missing_voters, started_copy
 from comitia.protocols.abd.messages import Tagged, Timestamp
 from comitia.protocols.caspaxos.messages import Register, State
 from comitia.protocols.caspaxos.state import CONFIGURATION_KEY
