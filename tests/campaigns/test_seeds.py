@@ -360,7 +360,7 @@ def test_a_campaign_goes_on_after_a_signal(tokens, tmp_path, number):
 
 
 def test_progress_estimates_the_remaining_time_and_a_failure_is_shrunk(tokens, monkeypatch):
-    monkeypatch.setattr("comitia.cli.commands.test.sim.REPORT_S", 0)
+    monkeypatch.setattr("comitia.cli.support.progress.REPORT_S", 0)
     line = "tokens:FAILS --seeds 20 --faults delay --jobs 1 --trace traces"
     result = CliRunner().invoke(command, line.split())
     assert result.exit_code == 1

@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from comitia.cli.commands.operate import leader
+from comitia.cli import main
+from comitia.ops import leadership
 
 
 @pytest.mark.parametrize(
@@ -20,9 +21,9 @@ def test_the_command_asks_again_up_to_four_times(monkeypatch, lost, asked, code,
         return SimpleNamespace(node=2 if len(requests) > lost else 1, epoch=7), "127.0.0.1:1"
 
     clock = SimpleNamespace(monotonic=count(step=0.5).__next__, sleep=lambda seconds: None)
-    monkeypatch.setattr(leader, "time", clock)
-    monkeypatch.setattr(leader, "find_leader", leader_of)
-    monkeypatch.setattr(leader, "request_change", lambda at, path, body: requests.append(body))
-    result = CliRunner().invoke(leader.command, ["transfer", "n2"])
+    monkeypatch.setattr(leadership, "time", clock)
+    monkeypatch.setattr(leadership, "find_leader", leader_of)
+    monkeypatch.setattr(leadership, "request_change", lambda at, path, body: requests.append(body))
+    result = CliRunner().invoke(main, ["leader", "transfer", "n2"])
     assert (result.exit_code, said in result.output) == (code, True), result.output
     assert requests == [{"to": 2}] * asked

@@ -184,12 +184,10 @@ def test_each_user_has_a_folder_for_traces_even_if_its_name_is_taken(
 
 
 def test_up_names_the_option_for_a_folder_that_cannot_hold_data(tmp_path: Path) -> None:
-    from click import ClickException
-
-    from comitia.cli.commands.run.up import check_writable
+    from comitia.ops.local_setup import SetupError, check_writable
 
     (tmp_path / "file").touch()
-    with pytest.raises(ClickException, match="--data FOLDER"):
+    with pytest.raises(SetupError, match="--data DIRECTORY"):
         check_writable(tmp_path / "file" / "data")
 
 

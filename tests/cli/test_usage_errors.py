@@ -16,9 +16,9 @@ import pytest
 from click.testing import CliRunner
 
 from comitia.cli import main
-from comitia.cli.commands.operate import backup
 from comitia.node.storage.wal import Wal
 from comitia.node.storage.wal_segment import Identity
+from comitia.ops import backup
 from comitia.ops.local_cluster import Ports
 from comitia.system.ports import free_block, free_ports
 
@@ -176,7 +176,7 @@ def test_a_backup_that_is_terminated_leaves_nothing(
         yield b"and more"
 
     monkeypatch.setattr(backup, "_candidates", lambda nodes: ["anywhere"])
-    monkeypatch.setattr(backup, "_pieces", half)
+    monkeypatch.setattr(backup, "_chunks", half)
     assert "Aborted" in comitia("backup", str(tmp_path / "x"), code=1)
     assert modes == [0], "not for everybody"
     assert not list(tmp_path.iterdir())

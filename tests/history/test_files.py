@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
+from comitia.campaigns.history_files import find_histories
 from comitia.cli import main
-from comitia.cli.support.history_files import find_histories
 from comitia.history import HistoryError, events, read
 from comitia.history.formats.decoding import text_of
 from comitia.history.formats.readers import recorded

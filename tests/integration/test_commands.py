@@ -23,8 +23,8 @@ from processes import ENVIRONMENT, comitia, first_port, running, status_shows, w
 from replicated_logs import every_log
 from slowness import PATIENT
 
-from comitia.cli.commands.operate import doctor
-from comitia.cli.support import node_options
+from comitia.ops import doctor, leadership
+from comitia.ops.cluster_status import ClusterUnreachable
 from comitia.ops.local_cluster import Ports
 from comitia.system.ports import free_ports
 
@@ -113,10 +113,12 @@ def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path
         os.kill(pid, signal.SIGKILL)
         told.append(next(line for line in process.stdout if "dashboard" not in line))
         wait(lambda pid=pid: int((data / "n3" / "lock").read_text() or pid) != pid, "n3")
+        new_pid = int((data / "n3" / "lock").read_text())
+        assert next(process.stdout) == f"  n3 restarted as process {new_pid}\n"
         status_shows("HEALTHY", "--node", at)
     assert "n3 ended (SIGKILL)" in told[0]
-    assert "started again in 1 s" in told[0]
-    assert "started again in 2 s" in told[1]
+    assert "restarting in 1 s" in told[0]
+    assert "restarting in 2 s" in told[1]
     down(process)
     shutil.rmtree(data / "n2")
     process, shown = up(data, port)
@@ -154,7 +156,7 @@ def test_up_names_a_node_with_an_older_copy_of_its_disk_and_serves_without_it(
     assert "comitia members replace n2" in shown
     for id in (1, 3):
         assert redis.Redis(port=port + id - 1).get("x") == b"new"
-    assert "started again" not in down(process)
+    assert "restart" not in down(process)
 
 
 @pytest.mark.slow
@@ -187,7 +189,7 @@ def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
         to = leader % 3 + 1
         assert f"n{to} leads" in comitia("leader", "transfer", f"n{to}", *node)
         assert comitia("leader", "show", *node).strip() == f"n{to}"
-        looked_at = "\n".join(text for _, text in doctor.cluster(node[1:]))
+        looked_at = "\n".join(text for _, text in doctor.check_cluster(node[1:]))
         assert "3 voters, 1 of them may fail" in looked_at
         assert "its clock is" in looked_at
         cluster.client(1).set("x", "1")
@@ -264,11 +266,9 @@ def test_who_needs_the_leader_waits_out_an_election_and_not_for_a_lost_majority(
         assert comitia("leader", "show", "--node", at).strip() in (f"n{one}", f"n{other}")
         cluster.signal(other, signal.SIGKILL)
         wait(lambda: (found := cluster.status(one)) and not found.leader, "the leader to step down")
-        monkeypatch.setattr(node_options, "PAUSE_S", -1)  # to wait would be an error
-        with pytest.raises(
-            node_options.ClusterUnreachable, match=rf"no leader answers \(n{one} does, "
-        ):
-            node_options.find_coordinator((at,))
+        monkeypatch.setattr(leadership, "POLL_S", -1)  # to wait would be an error
+        with pytest.raises(ClusterUnreachable, match=rf"no leader answers \(n{one} does, "):
+            leadership.find_coordinator((at,))
 
 
 def get(url: str, data: bytes | None = None, host: str | None = None) -> tuple[int, str]:

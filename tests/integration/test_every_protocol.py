@@ -12,8 +12,8 @@ import redis
 from processes import status_shows
 from replicated_logs import on_a_cluster_of_every_log
 
-from comitia.cli.commands.operate import doctor
 from comitia.frontends.registry import REGISTERS
+from comitia.ops import doctor
 from comitia.ops.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.usefixtures("patience")
@@ -70,7 +70,7 @@ def test_a_log_is_looked_at_and_led_by_whom_the_operator_wants(
     assert counted["comitia_applied_slot"] >= 1
     assert counted["comitia_link_sent_bytes_total"] > 0
     assert redis.Redis(port=cluster.ports[leader].redis).get("x") == b"1"
-    looked_at = "\n".join(text for _, text in doctor.cluster((cluster.http(1),)))
+    looked_at = "\n".join(text for _, text in doctor.check_cluster((cluster.http(1),)))
     assert "3 voters, 1 of them may fail" in looked_at
     assert "its clock is" in looked_at
     address = f"127.0.0.1:{cluster.ports[2].peer}"

@@ -59,7 +59,7 @@ def test_up_stops_although_the_exception_of_its_signal_was_dropped(tmp_path: Pat
         with pytest.raises(up.StopRequested):
             up._stop(signal.SIGINT, None)
         with pytest.raises(up.StopRequested):
-            up.Supervisor(LocalCluster(tmp_path, {})).watch()
+            up._supervise(LocalCluster(tmp_path, {}))
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)

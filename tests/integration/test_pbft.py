@@ -33,9 +33,9 @@ from test_redis_py import differences
 
 from comitia.bft.client import Client, Refused
 from comitia.bft.gateway_process import Settings
-from comitia.cli.commands.run.up import stored_identities
 from comitia.node.tls.keyring import CLIENT, Keyring
 from comitia.ops.local_cluster import LocalGateway
+from comitia.ops.local_setup import stored_identities
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 

@@ -12,7 +12,6 @@ import google_crc32c
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.cli.commands.operate.doctor import electorate, machine
 from comitia.cli.commands.operate.status import _table
 from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
@@ -23,6 +22,7 @@ from comitia.node.admin.status import Status, status, unready
 from comitia.node.transport.address_book import Place
 from comitia.node.transport.peer_status import Report
 from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
+from comitia.ops.doctor import check_machine, describe_voters
 from comitia.protocols import load
 
 
@@ -210,7 +210,7 @@ def test_where_members_may_lie_more_are_needed_for_each_that_may_fail(
     voters: int, quorum: int, said: str
 ) -> None:
     chief: Any = SimpleNamespace(voters=range(voters), quorum=quorum)
-    assert electorate(chief) == said
+    assert describe_voters(chief) == said
 
 
 def test_a_node_is_ready_after_a_start_once_it_has_caught_up(tmp_path: Path) -> None:
@@ -249,7 +249,7 @@ def test_a_cluster_is_judged_by_the_leader_that_most_follow_whoever_is_asked_fir
         for epoch in (found[apart].epoch, found[apart].epoch + 5):  # it may have asked for votes
             found[apart].epoch = epoch
             outlook = assess_health({id: found[id] for id in (apart, *found)}, {})
-            assert outlook.lookout.node == leader.id
+            assert outlook.reference.node == leader.id
             assert outlook.verdict == "DEGRADED"
         await cluster.stop_all()
 
@@ -290,9 +290,9 @@ def test_nodes_that_want_different_passwords_of_clients_are_named(tmp_path: Path
 def test_doctor_says_when_checksums_are_not_computed_in_c(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert not [text for _, text in machine(tmp_path) if "checksums" in text]
+    assert not [text for _, text in check_machine(tmp_path) if "checksums" in text]
     monkeypatch.setattr(google_crc32c, "implementation", "python")
-    assert [fine for fine, text in machine(tmp_path) if "google-crc32c" in text] == [False]
+    assert [fine for fine, text in check_machine(tmp_path) if "google-crc32c" in text] == [False]
 
 
 def test_without_a_leader_a_node_is_ready_while_it_reaches_a_quorum(tmp_path: Path) -> None:

@@ -7,7 +7,6 @@ import contextlib
 from pathlib import Path
 
 import pytest
-from click import ClickException
 from net_cluster import Cluster, eventually
 from replicated_logs import LOGS
 from slowness import copy_in_use
@@ -16,7 +15,7 @@ from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.transport.address_book import Place
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
-from comitia.ops.rescue.surviving_data import SurvivingData
+from comitia.ops.rescue.surviving_data import RescueFailed, SurvivingData
 from comitia.ops.rescue.voter_sets import missing_voters
 from comitia.protocols import load
 from comitia.protocols.multipaxos.messages import Command, PValue
@@ -158,7 +157,7 @@ def test_folders_of_two_clusters_with_one_name_are_told_apart(tmp_path: Path) ->
     for name in ("one", "other"):
         asyncio.run(life(tmp_path / name))
     folders = tmp_path / "one" / "n1", tmp_path / "other" / "n2"
-    with pytest.raises(ClickException, match="are of different clusters"):
+    with pytest.raises(RescueFailed, match="are of different clusters"):
         SurvivingData(folders, tmp_path)
 
 

@@ -14,11 +14,11 @@ from click.testing import CliRunner
 from hatch import Hatch
 from pantry import Pantry
 
-from comitia.cli.commands.run.up import command as up
-from comitia.cli.commands.run.up import default_frontend_ports, parse_frontend_ports
+from comitia.cli import main
 from comitia.frontends import registry
 from comitia.machines.redis.command_spec import LEVEL
 from comitia.node.config import Config, ConfigError
+from comitia.ops.local_setup import default_frontend_ports, parse_frontend_ports
 from comitia.protocols.raft import PROTOCOL
 from comitia.service.member_process import ServerMember
 from comitia.system.ports import free_block, free_ports
@@ -125,7 +125,7 @@ def test_what_was_put_under_a_lease_goes_with_it(tmp_path: Path) -> None:
 def test_comitia_up_refuses_a_door_that_it_cannot_open(
     doors: str, told: str, tmp_path: Path
 ) -> None:
-    ran = CliRunner().invoke(up, ["--data", str(tmp_path), "--doors", doors])
+    ran = CliRunner().invoke(main, ["up", "--data", str(tmp_path), "--doors", doors])
     assert ran.exit_code == 1
     assert told in ran.output
 
@@ -139,15 +139,15 @@ def test_a_front_door_that_does_not_exist_is_named(tmp_path: Path) -> None:
 def test_comitia_up_starts_without_a_usual_door_whose_port_is_taken(capsys) -> None:
     port = free_block([300, 301, 400, 401])
     both = ["zookeeper", "etcd"]
-    assert default_frontend_ports(both, port, 2, []) == {
+    assert default_frontend_ports(both, port, 2, [], print) == {
         "zookeeper": port + 300,
         "etcd": port + 400,
     }
-    assert default_frontend_ports(both, port, 2, [port + 401]) == {"zookeeper": port + 300}
+    assert default_frontend_ports(both, port, 2, [port + 401], print) == {"zookeeper": port + 300}
     with socket.create_server(("127.0.0.1", port + 301)):
-        assert default_frontend_ports(both, port, 2, []) == {"etcd": port + 400}
+        assert default_frontend_ports(both, port, 2, [], print) == {"etcd": port + 400}
     assert f"no zookeeper: port {port + 301} is not free" in capsys.readouterr().out
-    assert default_frontend_ports(both, 65280, 3, []) == {}
+    assert default_frontend_ports(both, 65280, 3, [], print) == {}
     assert parse_frontend_ports("etcd=off,hatch=5", ["hatch"]) == {"etcd": None, "hatch": 5}
 
 

@@ -30,7 +30,7 @@ from typing import Any, cast
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
 from comitia.campaigns.directory import claimed, named, read_json, write_json
-from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.level_files import HEADS, Level, Part, Successors, key_of, origin, width_of
 from comitia.campaigns.search_tasks import (

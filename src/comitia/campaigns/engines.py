@@ -17,10 +17,10 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
 from comitia.check.search.parallel import cores
 
-PROCESSES = "processes"
 CONNECTING_S = 30
 
 _DASK = re.compile(r"(tcp|tls)://.+:\d+")

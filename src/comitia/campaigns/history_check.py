@@ -19,7 +19,7 @@ from typing import Any
 
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.directory import claimed, must_see, named, whole
-from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.history_buckets import (
     Joined,
     Source,

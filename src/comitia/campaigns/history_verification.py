@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
+from comitia.system.user_modules import UserModuleError, importable
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -60,7 +60,7 @@ class VerifyOptions:
     initial: str | None
     independent: bool
     echo: bool | None
-    picture: bool
+    html: bool
 
 
 _VERDICT_SHARE = 0.85
@@ -94,15 +94,15 @@ def _time_limit(seconds: float) -> Iterator[None]:
             signal.setitimer(signal.ITIMER_REAL, max(left - passed, 0.001), interval)
 
 
-def verify_file(file: str, how: VerifyOptions) -> FileVerdict:
+def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
     """Return the verdict on a file, with the explanation and picture that could be made in time."""
     began = time.monotonic()
-    found = FileVerdict(file, text=f"unknown: out of time after {how.timeout_s:g} s")
+    found = FileVerdict(file, text=f"unknown: out of time after {options.timeout_s:g} s")
     try:
         # The engines watch the clock themselves and then return their partial results; the alarm is
         # for all other code: a user's model, a huge file.
-        with _time_limit(how.timeout_s * 1.05 + 0.2):
-            for stage in _stages(file, how, began):
+        with _time_limit(options.timeout_s * 1.05 + 0.2):
+            for stage in _stages(file, options, began):
                 found = stage
     except _OutOfTimeError:
         if found.ok is False:
@@ -111,15 +111,14 @@ def verify_file(file: str, how: VerifyOptions) -> FileVerdict:
     return replace(found, seconds=time.monotonic() - began)
 
 
-def _stages(file: str, how: VerifyOptions, began: float) -> Iterator[FileVerdict]:
+def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVerdict]:
     """Yield the results for a file in stages: the bare verdict, its words, its picture."""
-    from comitia.history import HistoryError
-    from comitia.history import html_report as picture
+    from comitia.history import HistoryError, html_report
     from comitia.history.formats.decoding import text_of
     from comitia.history.formats.readers import recorded
     from comitia.kernel.error_origin import RAISED
 
-    end = began + _VERDICT_SHARE * how.timeout_s
+    end = began + _VERDICT_SHARE * options.timeout_s
 
     def expired() -> bool:
         return time.monotonic() > end
@@ -128,12 +127,12 @@ def _stages(file: str, how: VerifyOptions, began: float) -> Iterator[FileVerdict
         text, notes = text_of(Path("/dev/stdin" if file == "-" else file).read_bytes())
         noted = recorded(text)
         with noted.placed():
-            verdict = _verdict(noted, how, expired)
+            verdict = _verdict(noted, options, expired)
     except (HistoryError, OSError) as error:
         yield FileVerdict(file, error=str(error))
         return
     except RAISED as error:
-        why = f"{how.model} cannot judge this history: {type(error).__name__}: {error}"
+        why = f"{options.model} cannot judge this history: {type(error).__name__}: {error}"
         yield FileVerdict(file, error=why)
         return
     found = FileVerdict(
@@ -145,18 +144,18 @@ def _stages(file: str, how: VerifyOptions, began: float) -> Iterator[FileVerdict
         notes=(*notes, *noted.notes, *_ambiguous_keys({o.key for o in verdict.history})),
     )
     yield found
-    end = began + how.timeout_s
+    end = began + options.timeout_s
     try:
-        if ":" in how.model:
+        if ":" in options.model:
             found = replace(
-                found, notes=(*found.notes, *suspicious_states(verdict, make_model(how)))
+                found, notes=(*found.notes, *suspicious_states(verdict, make_model(options)))
             )
         found = replace(found, text=str(verdict))
         yield found
-        if how.picture:
-            yield replace(found, page=picture.page(verdict, Path(file).name))
+        if options.html:
+            yield replace(found, page=html_report.page(verdict, Path(file).name))
     except RAISED as error:
-        why = f"{how.model} cannot explain it: {type(error).__name__}: {error}"
+        why = f"{options.model} cannot explain it: {type(error).__name__}: {error}"
         yield replace(found, notes=(*found.notes, why))
 
 
@@ -184,56 +183,57 @@ def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
         states[part] = after
 
 
-def _verdict(noted: ParsedHistory, how: VerifyOptions, expired: Expired) -> Verdict:
+def _verdict(noted: ParsedHistory, options: VerifyOptions, expired: Expired) -> Verdict:
     from comitia.history import HistoryError, check, isolation, operations, sequential, sessions
     from comitia.history.completions import resolve_echoes, resolve_jepsen_echoes
     from comitia.history.formats.readers import independent, keyed
 
-    events = list(independent(noted.events)) if how.independent else noted.events
+    events = list(independent(noted.events)) if options.independent else noted.events
     kinds = Counter(event.type for event in events)
     if kinds["invoke"] == kinds["fail"] > 0:
         raise HistoryError("every operation failed: there is nothing to judge")
-    if how.claim in ISOLATION_LEVELS:
-        return isolation(events, how.claim, initial=_initial(how), expired=expired)
-    history = operations(events if how.independent else keyed(events, False))
-    if how.claim == "sessions":
-        echoes = noted.echoes if how.echo is None else how.echo
+    if options.claim in ISOLATION_LEVELS:
+        return isolation(events, options.claim, initial=_initial(options), expired=expired)
+    history = operations(events if options.independent else keyed(events, False))
+    if options.claim == "sessions":
+        echoes = noted.echoes if options.echo is None else options.echo
         history = resolve_jepsen_echoes(history) if echoes else history
-        return sessions(history, initial=_initial(how), expired=expired)
-    model = make_model(how)
-    engine = sequential if how.claim == "sequential" else check
-    return engine(resolve_echoes(history, model, noted.echoes, how.echo), model, expired=expired)
+        return sessions(history, initial=_initial(options), expired=expired)
+    model = make_model(options)
+    engine = sequential if options.claim == "sequential" else check
+    return engine(
+        resolve_echoes(history, model, noted.echoes, options.echo), model, expired=expired
+    )
 
 
-def _initial(how: VerifyOptions) -> Any:
+def _initial(options: VerifyOptions) -> Any:
     from comitia.history import HistoryError
     from comitia.history.operation import freeze
 
     try:
-        return None if how.initial is None else freeze(json.loads(how.initial))
+        return None if options.initial is None else freeze(json.loads(options.initial))
     except json.JSONDecodeError as error:
         raise HistoryError(f"--initial is not JSON: {error}") from error
 
 
-def make_model(how: VerifyOptions) -> Model:
+def make_model(options: VerifyOptions) -> Model:
     """Return the model that the options name."""
     from comitia.history import MODELS, Bank, HistoryError, Register, Store
 
-    if how.initial is None:
-        return (MODELS.get(how.model) or load_model_class(how.model))()
-    if how.model not in ("register", "store", "bank"):
+    if options.initial is None:
+        return (MODELS.get(options.model) or load_model_class(options.model))()
+    if options.model not in ("register", "store", "bank"):
         raise HistoryError(
             "only a register, a store and a bank (its total) have an --initial value"
         )
-    initial = _initial(how)
-    if how.model == "bank":
+    initial = _initial(options)
+    if options.model == "bank":
         return Bank(initial)
-    return Register(initial) if how.model == "register" else Store(initial)
+    return Register(initial) if options.model == "register" else Store(initial)
 
 
 def load_model_class(name: str) -> type[Model]:
     """Return the class named by MODULE:CLASS, which may be in the current folder."""
-    from comitia.cli.support.object_names import importable
     from comitia.history import Model
     from comitia.kernel.error_origin import RAISED
 
@@ -242,7 +242,7 @@ def load_model_class(name: str) -> type[Model]:
     try:
         found = getattr(importlib.import_module(module), attribute)
     except RAISED as error:
-        raise click.BadParameter(f"no model {name}: {error}") from error
+        raise UserModuleError(f"no model {name}: {error}") from error
     if not (isinstance(found, type) and issubclass(found, Model)):
-        raise click.BadParameter(f"{name} is no subclass of comitia.history.Model")
+        raise UserModuleError(f"{name} is no subclass of comitia.history.Model")
     return found

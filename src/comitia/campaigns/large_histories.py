@@ -6,15 +6,14 @@ import gzip
 import tempfile
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import click
-
+from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
 from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
@@ -23,8 +22,7 @@ from comitia.campaigns.history_verification import (
     suspicious_states,
     verify_file,
 )
-from comitia.cli.support.engine_options import PROCESSES, bundle_of, slots
-from comitia.system.resource_limits import free_memory
+from comitia.system.resource_limits import free_memory, processors
 
 if TYPE_CHECKING:
     from comitia.history import Verdict
@@ -63,48 +61,71 @@ def _exceeds(file: Path, most: int) -> bool:
     return False
 
 
-def verify_large_file(file: str, how: VerifyOptions, jobs: int | None) -> FileVerdict:
+def verify_files(
+    files: Sequence[str], options: VerifyOptions, jobs: int | None
+) -> Iterator[FileVerdict]:
+    """Judge the files, several at once; yield each result when it is ready."""
+    large = list(filter(too_large, files))
+    yield from (verify_large_file(file, options, jobs) for file in large)
+    files = [file for file in files if file not in large]
+    workers = min(len(files), jobs or processors())
+    if workers <= 1:
+        yield from (verify_file(file, options) for file in files)
+        return
+    from concurrent.futures import ProcessPoolExecutor, as_completed  # slow to import
+    from concurrent.futures.process import BrokenProcessPool
+
+    with ProcessPoolExecutor(workers) as pool:
+        waiting = {pool.submit(verify_file, file, options): file for file in files}
+        for done in as_completed(waiting):
+            try:
+                yield done.result()
+            except BrokenProcessPool:
+                why = "a process that checked was killed; with --jobs 1 less memory is needed"
+                yield FileVerdict(waiting[done], error=why)
+
+
+def verify_large_file(file: str, options: VerifyOptions, jobs: int | None) -> FileVerdict:
     """Judge a file that the user did not ask to split: in parts if possible, or else as a whole."""
-    if why_unsplittable(how.claim):
-        return verify_file(file, how)
-    with tempfile.TemporaryDirectory(prefix="comitia-history-") as folder:
-        return verify_by_key(file, how, Path(folder), PROCESSES, jobs, or_whole=True)
+    if why_unsplittable(options.claim):
+        return verify_file(file, options)
+    with tempfile.TemporaryDirectory(prefix="comitia-history-") as directory:
+        return verify_by_key(file, options, Path(directory), PROCESSES, jobs, or_whole=True)
 
 
 def verify_by_key(
     file: str,
-    how: VerifyOptions,
-    folder: Path,
+    options: VerifyOptions,
+    directory: Path,
     on: str,
     jobs: int | None,
     *,
     or_whole: bool = False,
 ) -> FileVerdict:
     """Return the verdict on a file; `or_whole`: do not refuse one that cannot be split."""
-    from comitia.campaigns import CampaignError, Unsplittable, histories
+    from comitia.campaigns import Unsplittable, histories
     from comitia.history import HistoryError, html_report
 
     began, free = time.monotonic(), free_memory() if on == PROCESSES else None
     try:
         verdict = histories(
-            partial(make_model, replace(how, timeout_s=0, picture=False)),  # a later run may differ
+            # These two options may change when a later run continues in the same directory.
+            partial(make_model, replace(options, timeout_s=0, html=False)),
             file,
-            folder,
+            directory,
             on=on,
             jobs=slots(on, jobs),
-            timeout_s=how.timeout_s,
-            independent=how.independent,
-            echo=how.echo,
+            timeout_s=options.timeout_s,
+            independent=options.independent,
+            echo=options.echo,
             largest=None if free is None else free // OPERATION_BYTES,
-            bundle=bundle_of(how.model),
-            remarks=partial(_remarks, how),
+            bundle=bundle_of(options.model),
+            remarks=partial(_remarks, options),
         )
     except (HistoryError, OSError) as error:
         if or_whole and isinstance(error, Unsplittable):
-            return verify_file(file, how)
+            return verify_file(file, options)
         return FileVerdict(file, error=str(error))
-    except CampaignError as error:
-        raise click.UsageError(str(error)) from error
     return FileVerdict(
         file,
         verdict.ok,
@@ -113,10 +134,10 @@ def verify_by_key(
         time.monotonic() - began,
         verdict.engines,
         notes=verdict.notes,
-        page=html_report.page(verdict, Path(file).name) if how.picture else "",
+        page=html_report.page(verdict, Path(file).name) if options.html else "",
     )
 
 
-def _remarks(how: VerifyOptions, verdict: Verdict) -> Iterator[str]:
-    if ":" in how.model:
-        yield from suspicious_states(verdict, make_model(how))
+def _remarks(options: VerifyOptions, verdict: Verdict) -> Iterator[str]:
+    if ":" in options.model:
+        yield from suspicious_states(verdict, make_model(options))

@@ -16,7 +16,7 @@ from comitia.campaigns.child_process import Answer
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
 from comitia.campaigns.directory import claimed, named
-from comitia.campaigns.engines import PROCESSES
+from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.results import Line, ResultFile, Results
 from comitia.campaigns.worker_pool import Crew, halves, hired

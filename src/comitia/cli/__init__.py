@@ -16,6 +16,7 @@ from typing import Any
 import click
 
 from comitia import __version__
+from comitia.ops.errors import OperationError
 from comitia.system import gc as collector
 
 SUMMARY_WIDTH = 63
@@ -79,6 +80,13 @@ class SubcommandGroup(click.Group):
                     ],
                     col_max=30,
                 )
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the subcommand; print a failed operation as an error, and exit with code 1."""
+        try:
+            return super().invoke(ctx)
+        except OperationError as error:
+            raise click.ClickException(str(error)) from error
 
     def main(self, *args: Any, **options: Any) -> Any:
         if os.getpid() == 1:

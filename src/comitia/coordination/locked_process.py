@@ -6,7 +6,6 @@ import ctypes
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -15,108 +14,18 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Any, NoReturn
-
-import click
-
-from comitia.system.signals import stopping_like_ctrl_c
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from comitia.coordination.locks import Block, OnLost
-    from comitia.coordination.session import Session
+    from comitia.coordination.locks import Block
 
 TOKEN = "COMITIA_FENCING_TOKEN"
-NOT_RUN, LOST, NO_COMMAND = 69, 75, 127
-"""Exit codes: the command was not run; it was ended when the lock was lost; there is none."""
+LOST = 75
+"""The exit code that stands for a lost lock."""
 GRACE_S = 0.5
 """How long a terminated command may take to clean up: others may hold the lock soon."""
 POLL_S = 0.02
 """How often to check whether it has ended."""
-
-
-class WrapperCommand(click.Command):
-    """A verb that runs a command: `--` separates the command's options from ours."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        options = [arg for arg in args if arg.startswith("-") and arg not in ("-h", "--help")]
-        if options and "--" not in args:
-            raise click.UsageError("write -- before the command, as in: NAME -- COMMAND ...", ctx)
-        return super().parse_args(ctx, args)
-
-
-def session_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of every verb that has a session."""
-    for option in (
-        click.option(
-            "--url", default="comitia://", envvar="COMITIA_URL", metavar="URL",
-            help="comitia://HOST:PORT,... (Redis ports; default: those of `comitia up`) or "
-            "redis://HOST:PORT,... for independent Redis masters.",
-        ),
-    ):  # fmt: skip
-        function = option(function)
-    return function
-
-
-def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options and the argument of a verb that runs a command."""
-    for option in (
-        session_options,
-        click.option(
-            "--ttl", default=10.0, show_default=True, metavar="SECONDS",
-            help="How soon somebody else gets it when this machine dies or is cut off.",
-        ),
-        click.option(
-            "--wait", type=click.FloatRange(0), metavar="SECONDS",
-            help="Give up after waiting so long; 0: do not wait. Default: wait until it is free.",
-        ),
-        click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED),
-    ):  # fmt: skip
-        function = option(function)
-    return function
-
-
-def session(url: str, ttl: float = 10.0, title: str = "") -> Session:
-    """Return a session; a wrong URL is reported as a wrong option."""
-    from comitia.coordination.urls import connect
-
-    try:
-        return connect(url, ttl=ttl, title=title)
-    except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="--url") from error
-
-
-def run(
-    url: str,
-    ttl: float,
-    command: Sequence[str],
-    make: Callable[[Session, OnLost], Block],
-) -> NoReturn:
-    """Run `command` inside the block that `make` returns; exit with its exit code."""
-    from comitia.coordination.errors import CoordinationError, Lost
-
-    program = LockedProcess(command)
-    title = f"{socket.gethostname()} {os.getpid()} {command[0]}"
-    try:
-        with (
-            stopping_like_ctrl_c(),
-            session(url, ttl, title) as opened,
-            make(opened, program.end) as held,
-        ):
-            code = program.run({TOKEN: str(held.token)})
-    except Lost as error:
-        _fail(LOST, f"{error}; the command was ended" if program.started else str(error))
-    except FileNotFoundError:
-        _fail(NO_COMMAND, f"{command[0]}: no such command")
-    except PermissionError:
-        _fail(NO_COMMAND - 1, f"{command[0]} cannot be executed")
-    except (CoordinationError, ValueError) as error:
-        _fail(NOT_RUN, f"{error}; the command was not run")
-    sys.exit(code)
-
-
-def _fail(code: int, text: str) -> NoReturn:
-    click.echo(f"Error: {text}", err=True)
-    sys.exit(code)
 
 
 class LockedProcess:
@@ -137,6 +46,14 @@ class LockedProcess:
     def started(self) -> bool:
         """Return whether the command was run at all."""
         return self._process is not None
+
+    def run_under(self, lock: Block) -> int:
+        """Acquire `lock`, run the command with the fencing token, and return its exit code.
+
+        `end` must be the `on_lost` callback of `lock`.  Raises the errors of `lock` and of `run`.
+        """
+        with lock as held:
+            return self.run({TOKEN: str(held.token)})
 
     def run(self, environment: dict[str, str]) -> int:
         """Run the command to its end and return its exit code, in the form of a shell.

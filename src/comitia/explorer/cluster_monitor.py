@@ -155,7 +155,7 @@ class ClusterMonitor:
         else:
             self._changes += _leader_change(now_ms, outlook)
         self._before = now_ms, told, outlook
-        lookout = outlook.lookout
+        lookout = outlook.reference
         self.picture = ClusterView(
             at_ms=now_ms,
             cluster=lookout.cluster,
@@ -201,7 +201,7 @@ def _rates(
 
 
 def _leader_change(now_ms: int, outlook: ClusterHealth) -> list[ClusterChange]:
-    lookout = outlook.lookout
+    lookout = outlook.reference
     if not lookout.led:
         return []
     if lookout.leader is None:
@@ -211,7 +211,7 @@ def _leader_change(now_ms: int, outlook: ClusterHealth) -> list[ClusterChange]:
 
 def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[ClusterChange]:
     found = []
-    before, after = was.lookout, now.lookout
+    before, after = was.reference, now.reference
     if (before.leader, before.epoch) != (after.leader, after.epoch):
         found += _leader_change(now_ms, now)
     for kind, ids in (
@@ -235,7 +235,7 @@ def _kind_of(note: str) -> str:
 
 
 def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
-    lookout = outlook.lookout
+    lookout = outlook.reference
     last = max(status.committed for status in told.found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
     members = []

@@ -1,24 +1,56 @@
-"""The common part of `comitia backup` and `comitia restore`: reading a backup and describing it."""
+"""Downloads a backup from a running cluster, and verifies backup files."""
 
 from __future__ import annotations
 
+import contextlib
+import http.client
+import json
+import os
 import re
+import time
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
 
-import click
 import msgspec
 
-from comitia.node.storage.backup_file import Backup
+from comitia import protocols
+from comitia.clients.admin import credentials, http_connection
+from comitia.frontends.registry import server_factory
+from comitia.kernel import DecodeError
+from comitia.machines.zookeeper.tree import RESERVED
+from comitia.node.storage.backup_file import Backup, BackupError
+from comitia.node.storage.snapshots import extend
+from comitia.ops.cluster_status import cluster_status
+from comitia.ops.errors import OperationError
+from comitia.service.replicated import ReplicatedService
+from comitia.system.fsync import sync, sync_directory
 
-if TYPE_CHECKING:
-    from comitia.service.replicated import ReplicatedService
+CHUNK_BYTES = 1 << 20
+REPLY_TIMEOUT_S = 60.0
+RETRY_TIMEOUT_S = 300.0
+"""How long to keep retrying while all nodes are busy with snapshots of their own."""
+RETRY_DELAY_S = 0.5
 
 _KEYS = re.compile(r"(?:keys|nodes)=(\d+)")
 
 
+class BackupFailed(OperationError):
+    """A backup could not be taken, or a backup file is damaged or incompatible."""
+
+
+class DownloadFailed(Exception):
+    """One node has sent no backup, or an incomplete one."""
+
+    def __init__(self, reason: str, retryable: bool = False) -> None:
+        super().__init__(reason)
+        self.retryable = retryable
+        """Whether a later request to the same node may succeed."""
+
+
 class BackupSummary(msgspec.Struct, kw_only=True):
-    """The contents of a backup, after all of it was read."""
+    """The origin and size of a verified backup; `comitia backup -o json` prints these fields."""
 
     file: str
     cluster: str
@@ -30,75 +62,147 @@ class BackupSummary(msgspec.Struct, kw_only=True):
     taken: str
     """The time of the backup, in UTC."""
     keys: int
-    """Those of all databases and of etcd, and ZooKeeper's nodes."""
+    """The total number of Redis keys, etcd keys and ZooKeeper nodes."""
     services: dict[str, int]
-    """The same by service, for those that have data."""
+    """The number of keys of each service that has any."""
     size: int
-    """Bytes of state."""
+    """The size of the serialized state, in bytes."""
     digest: str
 
     def lines(self) -> list[str]:
-        """Return a description."""
+        """Return the summary as lines of text."""
         voters = ", ".join(f"n{id}" for id in self.voters)
         each = ", ".join(f"{name} {count:,}" for name, count in self.services.items())
         return [
             f"{self.file}: {self.keys:,} key{'s' * (self.keys != 1)}, {self.size:,} bytes of state",
             *[f"  keys by service: {each}"] * bool(each),
             f"  cluster {self.cluster} ({self.protocol}, voters {voters}), after slot {self.slot}",
-            f"  taken {self.taken} by version {self.version}; every checksum and the digest fit",
+            f"  taken {self.taken} by version {self.version}; all checksums and the digest match",
             f"  digest {self.digest}",
         ]
 
 
-def load_backup(backup: Backup) -> ReplicatedService:
-    """Return a service with all of `backup` in its machine.
+def take_backup(nodes: tuple[str, ...], file: Path) -> BackupSummary:
+    """Download a backup of the cluster to `file`, which must not exist.  Raises OperationError.
 
-    Raises ClickException if it is damaged, or of a version unknown to this one.
+    `nodes` holds the HTTP addresses of some nodes.  The file appears only when the whole backup
+    is on disk and has been verified.
     """
-    from comitia import protocols
-    from comitia.frontends.registry import server_factory
-    from comitia.kernel import DecodeError
-    from comitia.node.storage.backup_file import BackupError
-    from comitia.service.replicated import ReplicatedService
+    if not file.absolute().parent.is_dir():
+        raise BackupFailed(f"{file.absolute().parent} is not a directory: make it first")
+    if file.exists():
+        raise BackupFailed(f"{file} exists already: choose another name, or move it away")
+    part = file.with_name(f".{file.name}.{os.getpid()}.part")
+    try:
+        _download(_candidates(nodes), part)
+        with Backup(part, sealed=False) as copy:
+            summary = verify_backup(copy)
+        part.rename(file)
+        sync_directory(file.parent)
+    except BackupError as error:
+        raise BackupFailed(f"the copy arrived damaged: {error}; try again") from error
+    except OSError as error:
+        raise BackupFailed(f"{file}: not written: {error.strerror or error}") from error
+    finally:
+        with contextlib.suppress(OSError):  # the disk may have become read-only
+            part.unlink(missing_ok=True)
+    summary.file = str(file)
+    return summary
 
+
+def _candidates(nodes: tuple[str, ...]) -> list[str]:
+    """Return the addresses to try: the most up-to-date follower first, the leader last."""
+    found, _, where = cluster_status(nodes)
+    ordered = sorted(found.values(), key=lambda s: (s.leader == s.node, -s.applied, s.node))
+    return [where[status.node] for status in ordered]
+
+
+def _download(candidates: list[str], part: Path) -> None:
+    """Write a backup to `part`, from the first of the `candidates` that can stream one.
+
+    Raises BackupFailed if none can, and OSError if `part` cannot be written.
+    """
+    deadline_s, retry = time.monotonic() + RETRY_TIMEOUT_S, True
+    while retry:
+        reasons, retry = [], False
+        for at in candidates:
+            try:
+                with open(part, "wb", opener=_open_private) as file:
+                    for chunk in _chunks(at):
+                        extend(file, chunk)
+                    file.flush()
+                    sync(file.fileno())
+                return
+            except DownloadFailed as error:
+                reasons.append(f"{at}: {error}")
+                retry = retry or (error.retryable and time.monotonic() < deadline_s)
+        time.sleep(RETRY_DELAY_S if retry else 0)
+    raise BackupFailed("no backup: " + "\n  ".join(reasons))
+
+
+def _open_private(path: str, flags: int) -> int:
+    """Open a file with the permissions of a node's own data: only owner and group may read it."""
+    return os.open(path, flags, 0o640)
+
+
+def _chunks(at: str) -> Iterator[bytes]:
+    """Yield the backup that the node at `at` streams.  Raises DownloadFailed."""
+    connection = http_connection(at, REPLY_TIMEOUT_S)
+    try:
+        connection.request("POST", "/backup", "{}", credentials.headers)
+        response = connection.getresponse()
+        if response.status != 200:
+            body = json.loads(response.read())
+            raise DownloadFailed(body.get("error", response.status), body.get("again", False))
+        while chunk := response.read(CHUNK_BYTES):
+            yield chunk
+    except (http.client.HTTPException, ValueError, OSError) as error:
+        raise DownloadFailed(f"the copy broke off: {error!r}") from error
+    finally:
+        connection.close()
+
+
+def load_backup(backup: Backup) -> ReplicatedService:
+    """Return a new service whose state machine is restored from `backup`.
+
+    Raises BackupFailed if the backup is damaged, or if this version cannot decode it.
+    """
     header = backup.header
     try:
         _, front = server_factory(protocols.load(header.protocol))
         service = front().application
-        assert isinstance(service, ReplicatedService), "a backup is of a log"
+        assert isinstance(service, ReplicatedService), "only protocols with a log write backups"
         service.restore(backup.chunks())
     except BackupError as error:
-        raise click.ClickException(f"{error}; take another, or use an older one") from error
+        raise BackupFailed(f"{error}; take another, or use an older one") from error
     except (DecodeError, LookupError) as error:
-        raise click.ClickException(
-            f"{backup.path}: sound, but made by version {header.version} and not understood by "
+        raise BackupFailed(
+            f"{backup.path}: intact, but made by version {header.version} and not understood by "
             f"this one: {error}"
         ) from error
     return service
 
 
 def verify_backup(backup: Backup) -> BackupSummary:
-    """Read all of `backup`; seal it if it is not sealed yet.  Raises the errors of
-    `load_backup`."""
-    from datetime import UTC, datetime
+    """Restore `backup` in memory, and check the digest of the state.  Raises BackupFailed.
 
-    from comitia.machines.zookeeper.tree import RESERVED
-
+    A backup that is not sealed yet has no digest to compare; it is sealed with the computed one.
+    """
     header, service = backup.header, load_backup(backup)
     digest = service.digest()
     if not backup.sealed:
         backup.close_with(digest)
     assert backup.seal is not None
     if backup.seal.digest != digest:
-        raise click.ClickException(
-            f"{backup.path}: every checksum fits, but not the digest of the state: it was made by "
+        raise BackupFailed(
+            f"{backup.path}: all checksums match, but not the digest of the state: it was made by "
             f"version {header.version}, which understands it differently"
         )
     keys: Counter[str] = Counter()
     for name, fact in service.sessions.machine.facts().items():
         if found := _KEYS.match(fact):
             keys["redis" if name.startswith("db") else name] += int(found[1])
-    keys["zookeeper"] -= len(RESERVED)  # every tree has these
+    keys["zookeeper"] -= len(RESERVED)  # even an empty tree has the reserved nodes
     taken = datetime.fromtimestamp(header.taken_ms / 1000, UTC)
     return BackupSummary(
         file=str(backup.path),
@@ -114,11 +218,3 @@ def verify_backup(backup: Backup) -> BackupSummary:
         size=backup.seal.size,
         digest=digest.hex(),
     )
-
-
-def show(held: BackupSummary, output: str, **more: Any) -> None:
-    """Print `held`, as text or with `more` as JSON."""
-    if output == "json":
-        click.echo(msgspec.json.encode(msgspec.to_builtins(held) | more))
-    else:
-        click.echo("\n".join(held.lines()))

@@ -21,7 +21,7 @@ WARNING_RATIO = 0.8
 class ClusterHealth:
     """The condition of a cluster, as seen by its leader or, without one, by a member."""
 
-    lookout: Status
+    reference: Status
     """The status of the node by which the cluster is judged."""
     members: list[int]
     troubles: dict[int, str]
@@ -29,7 +29,7 @@ class ClusterHealth:
     tolerates: int
     """How many more members may fail; negative if too many have."""
     serves: bool
-    revenants: list[str]
+    stale_nodes: list[str]
     """Advice about nodes that run beside this cluster on the data from which it was made."""
     notes: list[str]
     """One line for each node that needs attention."""
@@ -50,40 +50,42 @@ class ClusterHealth:
         return "HEALTHY" if self.tolerates > 0 else "NO SPARE"
 
     @property
-    def fine(self) -> bool:
+    def healthy(self) -> bool:
         """Return whether the cluster serves, every member is up, admitted, caught up and has room,
         and no other cluster serves the same data.
         """
-        return self.serves and not self.troubles and not self.revenants
+        return self.serves and not self.troubles and not self.stale_nodes
 
 
 def assess_health(found: Mapping[int, Status], failed: Mapping[int, str]) -> ClusterHealth:
     """Return the condition of the cluster whose nodes `found`, at least one, have answered;
     `failed` has the reasons of the others.
     """
-    lookout = _reference_node(found)
-    members = sorted({*lookout.voters, *lookout.learners})
-    troubles = _troubles(lookout, members, found, failed)
-    tolerates = spare(lookout.voters, troubles, lookout.quorum)
-    if lookout.tolerates is not None:
-        tolerates = min(tolerates, lookout.tolerates)
-    revenants = sorted({each for status in found.values() for each in status.revenants})
-    served = services(found, lookout)
+    reference = _reference_node(found)
+    members = sorted({*reference.voters, *reference.learners})
+    troubles = _troubles(reference, members, found, failed)
+    tolerates = spare(reference.voters, troubles, reference.quorum)
+    if reference.tolerates is not None:
+        tolerates = min(tolerates, reference.tolerates)
+    stale_nodes = sorted({each for status in found.values() for each in status.revenants})
+    served = services(found, reference)
     notes = [
         *_alarms(served),
         *(_line(id, reason) for id, reason in sorted(troubles.items())),
         *_non_members(members, troubles, found),
-        *_warnings(lookout, troubles, found),
+        *_warnings(reference, troubles, found),
         *_budgets(found),
-        *revenants,
+        *stale_nodes,
         *different_versions(found),
         *different_levels(found, members),
-        *slow_disks(lookout.syncs),
-        *wrong_clocks(lookout.clocks, lookout.voters),
+        *slow_disks(reference.syncs),
+        *wrong_clocks(reference.clocks, reference.voters),
         *_unreached(members, troubles, failed),
     ]
-    serves = _serves(lookout, found)
-    return ClusterHealth(lookout, members, troubles, tolerates, serves, revenants, notes, served)
+    serves = _serves(reference, found)
+    return ClusterHealth(
+        reference, members, troubles, tolerates, serves, stale_nodes, notes, served
+    )
 
 
 def _alarms(served: Iterable[Service]) -> Iterator[str]:
@@ -101,14 +103,14 @@ def _alarms(served: Iterable[Service]) -> Iterator[str]:
             )
 
 
-def _serves(lookout: Status, found: Mapping[int, Status]) -> bool:
+def _serves(reference: Status, found: Mapping[int, Status]) -> bool:
     """Return whether enough voters are up, including the leader."""
     up = {
         *(id for id, status in found.items() if status.outside is None),
-        *(peer.node for peer in lookout.peers if peer.connected and not peer.refused),
+        *(peer.node for peer in reference.peers if peer.connected and not peer.refused),
     }
-    led = not lookout.led or lookout.leader in up
-    return led and spare(lookout.voters, set(lookout.voters) - up, lookout.quorum) >= 0
+    led = not reference.led or reference.leader in up
+    return led and spare(reference.voters, set(reference.voters) - up, reference.quorum) >= 0
 
 
 def _unreached(
@@ -142,21 +144,24 @@ def _byzantine_evidence(id: int, found: Mapping[int, Status], members: int) -> s
 
 
 def _troubles(
-    lookout: Status, members: Iterable[int], found: Mapping[int, Status], failed: Mapping[int, str]
+    reference: Status,
+    members: Iterable[int],
+    found: Mapping[int, Status],
+    failed: Mapping[int, str],
 ) -> dict[int, str]:
     troubles: dict[int, str] = {}
     for id in members:
         status = found.get(id)
-        reason = lookout.troubles.get(f"n{id}") or _byzantine_evidence(
-            id, found, len(lookout.voters)
+        reason = reference.troubles.get(f"n{id}") or _byzantine_evidence(
+            id, found, len(reference.voters)
         )
         if reason is None and status is not None:
             reason = status.troubles.get(f"n{id}") or status.outside or status.disk
-        if reason is None and status is None and lookout.tolerates is None:
+        if reason is None and status is None and reference.tolerates is None:
             reason = failed.get(id, "not reachable")  # an earlier version gives no judgement
         if reason == silent(id) and status is not None:  # it answers here: why not the others?
-            refused = [peer.refused for peer in status.peers if peer.node == lookout.node]
-            apart = f"n{id} and n{lookout.node} do not reach each other"
+            refused = [peer.refused for peer in status.peers if peer.node == reference.node]
+            apart = f"n{id} and n{reference.node} do not reach each other"
             reason = next(filter(None, refused), apart)
         if reason is not None:
             troubles[id] = reason
@@ -180,15 +185,15 @@ def _non_members(
 
 
 def _warnings(
-    lookout: Status, troubles: Collection[int], found: Mapping[int, Status]
+    reference: Status, troubles: Collection[int], found: Mapping[int, Status]
 ) -> Iterator[str]:
     """Yield problems with certificates and passwords of members that are otherwise fine."""
-    certificates = {peer.node: peer.certificate for peer in lookout.peers}
+    certificates = {peer.node: peer.certificate for peer in reference.peers}
     certificates |= {id: status.certificate for id, status in found.items()}
     for id, certificate in sorted(certificates.items()):
         if certificate is not None and id not in troubles:
             yield _line(id, certificate)
-    for peer in lookout.peers:
+    for peer in reference.peers:
         if peer.passwords is not None and peer.node not in troubles:
             yield peer.passwords
 

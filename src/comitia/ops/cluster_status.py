@@ -9,11 +9,18 @@ from typing import NamedTuple
 
 from comitia.clients.admin import STATUS_TIMEOUT_S, status_of
 from comitia.node.admin.status import Peer, Status
+from comitia.ops.errors import OperationError
 
+DEFAULT_NODES = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
+"""The HTTP addresses of the nodes of `comitia up`."""
 STALE_S = 2.0
 """A node asked this long ago is asked again: by now it knows why another does not answer."""
 MAX_IN_FLIGHT = 16
 """The number of nodes asked at the same time: one that hangs delays none of the others."""
+
+
+class ClusterUnreachable(OperationError):
+    """No node answers, or no leader does."""
 
 
 class ClusterStatus(NamedTuple):
@@ -25,6 +32,22 @@ class ClusterStatus(NamedTuple):
     """The reasons why others did not answer."""
     where: dict[int, str]
     """The HTTP address at which each was asked."""
+
+
+def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
+    """Like `poll_nodes`, but `nodes` defaults to `DEFAULT_NODES`.  Raises ClusterUnreachable."""
+    try:
+        return poll_nodes(nodes or DEFAULT_NODES)
+    except ConnectionError as error:
+        raise ClusterUnreachable(
+            f"no node answers: {error}\nstart one with `comitia up`, or name one "
+            "with --node HOST:PORT (its HTTP address)"
+        ) from error
+
+
+def node_names(ids: Iterable[int]) -> str:
+    """Return node IDs in the form that users see, such as "n1, n3"."""
+    return ", ".join(f"n{id}" for id in sorted(ids))
 
 
 def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:

@@ -15,6 +15,7 @@ from typing import BinaryIO, NamedTuple
 
 from comitia.clients.admin import credentials, status_of
 from comitia.node.admin.status import Status
+from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
@@ -26,7 +27,7 @@ START_S = 60.0
 STOP_S = 10.0
 
 
-class NodeFailed(Exception):
+class NodeFailed(OperationError):
     """A node ended or does not start; the text shows the end of its log."""
 
 

@@ -1,4 +1,7 @@
-"""A member that lost its disk, and the node that takes its place."""
+"""Replaces a member that has lost its disk by a node with a new ID.
+
+A node with an empty disk has forgotten its votes, so it must not rejoin under its old ID.
+"""
 
 from __future__ import annotations
 
@@ -6,131 +9,143 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
-import click
-
-from comitia.cli.support.node_options import (
-    ChangeRejected,
-    cluster_status,
-    find_coordinator,
-    request_change,
-)
 from comitia.clients.admin import status_of
 from comitia.node.admin.status import Status
-from comitia.ops.membership import POLL_S, add_voter, check_changeable
+from comitia.ops.cluster_status import cluster_status
+from comitia.ops.leadership import find_coordinator
+from comitia.ops.membership import POLL_S, MembershipError, OnProgress, add_voter, check_changeable
+from comitia.ops.node_requests import ChangeRejected, request_change
 
 START_S = 30.0
+"""How long the successor may take to restart under its new ID."""
 REFUSED_S = 3.0
-"""How long a newly started node may take to learn from its peers that they refuse it."""
+"""How long a node that has just started may take to learn that its peers refuse it."""
 
 
 class Successor(NamedTuple):
-    """The node that takes over a place, and its HTTP address."""
+    """The node that replaces a lost member: its status and its HTTP address."""
 
     status: Status
     at: str
 
 
 class Replacement(NamedTuple):
-    """Member `lost` leaves, and `heir` comes in its place, as n`new`."""
+    """A planned replacement: the member `lost` leaves, and `successor` joins with the ID `new`."""
 
     lost: int
-    heir: Successor
+    successor: Successor
     new: int
     nodes: tuple[str, ...]
 
     @property
     def done(self) -> bool:
-        """Return whether this replacement was carried out before."""
-        chief, _ = find_coordinator(self.nodes, self.lost)
-        return self.new in chief.voters and self.lost not in (*chief.voters, *chief.learners)
+        """Whether an earlier run has completed this replacement already."""
+        status, _ = find_coordinator(self.nodes, self.lost)
+        return self.new in status.voters and self.lost not in (*status.voters, *status.learners)
 
-    def plan(self) -> str:
-        """Return a description of the planned steps."""
-        number = f"the empty node at {self.heir.at} becomes n{self.new}; "
+    @property
+    def description(self) -> str:
+        """The planned steps, for the operator to confirm."""
+        new_id = f"the empty node at {self.successor.at} becomes n{self.new}; "
         return (
-            f"plan: {number if self.new != self.heir.status.node else ''}n{self.new} copies what "
-            f"there is; then it takes the place of n{self.lost}, which leaves for good"
+            f"{new_id if self.new != self.successor.status.node else ''}n{self.new} catches up; "
+            f"then it takes the place of n{self.lost}, which leaves for good"
         )
 
-    def carry_out(self) -> None:
-        """Carry out the remaining steps.  Raises ClickException."""
-        if self.new != self.heir.status.node:
-            self._give_number()
-        add_voter(self.nodes, self.new, self.heir.status.address or None, leaving=self.lost)
+    def execute(self, on_progress: OnProgress) -> None:
+        """Execute the steps that remain.  Raises OperationError."""
+        if self.new != self.successor.status.node:
+            self._assign_id()
+        address = self.successor.status.address or None
+        add_voter(self.nodes, self.new, address, on_progress, leaving=self.lost)
 
-    def _give_number(self) -> None:
-        refused_s = time.monotonic() + REFUSED_S
+    def _assign_id(self) -> None:
+        """Give the successor its new ID, and wait until it has restarted under that ID."""
+        at = self.successor.at
+        deadline_s = time.monotonic() + REFUSED_S
         while True:
             try:
-                request_change(self.heir.at, "/number", {"number": self.new})
+                request_change(at, "/number", {"number": self.new})
                 break
             except ChangeRejected:
-                if time.monotonic() > refused_s:
+                if time.monotonic() > deadline_s:
                     raise
                 time.sleep(POLL_S)
         deadline_s = time.monotonic() + START_S
         while time.monotonic() < deadline_s:
-            with suppress(OSError):  # between the node's two lives
-                if status_of(self.heir.at).node == self.new:
+            with suppress(OSError):  # the node is restarting
+                if status_of(at).node == self.new:
                     return
             time.sleep(POLL_S)
-        raise click.ClickException(
-            f"{self.heir.at} does not come back as n{self.new}: see its log, then repeat this"
+        raise MembershipError(
+            f"{at} does not come back as n{self.new}: see its log, then repeat this command"
         )
 
 
 def plan_replacement(
-    named: int, heir: int | None, address: str | None, nodes: tuple[str, ...]
+    nodes: tuple[str, ...], member: int, successor_id: int | None = None, address: str | None = None
 ) -> Replacement:
-    """Find the node that replaces the member `named`.  Raises ClickException."""
-    chief, _ = find_coordinator(nodes, leaving=named)
-    check_changeable(nodes, named)
-    members = {*chief.voters, *chief.learners}
-    found = _found(named, heir, chief, nodes) if address is None else _asked(address)
-    status = found.status
-    lost = named
-    if named not in members:
-        # A node that was replaced before still has the older number in its configuration.
-        others = [peer for peer in chief.peers if peer.node in members - {status.node}]
-        lost = next((peer.node for peer in others if peer.http == found.at), lost)
-    if heir not in (None, status.node):
-        raise click.ClickException(f"at {found.at} answers n{status.node}, not n{heir}")
+    """Find the node that is to replace `member`, and choose its ID.  Raises OperationError.
+
+    The caller may name that node by `successor_id` or by its HTTP `address`.  By default it is
+    the node that runs where `member` was.
+    """
+    coordinator, _ = find_coordinator(nodes, leaving=member)
+    check_changeable(nodes, member)
+    members = {*coordinator.voters, *coordinator.learners}
+    if address is None:
+        successor = _find_successor(nodes, coordinator, member, successor_id)
+    else:
+        successor = _successor_at(address)
+    status = successor.status
+    lost = member
+    if member not in members:
+        # The configuration of a node that was replaced before still shows its first ID.
+        others = [peer for peer in coordinator.peers if peer.node in members - {status.node}]
+        lost = next((peer.node for peer in others if peer.http == successor.at), lost)
+    if successor_id not in (None, status.node):
+        raise MembershipError(f"the node at {successor.at} is n{status.node}, not n{successor_id}")
     if status.node == lost and status.outside is None:
-        raise click.ClickException(
+        free = coordinator.free
+        raise MembershipError(
             f"n{lost} has its disk and takes part; to move it to another machine, start a node "
-            f"there as n{chief.free}: comitia members replace n{lost} --with n{chief.free}"
+            f"there as n{free}: comitia members replace n{lost} --with n{free}"
         )
-    waits = heir is None and status.outside is not None
-    new = max(chief.free, status.free) if waits else status.node
-    at = tuple(peer.http for peer in chief.peers if peer.http and peer.node in members - {lost})
-    return Replacement(lost, found, new, (*nodes, *at) if nodes else ())
+    needs_id = successor_id is None and status.outside is not None
+    new = max(coordinator.free, status.free) if needs_id else status.node
+    staying = [peer.http for peer in coordinator.peers if peer.node in members - {lost}]
+    return Replacement(lost, successor, new, (*nodes, *filter(None, staying)) if nodes else ())
 
 
-def _found(named: int, heir: int | None, chief: Status, nodes: tuple[str, ...]) -> Successor:
-    """Return the node that takes the place of `named`, as the others know it."""
+def _find_successor(
+    nodes: tuple[str, ...], coordinator: Status, member: int, successor_id: int | None
+) -> Successor:
+    """Look for the successor of `member` among the nodes that the cluster knows."""
     found, failed, where = cluster_status(nodes)
-    was_at = next((peer.http for peer in chief.peers if peer.node == named), None)
+    was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)
     for id, status in found.items():
-        waits = id == named and status.outside is not None
-        known = waits or status.instead_of == named or where[id] == was_at
-        if id == heir or (heir is None and known):
+        refused = id == member and status.outside is not None
+        in_its_place = refused or status.instead_of == member or where[id] == was_at
+        if id == successor_id or (successor_id is None and in_its_place):
             return Successor(status, where[id])
-    if heir is not None:
-        reason = failed.get(heir, "it has met no member")
-        raise click.ClickException(f"n{heir} is not found ({reason}): start it, or name --address")
-    if named not in (*chief.voters, *chief.learners):
-        raise click.ClickException(f"n{named} is no member")
-    reason = failed.get(named, "it is not known where")
-    raise click.ClickException(
-        f"nobody answers where n{named} was ({reason}): start it as before, with an empty data "
-        "folder, or name the --address of the node that takes its place"
+    if successor_id is not None:
+        reason = failed.get(successor_id, "it has not connected to any member")
+        raise MembershipError(
+            f"n{successor_id} is not found ({reason}): start it, or give its --address"
+        )
+    if member not in (*coordinator.voters, *coordinator.learners):
+        raise MembershipError(f"n{member} is not a member")
+    reason = failed.get(member, "its address is unknown")
+    raise MembershipError(
+        f"nobody answers where n{member} was ({reason}): start it as before, with an empty data "
+        "directory, or give the --address of the node that takes its place"
     )
 
 
-def _asked(address: str) -> Successor:
+def _successor_at(address: str) -> Successor:
     try:
         return Successor(status_of(address), address)
     except OSError as error:
-        raise click.ClickException(
-            f"{address}: {error}; want the HTTP address of the node that takes the place"
+        raise MembershipError(
+            f"{address}: {error}; give the HTTP address of the node that takes the place"
         ) from error

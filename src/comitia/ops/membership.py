@@ -1,164 +1,270 @@
-"""Changes the members of a cluster step by step: each step may be interrupted, and repeated.
+"""Changes the members of a running cluster, in steps that may be interrupted and repeated.
 
-A new member is first reached, then copies the data, and only then votes; a leaving member votes
-until then.  So no step requires the answers of more voters than before.
+A new member first joins as a learner, then catches up, and only then votes; the member that it
+replaces keeps voting until then.  So no step needs a larger quorum than the cluster had before.
+
+The argument `nodes` holds the HTTP addresses of some nodes of the cluster.  The `plan_` functions
+check a change and describe it, but change nothing until the caller executes the `Plan`.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import NamedTuple
 
-import click
-
-from comitia.cli.support.node_options import (
-    ChangeOutcomeUnknown,
-    ChangeRejected,
-    find_coordinator,
-    request_change,
-)
+from comitia.node.admin.fault_tolerance import spare
 from comitia.node.admin.status import Status
+from comitia.ops.errors import OperationError
+from comitia.ops.leadership import find_coordinator
+from comitia.ops.node_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
+from comitia.quorums.byzantine import quorum_size
 
 POLL_S = 0.2
 CHANGE_S = 60.0
-"""How long to wait for a change whose outcome was unknown at first."""
+"""How long to wait for a change to take effect after its request has timed out."""
 STALLED_S = 60.0
-"""A new member that has copied nothing for this long is given up."""
+"""Adding a member fails if the member makes no progress for this long while it catches up."""
 ROUND_S = 3.0
-"""A new member has caught up when it can copy the latest decisions within this time."""
+"""A learner has caught up once it reaches the commit index of at most this long ago."""
+
+OnProgress = Callable[[str], None]
+"""A callback that receives one line of text about the progress of a change."""
 
 
-class LearnersUnsupported(click.ClickException):
-    """In this protocol a new member votes at once, or cannot join at all."""
+class MembershipError(OperationError):
+    """A membership change is impossible, or has stopped halfway and can be repeated."""
+
+
+class LearnersUnsupported(MembershipError):
+    """The protocol has no learners: a new member votes at once, or cannot join at all."""
+
+
+class MemberInfo(NamedTuple):
+    """One member of a cluster, with the address at which its peers reach it."""
+
+    id: int
+    learner: bool
+    address: str
+
+
+class Plan(NamedTuple):
+    """A membership change that has been checked, but not executed yet."""
+
+    description: str
+    """The change and its consequences, for the operator to confirm."""
+    execute: Callable[[], None]
+    """Applies the change and waits until it has taken effect.  Raises OperationError."""
+
+
+def list_members(nodes: tuple[str, ...]) -> list[MemberInfo]:
+    """Return the voters and learners in the order of their IDs.  Raises ClusterUnreachable."""
+    status, at = find_coordinator(nodes)
+    addresses = {peer.node: peer.address for peer in status.peers}
+    addresses[status.node] = status.address or f"(asked at {at})"  # older versions omit it
+    return [
+        MemberInfo(id, id in status.learners, addresses.get(id, ""))
+        for id in sorted({*status.voters, *status.learners})
+    ]
+
+
+def plan_addition(
+    nodes: tuple[str, ...], id: int, address: str | None, on_progress: OnProgress, *, learner: bool
+) -> Plan:
+    """Plan to add node `id`, whose peer address is `address`.  Raises OperationError."""
+    status, _ = find_coordinator(nodes)
+    if id in status.voters or (learner and id in status.learners):
+        raise MembershipError(f"n{id} is a member already")
+    if learner:
+        addresses = {} if address is None else {id: address}
+        return Plan(
+            f"add n{id} as a learner, which does not vote",
+            partial(change_members, nodes, status.voters, {*status.learners, id}, addresses),
+        )
+    return Plan(
+        f"add n{id}; {_with_one_more_voter(status)}",
+        partial(add_voter, nodes, id, address, on_progress),
+    )
+
+
+def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> Plan:
+    """Plan to make the learner `id` a voter once it has caught up.  Raises OperationError."""
+    status, _ = find_coordinator(nodes)
+    if id not in status.learners:
+        raise MembershipError(f"n{id} is not a learner")
+    return Plan(
+        f"make n{id} a voter; {_with_one_more_voter(status)}",
+        partial(add_voter, nodes, id, None, on_progress),
+    )
+
+
+def _with_one_more_voter(status: Status) -> str:
+    voters = len(status.voters) + 1
+    return f"there will be {voters} voters, {tolerated_faults(status, voters)} of them may fail"
+
+
+def plan_key_recovery(nodes: tuple[str, ...], id: int) -> Plan:
+    """Plan to make a PBFT cluster accept the new key of member `id`.  Raises OperationError."""
+    status, _ = find_coordinator(nodes, leaving=id)
+    if id not in status.voters:
+        raise MembershipError(f"n{id} is not a member")
+    if not status.quorum:
+        raise MembershipError(f"members of {status.protocol} sign nothing: they have no keys")
+    return Plan(
+        f"stop accepting signatures made with older keys of n{id}",
+        partial(change_members, nodes, status.voters, status.learners, leaving=id),
+    )
+
+
+def plan_removal(nodes: tuple[str, ...], id: int) -> Plan:
+    """Plan to remove the member `id`.  Raises OperationError."""
+    status, _ = find_coordinator(nodes, leaving=id)
+    voters, learners = set(status.voters) - {id}, set(status.learners) - {id}
+    if id not in (*status.voters, *status.learners):
+        raise MembershipError(f"n{id} is not a member")
+    if not voters:
+        raise MembershipError(f"n{id} is the only voter")
+    unhealthy = [other for other in sorted(voters) if f"n{other}" in status.troubles]
+    quorum = quorum_size(len(voters), tolerated_faults(status, len(voters))) if status.quorum else 0
+    tolerated = max(0, spare(voters, unhealthy, quorum))
+    lines = [
+        f"remove n{id}; {len(voters)} voters remain, {tolerated} of them may fail",
+        *(f"  n{other} is in trouble: {status.troubles[f'n{other}']}" for other in unhealthy),
+    ]
+    return Plan("\n".join(lines), partial(change_members, nodes, voters, learners, leaving=id))
 
 
 def change_members(
     nodes: tuple[str, ...],
     voters: Iterable[int],
     learners: Iterable[int],
-    places: Mapping[int, str] | None = None,
+    addresses: Mapping[int, str] | None = None,
     leaving: int = 0,
 ) -> None:
-    """Make these the members, and wait until they are.  Raises ClickException."""
-    chief, at = find_coordinator(nodes, leaving)
+    """Set the voters and learners, and wait until the change has taken effect.
+
+    `addresses` has the peer addresses of new members.  `leaving` is a member that should not be
+    asked to coordinate the change.  Raises OperationError.
+    """
+    status, at = find_coordinator(nodes, leaving)
     wanted = sorted(voters), sorted(learners)
-    body = {"voters": wanted[0], "learners": wanted[1], "places": places or {}}
+    body = {"voters": wanted[0], "learners": wanted[1], "places": addresses or {}}
     try:
-        if chief.quorum:
-            _ask_all(chief, at, body, leaving)
+        if status.quorum:
+            _request_from_all(status, at, body, leaving)
         else:
             request_change(at, "/members", body)
     except ChangeOutcomeUnknown:
         deadline_s = time.monotonic() + CHANGE_S
-        while (sorted(chief.voters), sorted(chief.learners)) != wanted:
+        while (sorted(status.voters), sorted(status.learners)) != wanted:
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(POLL_S)
-            chief, _ = find_coordinator(nodes, leaving)
+            status, _ = find_coordinator(nodes, leaving)
     except ChangeRejected as error:
-        if "no learners" in error.message:
-            raise LearnersUnsupported(error.message) from error
-        if "does not serve Reconfigure" in error.message:
-            raise click.ClickException(
-                f"{chief.protocol} cannot change its members; make a new cluster of the data that "
-                "are left: stop all nodes, then comitia rescue"
+        if "no learners" in str(error):
+            raise LearnersUnsupported(str(error)) from error
+        if "does not serve Reconfigure" in str(error):
+            raise MembershipError(
+                f"{status.protocol} cannot change its members; make a new cluster from the "
+                "remaining data: stop all nodes, then comitia rescue"
             ) from error
         raise
 
 
-def _ask_all(chief: Status, at: str, body: object, leaving: int) -> None:
-    """Ask all members for a change: where members may lie, none of them believes another about the
-    operator's wish.
+def _request_from_all(status: Status, at: str, body: object, leaving: int) -> None:
+    """Send a membership change to every voter of a Byzantine cluster.
 
-    Raises NotDone, OutcomeUnknown.
+    There, no member trusts another one to relay an operator's request.  Raises ChangeRejected or
+    ChangeOutcomeUnknown unless at least f + 1 voters confirm the change.
     """
-    others = [peer for peer in chief.peers if peer.node in chief.voters and peer.node != leaving]
-    asked = [at, *(peer.http for peer in others if peer.http is not None)]
+    others = [peer for peer in status.peers if peer.node in status.voters and peer.node != leaving]
+    members = [at, *(peer.http for peer in others if peer.http is not None)]
 
-    def ask(member: str) -> click.ClickException | None:
+    def request(member: str) -> OperationError | None:
         try:
             request_change(member, "/members", body)
         except (ChangeRejected, ChangeOutcomeUnknown) as error:
             return error
         return None
 
-    with ThreadPoolExecutor(len(asked)) as threads:
-        failures = list(threads.map(ask, asked))
-    if failures.count(None) <= (len(chief.voters) - 1) // 3:
-        found = [failure for failure in failures if failure is not None]
-        raise next((failure for failure in found if isinstance(failure, ChangeRejected)), found[0])
+    with ThreadPoolExecutor(len(members)) as threads:
+        outcomes = list(threads.map(request, members))
+    if outcomes.count(None) <= (len(status.voters) - 1) // 3:
+        errors = [error for error in outcomes if error is not None]
+        raise next((error for error in errors if isinstance(error, ChangeRejected)), errors[0])
 
 
-def tolerated_faults(chief: Status, voters: int) -> int:
-    """Return how many of this many voters may fail, or lie where they may."""
-    return (voters - 1) // (3 if chief.quorum else 2)
+def tolerated_faults(status: Status, voters: int) -> int:
+    """Return how many of `voters` voters may be faulty under the protocol that `status` reports."""
+    return (voters - 1) // (3 if status.quorum else 2)
 
 
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
-    """Raise ClickException if the members of this protocol can never change."""
-    chief, _ = find_coordinator(nodes, leaving)
-    change_members(nodes, chief.voters, chief.learners, leaving=leaving)
+    """Raise OperationError if the cluster cannot change its members, by trying an empty change."""
+    status, _ = find_coordinator(nodes, leaving)
+    change_members(nodes, status.voters, status.learners, leaving=leaving)
 
 
-def add_voter(nodes: tuple[str, ...], id: int, at: str | None, leaving: int = 0) -> None:
-    """Make node `id`, which its peers reach `at`, a voter, in the place of `leaving` if given.
+def add_voter(
+    nodes: tuple[str, ...], id: int, address: str | None, on_progress: OnProgress, leaving: int = 0
+) -> None:
+    """Make node `id`, whose peer address is `address`, a voter that replaces `leaving`, if given.
 
-    If `leaving` is a learner, the node becomes a learner, too.  Raises ClickException.
+    If `leaving` is a learner, the new member stays a learner too.  Raises OperationError.
     """
-    places = {} if at is None else {id: at}
-    chief, _ = find_coordinator(nodes, leaving)
-    if id not in (*chief.voters, *chief.learners):
+    addresses = {} if address is None else {id: address}
+    status, _ = find_coordinator(nodes, leaving)
+    if id not in (*status.voters, *status.learners):
         try:
-            change_members(nodes, chief.voters, {*chief.learners, id}, places, leaving)
+            change_members(nodes, status.voters, {*status.learners, id}, addresses, leaving)
         except LearnersUnsupported:
-            if leaving in chief.voters and not chief.led:
-                # Members join and leave one at a time: the one that is down goes first.
-                change_members(nodes, set(chief.voters) - {leaving}, (), leaving=leaving)
+            if leaving in status.voters and not status.led:
+                # This protocol changes one member at a time, so remove the failed one first.
+                change_members(nodes, set(status.voters) - {leaving}, (), leaving=leaving)
         else:
-            click.echo(f"  n{id} copies what there is, and does not count yet")
-    chief, _ = find_coordinator(nodes, leaving)
-    if id in chief.learners:
-        await_catch_up(nodes, id, leaving)
-    chief, _ = find_coordinator(nodes, leaving)
-    voters, learners = set(chief.voters), set(chief.learners)
+            on_progress(f"n{id} is catching up, and does not vote yet")
+    status, _ = find_coordinator(nodes, leaving)
+    if id in status.learners:
+        await_catch_up(nodes, id, on_progress, leaving)
+    status, _ = find_coordinator(nodes, leaving)
+    voters, learners = set(status.voters), set(status.learners)
     if leaving in learners:
         change_members(nodes, voters, learners - {leaving}, leaving=leaving)
     else:
-        change_members(nodes, {*voters, id} - {leaving}, learners - {id}, places, leaving)
+        change_members(nodes, {*voters, id} - {leaving}, learners - {id}, addresses, leaving)
 
 
-def await_catch_up(nodes: tuple[str, ...], id: int, leaving: int = 0) -> None:
-    """Wait until the learner `id` has caught up, and show its progress.  Raises ClickException."""
-    chief, _ = find_coordinator(nodes, leaving)
-    target, since_s = chief.committed, time.monotonic()
-    copied, copied_s, told_s = -1, since_s, since_s
+def await_catch_up(
+    nodes: tuple[str, ...], id: int, on_progress: OnProgress, leaving: int = 0
+) -> None:
+    """Wait until the learner `id` has caught up.  Raises OperationError if it stalls."""
+    status, _ = find_coordinator(nodes, leaving)
+    target, round_began_s = status.committed, time.monotonic()
+    previous, advanced_s, reported_s = -1, round_began_s, round_began_s
     while True:
-        now_s, has = time.monotonic(), _committed(chief, id)
-        if has is None or has >= target:
-            if has is None or now_s - since_s <= ROUND_S:
+        now_s, committed = time.monotonic(), _commit_index(status, id)
+        if committed is None or committed >= target:
+            if committed is None or now_s - round_began_s <= ROUND_S:
                 return
-            target, since_s = chief.committed, now_s
-        if has != copied:
-            copied, copied_s = has or 0, now_s
-        elif now_s - copied_s > STALLED_S:
-            reason = chief.troubles.get(f"n{id}", "see its log")
-            raise click.ClickException(
-                f"n{id} has stopped copying ({reason}) and has no vote yet: repeat this "
+            target, round_began_s = status.committed, now_s
+        if committed != previous:
+            previous, advanced_s = committed or 0, now_s
+        elif now_s - advanced_s > STALLED_S:
+            reason = status.troubles.get(f"n{id}", "see its log")
+            raise MembershipError(
+                f"n{id} has stopped catching up ({reason}) and has no vote yet: repeat this "
                 f"command, or comitia members remove n{id}"
             )
-        if now_s - told_s > 2:
-            told_s = now_s
-            click.echo(f"  n{id} has {has:,} of {chief.committed:,} slots")
+        if now_s - reported_s > 2:
+            reported_s = now_s
+            on_progress(f"n{id} has {committed:,} of {status.committed:,} slots")
         time.sleep(POLL_S)
-        chief, _ = find_coordinator(nodes, leaving)
+        status, _ = find_coordinator(nodes, leaving)
 
 
-def _committed(chief: Status, id: int) -> int | None:
-    """Return how far node `id` has come; None if its version does not report it."""
-    return next((peer.committed for peer in chief.peers if peer.node == id), 0)
-
-
-def node_names(ids: Collection[int]) -> str:
-    """Return the names of these nodes for display."""
-    return ", ".join(f"n{id}" for id in sorted(ids))
+def _commit_index(status: Status, id: int) -> int | None:
+    """Return the commit index of the peer `id`; None if its version does not report one."""
+    return next((peer.committed for peer in status.peers if peer.node == id), 0)

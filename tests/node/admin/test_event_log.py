@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.cli.commands.operate.events import merge_duplicates
 from comitia.node.admin.event_log import KEPT, Events, Happening, read
+from comitia.ops.events import merge_duplicates
 
 
 @pytest.mark.slow

@@ -9,13 +9,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import click
 import pytest
 from click.testing import CliRunner
 from net_cluster import Cluster, Ledger, eventually
 
 from comitia.cli import main
-from comitia.cli.commands.operate import backup
 from comitia.kernel import Compact, View
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch
@@ -23,7 +21,8 @@ from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Busy, Compaction
 from comitia.node.storage.wal_segment import Identity
-from comitia.ops.backup import BackupSummary, verify_backup
+from comitia.ops import backup
+from comitia.ops.backup import BackupFailed, BackupSummary, verify_backup
 from comitia.protocols.raft import PROTOCOL
 from comitia.service.replicated import ReplicatedService
 
@@ -89,7 +88,7 @@ def test_one_flipped_bit_anywhere_is_found_and_named(sealed: Path) -> None:
     sound = sealed.read_bytes()
     for place in range(len(sound)):
         sealed.write_bytes(sound[:place] + bytes([sound[place] ^ 4]) + sound[place + 1 :])
-        with pytest.raises((BackupError, click.ClickException), match=str(sealed.name)):
+        with pytest.raises((BackupError, BackupFailed), match=str(sealed.name)):
             reading(sealed)
     sealed.write_bytes(sound)
     assert reading(sealed).keys == 3
@@ -100,7 +99,7 @@ def test_a_backup_cut_off_anywhere_is_refused(sealed: Path) -> None:
     sound = sealed.read_bytes()
     for length in range(len(sound)):
         sealed.write_bytes(sound[:length])
-        with pytest.raises((BackupError, click.ClickException)):
+        with pytest.raises((BackupError, BackupFailed)):
             reading(sealed)
     assert "end is lost" in dry_run(sealed, code=1)
 
@@ -219,18 +218,18 @@ def test_a_backup_waits_while_all_nodes_take_snapshots_of_their_own(
     def pieces(at: str) -> Iterator[bytes]:
         asked.append(at)
         if len(asked) < 4:
-            raise backup.NotCopied("another snapshot is being taken", again=True)
+            raise backup.DownloadFailed("another snapshot is being taken", retryable=True)
         yield b"copy"
 
-    monkeypatch.setattr(backup, "_pieces", pieces)
-    monkeypatch.setattr(backup, "AGAIN_S", 0.0)
-    backup._fetch(["a", "b"], tmp_path / "part")
+    monkeypatch.setattr(backup, "_chunks", pieces)
+    monkeypatch.setattr(backup, "RETRY_DELAY_S", 0.0)
+    backup._download(["a", "b"], tmp_path / "part")
     assert asked == ["a", "b", "a", "b"]
     assert (tmp_path / "part").read_bytes() == b"copy"
-    monkeypatch.setattr(backup, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(backup, "RETRY_TIMEOUT_S", 0.0)
     asked.clear()
-    with pytest.raises(click.ClickException, match="a: another snapshot is being taken"):
-        backup._fetch(["a", "b"], tmp_path / "part")
+    with pytest.raises(BackupFailed, match="a: another snapshot is being taken"):
+        backup._download(["a", "b"], tmp_path / "part")
     assert asked == ["a", "b"]
 
 

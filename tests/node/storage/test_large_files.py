@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from comitia.cli.commands.operate import backup
 from comitia.node.storage.snapshots import SYNC_BYTES, SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _encode
+from comitia.ops import backup
 
 PIECES = [bytes([number]) * (1 << 20) for number in range(14)]
 
@@ -57,8 +57,8 @@ def test_snapshots(syncs: list[int], tmp_path: Path) -> None:
 
 
 def test_backups(syncs: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backup, "_pieces", lambda at: [*PIECES, b"end"])
-    backup._fetch(["n1"], tmp_path / "copy")
+    monkeypatch.setattr(backup, "_chunks", lambda at: [*PIECES, b"end"])
+    backup._download(["n1"], tmp_path / "copy")
     assert (tmp_path / "copy").read_bytes() == b"".join(PIECES) + b"end"
     assert never_much(syncs)
 

@@ -7,7 +7,6 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -16,6 +15,7 @@ import msgspec
 from comitia import protocols
 from comitia.bench.load import Load, measure
 from comitia.bench.outage import outage_ms
+from comitia.cli.support.progress import progress_bar
 from comitia.node.config import ConfigError
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
 from comitia.ops.temporary_cluster import protocol_options, temporary_cluster
@@ -93,8 +93,8 @@ def compare_all(wanted: str, settings: Settings, plot: Path | None, output: str)
     names = chosen(wanted, settings.options)
     if plot is not None:
         check_plot(plot)
-    with stopping_like_ctrl_c(), _progress(len(names) * settings.steps) as tell:
-        found = [compare(name, settings, tell) for name in names]
+    with stopping_like_ctrl_c(), progress_bar(len(names) * settings.steps) as bar:
+        found = [compare(name, settings, bar.advance) for name in names]
     if plot is not None:
         draw(found, plot)
     if output == "json":
@@ -122,23 +122,6 @@ def chosen(wanted: str, options: str = "") -> tuple[str, ...]:
 
 Tell = Callable[[str], None]
 """Called with the current activity, once per step."""
-
-
-@contextmanager
-def _progress(steps: int) -> Iterator[Tell]:
-    """Show the progress on a terminal."""
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
-
-    console = Console(stderr=True)
-    columns = (BarColumn(), TimeElapsedColumn(), TextColumn("{task.description}"))
-    with Progress(*columns, console=console, transient=True) as progress:
-        task = progress.add_task("", total=steps)
-
-        def tell(what: str) -> None:
-            progress.update(task, description=what, advance=1)
-
-        yield tell
 
 
 def compare(protocol: str, settings: Settings, tell: Tell) -> Compared:

@@ -7,15 +7,15 @@ current folder or can be imported from anywhere; `path/to/counter.py:PROTOCOL` w
 from __future__ import annotations
 
 import importlib
-import os
 import sys
 import traceback
-from importlib.util import find_spec
 from pathlib import Path
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 import click
+
+from comitia.system.user_modules import UserModuleError, importable
 
 if TYPE_CHECKING:
     from comitia.kernel import Protocol
@@ -61,7 +61,10 @@ def load_object(target: str) -> Any:
     from comitia.kernel.error_origin import RAISED
 
     path, _, name = target.rpartition(":")
-    module = importable(path)
+    try:
+        module = importable(path)
+    except UserModuleError as error:
+        raise click.UsageError(str(error)) from error
     try:
         loaded = importlib.import_module(module)
     except ModuleNotFoundError as error:
@@ -77,41 +80,6 @@ def load_object(target: str) -> Any:
         choices = ", ".join(_checkable_names(loaded)) or "nothing of the kind"
         raise click.UsageError(f"no {target}: {path} has {choices}")
     return getattr(loaded, name)
-
-
-def importable(path: str) -> str:
-    """Return the name of a module, given as a name or a file, and let Python find it.
-
-    Its folder comes after Python's own modules, which the user's files must never replace, and
-    before the installed packages.  Raises UsageError if the name belongs to another module.
-    """
-    is_file = path.endswith(".py")
-    module = Path(path).stem if is_file else path
-    folder = Path(path).parent.absolute() if is_file else Path.cwd()
-    pythons = (Path(os.__file__).parent.name, "lib-dynload")
-    place = 1 + max((at for at, it in enumerate(sys.path) if Path(it).name in pythons), default=-1)
-    if str(folder) not in sys.path[place : place + 1]:
-        sys.path.insert(place, str(folder))
-    top = module.partition(".")[0]
-    for file in (folder / top / "__init__.py", folder / f"{top}.py"):
-        if top and file.is_file():
-            _must_be_found(top, file)
-            break
-    return module
-
-
-def _must_be_found(module: str, file: Path) -> None:
-    """Raise UsageError if the import of `module` would not load the user's `file`."""
-    if module in sys.stdlib_module_names:
-        raise click.UsageError(f"{file} has the name of Python's module {module}: rename it")
-    if module in sys.modules:
-        found = getattr(sys.modules[module], "__file__", None) or ""
-        if "-packages" not in found:
-            return  # no library: a worker of a campaign has its own copy of the user's file
-    else:
-        found = getattr(find_spec(module), "origin", None) or file
-    if Path(found).resolve() != file.resolve():
-        raise click.UsageError(f"{file} has the name of the module {found}: rename it")
 
 
 def _checkable_names(module: Any) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -33,11 +33,13 @@ class Differences:
         """
         return bool(self.missing or self.different or (self.extra and not first))
 
-    def forget(self, named: Mapping[str, str]) -> None:
-        """Drop the entries that another list of the report has `named` already."""
-        for name in named:
-            self.missing.pop(name, None)
-            self.different.pop(name, None)
+    def without(self, names: Container[str]) -> Differences:
+        """Return a copy that does not list `names` as missing or different."""
+        missing, different = (
+            {name: remark for name, remark in entries.items() if name not in names}
+            for entries in (self.missing, self.different)
+        )
+        return Differences(self.equal, missing, different, self.extra)
 
     def lines(self) -> Iterator[str]:
         """Yield a report for people."""

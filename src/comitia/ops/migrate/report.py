@@ -1,23 +1,16 @@
-"""The account of a migration or a comparison: what has moved, what has not, and what differs."""
+"""The report of an import, export or comparison: what was copied, what was not, what differs."""
 
 from __future__ import annotations
 
-import contextlib
-import json
-import sys
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-import click
-
+from comitia.ops.errors import OperationError
 from comitia.ops.migrate.differences import Differences, listing
-from comitia.system.signals import stopping_like_ctrl_c
 
 RETRY_TIMEOUT_S: Final = 60.0
-"""How long a move keeps trying while nothing succeeds."""
-SHOWN_S: Final = 0.2
+"""A migration fails when its requests have not succeeded for this long."""
 COUNT_LABELS: Final = {
     "read": "read from the source",
     "others": "scripts and libraries of functions copied",
@@ -29,103 +22,88 @@ COUNT_LABELS: Final = {
     "revision": "revision",
     "zxid": "last zxid of the source",
 }
-"""The words for each count."""
+"""The label that the text report prints for each entry of `MigrationReport.counts`."""
+
+OnProgress = Callable[[], None]
+"""A callback that a migration calls regularly, so that the caller can display its report."""
 
 
-class MigrationError(Exception):
-    """The move cannot continue; the text names the reason."""
+class MigrationError(OperationError):
+    """The migration cannot continue."""
+
+
+class InvalidLocation(MigrationError):
+    """The URL or path of a source or destination is malformed, or does not fit the options."""
 
 
 class MigrationReport:
-    """Counts things such as nodes or keys."""
+    """Collects the counts, omissions and differences of one migration while it runs."""
 
-    def __init__(self, things: str, *, copying: bool = True, replacing: bool = False) -> None:
-        """A tally that is not `copying` reports a comparison alone."""
-        self.things, self.copying, self._replacing = things, copying, replacing
+    def __init__(
+        self, unit: str, *, copying: bool = True, replacing: bool = False, replaceable: bool = True
+    ) -> None:
+        """`unit` is "keys" or "nodes".  `copying` is False for a mere comparison.
+
+        `replacing` says that the copy overwrites existing entries, `replaceable` that it could.
+        """
+        self.unit, self.copying = unit, copying
+        self._replacing, self._replaceable = replacing, replaceable
         self.counts: Counter[str] = Counter(copied=0) if copying else Counter()
         self.left_out: dict[str, str] = {}
-        """The things that did not move, with the reasons."""
+        """The name of each entry that was not copied or compared, with the reason."""
         self.differences = Differences()
         """How the target differs from the source in the end."""
-        self.troubles: list[str] = []
-        """Lines about parts of the source that could not be read."""
+        self.source_errors: list[str] = []
+        """Lines that describe the parts of the source that could not be read."""
         self.warnings: dict[str, str] = {}
-        """Things that have moved, but need the operator's attention."""
-        self.facts: dict[str, Any] = {}
-        """Further fields of the report as JSON."""
-        self.progress = ""
-        """Begins the line that shows the progress."""
-        self._next_s = 0.0
-        self.replaceable = True
-        """Whether the command can overwrite what differs."""
+        """The name of each entry that was copied but needs attention, with the reason."""
+        self.extra_fields: dict[str, Any] = {}
+        """Fields that this kind of source adds to the JSON report."""
+        self.stage = ""
+        """The current stage and its progress, such as "copying 40%"; empty if unknown."""
 
     def add(self, counts: Mapping[str, int]) -> None:
-        """Add to the counts."""
+        """Add `counts` to the totals."""
         self.counts.update(counts)
 
     def leave_out(self, name: str, why: str) -> None:
-        """Note that something does not move."""
+        """Record that the entry `name` is not copied, and why."""
         self.left_out[name] = why
 
     @property
     def failed(self) -> bool:
-        """Whether the target may not have the data of the source."""
+        """Whether the target may lack data of the source, or differ from it."""
         counts = self.counts
         first = counts["copied"] > 0 and not (counts["there_already"] or self._replacing)
-        return bool(self.left_out or self.troubles) or self.differences.fail_a_copy(first)
+        return bool(self.left_out or self.source_errors) or self.differences.fail_a_copy(first)
 
     def __str__(self) -> str:
         if self.copying:
-            return f"{self.things} copied: {self.counts['copied']:,}"
-        return f"equal {self.things}: {self.differences.equal:,}"
+            return f"{self.unit} copied: {self.counts['copied']:,}"
+        return f"equal {self.unit}: {self.differences.equal:,}"
 
-    @contextlib.contextmanager
-    def shown(self, output: str) -> Iterator[Callable[[], None]]:
-        """Yield a function that shows the progress; in the end, print the result.
-
-        The program exits with code 1 if the tally has `failed`.
-        """
-        from rich.console import Console
-
-        again = "run the same command again to continue"
-        try:
-            with stopping_like_ctrl_c(), Console(stderr=True).status("") as status:
-                yield lambda: self._show(status.update)
-        except MigrationError as error:
-            begun = f"\n{self}; {again}" if self.counts["copied"] else ""
-            raise click.ClickException(f"{error}{begun}") from error
-        except KeyboardInterrupt:
-            click.echo(f"stopped; {self}; {again}" if self.copying else "stopped", err=True)
-            sys.exit(130)
-        self._tell(output)
-        if self.failed:
-            sys.exit(1)
-
-    def _show(self, update: Callable[[str], None]) -> None:
-        """Show the progress, unless that was done a moment ago."""
-        if (now_s := time.monotonic()) >= self._next_s:
-            self._next_s = now_s + SHOWN_S
-            update(self.progress + "; ".join(self._lines()))
-
-    def _lines(self) -> list[str]:
+    def count_lines(self) -> list[str]:
+        """Return the main count, and one line for each other count that is not zero."""
         counts = self.counts
-        return [
-            str(self),
-            *(f"{COUNT_LABELS[name]}: {counts[name]:,}" for name in COUNT_LABELS if counts[name]),
-        ]
+        others = (f"{text}: {counts[key]:,}" for key, text in COUNT_LABELS.items() if counts[key])
+        return [str(self), *others]
 
-    def _tell(self, output: str) -> None:
-        differences = self.differences
-        differences.forget(self.left_out)
-        if output == "json":
-            left_out = {"left_out": len(self.left_out), "reasons": self.left_out}
-            more = {"warnings": self.warnings, **vars(differences), **self.facts}
-            click.echo(json.dumps({**self.counts, **left_out, **more}))
-            return
-        click.echo("\n".join(self._lines()))
+    def problem_lines(self) -> list[str]:
+        """Return lines that list the omissions, the differences and the warnings."""
+        differences = self.differences.without(self.left_out)
         title = "not copied" if self.copying else "not compared"
-        lines = [*listing(title, self.left_out), *differences.lines(), *self.troubles]
-        if self.copying and differences.different and not self._replacing and self.replaceable:
+        lines = [*listing(title, self.left_out), *differences.lines(), *self.source_errors]
+        if self.copying and differences.different and not self._replacing and self._replaceable:
             lines.append("--replace overwrites what differs")
-        for line in (*lines, *listing("warnings", self.warnings)):
-            click.echo(line, err=self.copying)
+        return [*lines, *listing("warnings", self.warnings)]
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the whole report, as `-o json` prints it."""
+        return {
+            **self.counts,
+            "left_out": len(self.left_out),
+            "reasons": self.left_out,
+            "warnings": self.warnings,
+            **vars(self.differences.without(self.left_out)),
+            **self.extra_fields,
+        }

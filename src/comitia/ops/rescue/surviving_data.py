@@ -1,23 +1,19 @@
-"""Reads the data folders of a lost cluster."""
+"""Reads the data directories of a lost cluster."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import shutil
-import sys
-from collections.abc import Mapping
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Any
 
-import click
-import structlog
-
-from comitia import __version__
-from comitia.cli.support.object_names import protocol_named
+from comitia import __version__, protocols
 from comitia.frontends.registry import keeps_log, server_factory
-from comitia.kernel import Ballot, Node, NodeId, Replica, Slot, Table
+from comitia.kernel import Node, NodeId, Protocol, Replica, Slot
 from comitia.kernel.admission import Admission, Origin, Papers
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
@@ -30,65 +26,81 @@ from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Corrupt, Identity
 from comitia.node.transport.address_book import decode
 from comitia.ops.backup import verify_backup
-from comitia.ops.bootstrap import BootstrapError, bootstrap_registers
-from comitia.ops.membership import node_names
+from comitia.ops.bootstrap import BootstrapError
+from comitia.ops.cluster_status import node_names
+from comitia.ops.errors import OperationError
 from comitia.ops.rescue.log_recovery import LogRecovery
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
+from comitia.ops.rescue.registers import bootstrap_with_values, newest_values
 from comitia.ops.rescue.voter_sets import NullOut, electorates, missing_voters, started_copy
-from comitia.protocols.abd.messages import Tagged, Timestamp
-from comitia.protocols.caspaxos.messages import Register, State
-from comitia.protocols.caspaxos.state import CONFIGURATION_KEY
+from comitia.ops.restore import NewCluster, create_directories, restore_backup
 from comitia.protocols.pbft.pbft import PbftReplica
 
-INITIAL_BALLOT = Ballot(1, 0)
-"""The ballot in which a new cluster has accepted its initial state: no proposer uses it."""
+
+class RescueFailed(OperationError):
+    """The surviving data directories cannot be read, or do not belong together."""
+
+
+@contextmanager
+def read_surviving_data(
+    directories: tuple[Path, ...],
+    scratch_parent: Path,
+    load_protocol: Callable[[str], Protocol] = protocols.load,
+) -> Iterator[SurvivingData]:
+    """Read `directories` through temporary copies in `scratch_parent`.  Raises OperationError."""
+    scratch_parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".rescue-", dir=scratch_parent) as scratch:
+        yield SurvivingData(directories, Path(scratch), load_protocol)
 
 
 class SurvivingData:
-    """The remains of a cluster, read from copies: the folders themselves stay unchanged."""
+    """The remains of a cluster, read from copies: the directories themselves stay unchanged."""
 
-    def __init__(self, folders: tuple[Path, ...], making: Path) -> None:
-        """Copy the contents of `folders` to `making` and read them.  Raises ClickException."""
-        structlog.configure(
-            logger_factory=structlog.PrintLoggerFactory(sys.stderr),
-            wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
-        )
-        self._making = making
+    def __init__(
+        self,
+        directories: tuple[Path, ...],
+        scratch: Path,
+        load_protocol: Callable[[str], Protocol] = protocols.load,
+    ) -> None:
+        """Copy the contents of `directories` to `scratch` and read them.  Raises ClickException."""
+        self._load_protocol = load_protocol
+        self._scratch = scratch
         self.backup: Backup | None = None
         """The state, if a log leads to one."""
         self._registers: dict[bytes, bytes] = {}
-        self.unread: list[str] = []
-        """The unreadable parts of the folders, with the reasons."""
-        self.old: dict[NodeId, list[NodeId]] = {}
+        self.unreadable: list[str] = []
+        """The unreadable parts of the directories, with the reasons."""
+        self.outdated: dict[NodeId, list[NodeId]] = {}
         """Nodes whose copy is older than their disk was in the end, and the nodes that know it."""
-        self.replaced: dict[NodeId, int] = {}
+        self.overwritten: dict[NodeId, int] = {}
         """How many batches of a node's log are missing in the one that is kept."""
         try:
-            self._read(folders)
+            self._read(directories)
         except (Corrupt, Locked, BootstrapError, SnapshotError, ValueError, OSError) as error:
-            raise click.ClickException(f"{error}; nothing was made") from error
+            raise RescueFailed(f"{error}; nothing was made") from error
 
-    def _read(self, folders: tuple[Path, ...]) -> None:
+    def _read(self, directories: tuple[Path, ...]) -> None:
         identities: dict[int, tuple[Path, Identity]] = {}
         empty = []
-        for folder in _data_directories(folders):
+        for directory in _data_directories(directories):
             try:
-                identity = identity_in(folder / "wal")
+                identity = identity_in(directory / "wal")
             except Corrupt as error:
-                self.unread.append(f"left out, for it cannot be read: {error}")
+                self.unreadable.append(f"left out, for it cannot be read: {error}")
                 continue
             if identity is None:
-                empty.append(folder)
+                empty.append(directory)
                 continue
             if identity.node in identities:
                 raise ValueError(
-                    f"{identities[identity.node][0]} and {folder} are both copies of "
+                    f"{identities[identity.node][0]} and {directory} are both copies of "
                     f"n{identity.node}: name the newer one only"
                 )
-            identities[identity.node] = folder, identity
+            identities[identity.node] = directory, identity
         if not identities:
             raise ValueError(
-                "; ".join(self.unread) or f"no node has left data in {', '.join(map(str, folders))}"
+                "; ".join(self.unreadable)
+                or f"no node has left data in {', '.join(map(str, directories))}"
             )
         if empty:
             raise ValueError(f"no node has left data in {', '.join(map(str, empty))}: leave it out")
@@ -96,37 +108,39 @@ class SurvivingData:
         _, self.identity = next(iter(identities.values()))
         # Not as `server_factory` makes it for servers: members that may lie refuse commands without
         # a client's signature.
-        self.protocol = protocol_named(self.identity.protocol)
-        _, self._front = server_factory(self.protocol)
-        self._founders = _initial_members([folder for folder, _ in identities.values()])
+        self.protocol = self._load_protocol(self.identity.protocol)
+        _, self._new_server = server_factory(self.protocol)
+        self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
         self._admissions = {
-            id: Admission(id, identity.cluster, _read_identity(folder) or Papers(b""))
-            for id, (folder, identity) in identities.items()
+            id: Admission(id, identity.cluster, _read_identity(directory) or Papers(b""))
+            for id, (directory, identity) in identities.items()
         }
-        nodes = asyncio.run(self._copied(identities))
+        nodes = asyncio.run(self._load_copies(identities))
         if not nodes:
-            raise ValueError("; ".join(self.unread))
-        self._judge(nodes)
+            raise ValueError("; ".join(self.unreadable))
+        self._assess(nodes)
         if keeps_log(self.protocol):
-            self._revive(nodes)
+            self._recover_log(nodes)
         else:
-            self._registers = _newest_values([nodes[id] for id in self._whole or self.left])
+            self._registers = newest_values(
+                nodes[id] for id in self._current_quorum or self.survivors
+            )
 
-    def _judge(self, nodes: dict[int, Node]) -> None:
+    def _assess(self, nodes: dict[int, Node]) -> None:
         """Identify the copies, find the old ones, and check whether a quorum is up to date."""
         view = self.protocol.view
         newest = started_copy(merge_logs(self.protocol, nodes))
         self.voters, self._electorates = view(newest).voters, electorates(self.protocol, newest)
         voting = {id for voters in self._electorates for id in voters}
         # A learner holds the log as well, as far as it had come.
-        self.left = sorted({*voting, *view(newest).learners}.intersection(nodes))
-        if not self.left:
+        self.survivors = sorted({*voting, *view(newest).learners}.intersection(nodes))
+        if not self.survivors:
             raise ValueError(
                 f"{node_names(nodes)} never was a member, as far as its data tell, and may hold "
-                f"next to nothing: name the folder of one that was: {node_names(voting)}"
+                f"next to nothing: name the directory of one that was: {node_names(voting)}"
             )
-        self.old = {
-            id: by for id in self.left if (by := _nodes_that_saw_newer(id, self._admissions))
+        self.outdated = {
+            id: by for id in self.survivors if (by := _nodes_that_saw_newer(id, self._admissions))
         }
         replicas = {id: node for id, node in nodes.items() if isinstance(node, Replica)}
         latest = max(replicas, key=lambda id: replicas[id].decided_slot, default=0)
@@ -134,25 +148,25 @@ class SurvivingData:
             decided = replicas[latest].decided_slot
             behind = [id for id in self.voters if id in nodes and view(nodes[id]).last < decided]
             if len(self.voters) - len(behind) <= len(self.voters) // 2:
-                self.old = {id: [latest] for id in behind} | self.old
-        counted = sorted(voting.intersection(self.left).difference(self.old))
+                self.outdated = {id: [latest] for id in behind} | self.outdated
+        counted = sorted(voting.intersection(self.survivors).difference(self.outdated))
         enough = (
             not missing_voters(self._electorates, counted) and len(counted) >= view(newest).quorum
         )
-        self._whole = counted if enough else []
+        self._current_quorum = counted if enough else []
 
-    async def _copied(self, identities: dict[int, tuple[Path, Identity]]) -> dict[int, Node]:
-        """Copy the folders; return the nodes in their last state."""
+    async def _load_copies(self, identities: dict[int, tuple[Path, Identity]]) -> dict[int, Node]:
+        """Copy the directories; return the nodes in their last state."""
         nodes = {}
-        for id, (folder, identity) in identities.items():
-            node = self.protocol.make(id, self._founders)
+        for id, (directory, identity) in identities.items():
+            node = self.protocol.make(id, self._initial_ids)
             codec = StableCodec(type(node))
-            copy = self._making / f"n{id}"
-            original = Storage(folder, identity, codec)  # no other process uses it meanwhile
+            copy = self._scratch / f"n{id}"
+            original = Storage(directory, identity, codec)  # no other process uses it meanwhile
             try:
                 for part in ("wal", "snapshots"):
-                    if (folder / part).is_dir():
-                        shutil.copytree(folder / part, copy / part)
+                    if (directory / part).is_dir():
+                        shutil.copytree(directory / part, copy / part)
             finally:
                 original.close()
             storage = Storage(copy, identity, codec)
@@ -160,7 +174,7 @@ class SurvivingData:
                 values = storage.recover()
                 self._admissions[id].start(storage.mark, os.urandom(8))  # as a node that begins
             except Corrupt as error:
-                self.unread.append(f"{node_names([id])}: not readable, and left out: {error}")
+                self.unreadable.append(f"{node_names([id])}: not readable, and left out: {error}")
                 continue
             finally:
                 storage.close()
@@ -169,55 +183,55 @@ class SurvivingData:
             nodes[id] = node
         return nodes
 
-    def _revive(self, nodes: dict[int, Node]) -> None:
+    def _recover_log(self, nodes: dict[int, Node]) -> None:
         """Derive the state from the log by the protocol's own rules."""
         newest = merge_logs(self.protocol, nodes)
-        self.replaced = {
+        self.overwritten = {
             other: count
             for other, node in nodes.items()
             if (count := count_overwritten(self.protocol, newest, node))
         }
-        path = self._making / "state"
+        path = self._scratch / "state"
         if isinstance(newest, PbftReplica):
             self._replay(newest, path)
         else:
-            self._run(newest, path)
+            self._decide_pending(newest, path)
         self.backup = Backup(path, sealed=False)
         self.keys = verify_backup(self.backup).keys
 
-    def _run(self, newest: Node, path: Path) -> None:
+    def _decide_pending(self, newest: Node, path: Path) -> None:
         """Let the protocol decide the entries of `newest`."""
-        directory = self._making / "running"
-        if (snapshots := self._making / f"n{newest.id}" / "snapshots").is_dir():
+        directory = self._scratch / "running"
+        if (snapshots := self._scratch / f"n{newest.id}" / "snapshots").is_dir():
             shutil.copytree(snapshots, directory / f"n{newest.id}" / "snapshots")
-        revival = LogRecovery(
+        recovery = LogRecovery(
             self.protocol,
             self.identity.cluster,
-            self._founders,
+            self._initial_ids,
             newest,
             missing_voters(self._electorates, [newest.id]),
             directory,
-            lambda: self._front().application,
+            lambda: self._new_server().application,
         )
-        asyncio.run(revival.copy(path, os.urandom(16)))
+        asyncio.run(recovery.copy(path, os.urandom(16)))
 
     def _replay(self, newest: PbftReplica, path: Path) -> None:
         """Execute only the batches that were executed before.
 
         Copies of one replica cannot decide anything together: they share a single key.
         """
-        service, view = self._front().application, self.protocol.view(newest)
+        service, view = self._new_server().application, self.protocol.view(newest)
         if newest.snapshot:
-            directory = self._making / f"n{newest.id}" / "snapshots"
+            directory = self._scratch / f"n{newest.id}" / "snapshots"
             service.restore(read_chunks(snapshot_path(directory, newest.snapshot)))
-        executing = ApplyingOut(service)
-        newest.clone().on_start(executing)
+        out = ApplyingOut(service)
+        newest.clone().on_start(out)
         header = Header(
             cluster=self.identity.cluster,
             protocol=self.protocol.name,
             version=__version__,
             node=newest.id,
-            slot=executing.slot,
+            slot=out.slot,
             epoch=view.epoch,
             voters=self.voters,
             taken_ms=wall_ms(),
@@ -227,28 +241,28 @@ class SurvivingData:
     def lines(self) -> list[str]:
         """Return a description of the available and the possibly missing data."""
         keys = len(self._registers) if self.backup is None else self.keys
-        left = node_names(self.left)
+        left = node_names(self.survivors)
         lines = [
             f"cluster {self.identity.cluster} ({self.identity.protocol}, voters "
             f"{node_names(self.voters)}): {keys:,} keys are left with {left}",
-            *(f"  {reason}" for reason in self.unread),
+            *(f"  {reason}" for reason in self.unreadable),
         ]
-        for id, by in self.old.items():
+        for id, by in self.outdated.items():
             lines.append(
                 f"  n{id}: an older copy of its disk, as the data of {node_names(by)} tell"
             )
-        for id, count in self.replaced.items():
+        for id, count in self.overwritten.items():
             lines.append(f"  n{id}: {count:,} batches are left out that a later leader replaced")
-        if self._whole:
+        if self._current_quorum:
             return [
                 *lines,
-                f"  {node_names(self._whole)} are a majority: nothing that was acknowledged is "
-                "missing, unless nodes ran on after their data were copied",
+                f"  {node_names(self._current_quorum)} are a majority: nothing that was "
+                "acknowledged is missing, unless nodes ran on after their data were copied",
             ]
-        lost = [id for id in self.voters if id not in self.left or id in self.old]
-        last = node_names([id for id in self.left if id not in self.old])
+        lost = [id for id in self.voters if id not in self.survivors or id in self.outdated]
+        last = node_names([id for id in self.survivors if id not in self.outdated])
         also = "writes that were never acknowledged"
-        if self.old and self.backup is None:
+        if self.outdated and self.backup is None:
             also += ", and keys that were deleted since"
         return [
             *lines,
@@ -265,16 +279,16 @@ class SurvivingData:
             return ()
         return Origin(known[0].cluster, self.identity.cluster, lost=True), *known[0].origins
 
-    async def found(self, cluster: str, ids: tuple[int, ...], directory: Path) -> None:
-        """Make the data of a new cluster in which every member holds the registers found."""
-        nodes: list[Any] = [self.protocol.make(id, ids) for id in ids]
-        for node in nodes:
-            node.registers = Table()
-            for key, value in self._registers.items():
-                node.registers = node.registers.set(
-                    key, _initial_register(self.protocol.name, value)
-                )
-        await bootstrap_registers(nodes, self.protocol, cluster, directory, self.origins)
+    def rebuild(self, cluster: NewCluster) -> None:
+        """Create the data directories of `cluster` from the recovered state.
+
+        Raises OperationError.
+        """
+        if self.backup is not None:
+            restore_backup(self.backup, cluster, self.origins)
+        else:
+            bootstrap = partial(bootstrap_with_values, self._registers, cluster, self.origins)
+            create_directories(cluster.data, bootstrap)
 
 
 class ApplyingOut(NullOut):
@@ -291,23 +305,23 @@ class ApplyingOut(NullOut):
 
 
 def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> None:
-    """Raise ValueError if the folders belong to several clusters, which may share a name."""
+    """Raise ValueError if the directories belong to several clusters, which may share a name."""
     found: dict[object, Path] = {}
-    for folder, identity in identities.values():
-        own = _read_identity(folder)
+    for directory, identity in identities.values():
+        own = _read_identity(directory)
         proved = own is not None and own.settled and own.cluster
-        found.setdefault((identity.cluster, identity.protocol, identity.version, proved), folder)
+        found.setdefault((identity.cluster, identity.protocol, identity.version, proved), directory)
     names = {kind[:3] for kind in found if isinstance(kind, tuple)}
     if len(names) > 1 or len({kind[3] for kind in found if isinstance(kind, tuple)} - {b""}) > 1:
         raise ValueError(
-            f"{' and '.join(map(str, found.values()))} are of different clusters: name the folders "
-            "of one"
+            f"{' and '.join(map(str, found.values()))} are of different clusters: name the "
+            "directories of one"
         )
 
 
-def _read_identity(folder: Path) -> Papers | None:
+def _read_identity(directory: Path) -> Papers | None:
     try:
-        return papers.read(folder)
+        return papers.read(directory)
     except SnapshotError:  # its knowledge of others is lost, but its log may be sound
         return None
 
@@ -321,43 +335,20 @@ def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) ->
     ]
 
 
-def _data_directories(folders: tuple[Path, ...]) -> list[Path]:
-    """Return the folders of single nodes; a folder of `comitia up` holds several."""
+def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
+    """Return the directories of single nodes; a directory of `comitia up` holds several."""
     found = []
-    for folder in folders:
-        several = sorted(path.parent for path in folder.glob("n*/wal"))
-        found += [folder] if (folder / "wal").is_dir() or not several else several
+    for directory in directories:
+        several = sorted(path.parent for path in directory.glob("n*/wal"))
+        found += [directory] if (directory / "wal").is_dir() or not several else several
     return found
 
 
-def _initial_members(folders: list[Path]) -> tuple[int, ...]:
-    """Return the founding members of the cluster, as far as `folders` know them."""
-    for folder in folders:
-        known = papers.read(folder)
+def _initial_members(directories: list[Path]) -> tuple[int, ...]:
+    """Return the founding members of the cluster, as far as `directories` know them."""
+    for directory in directories:
+        known = papers.read(directory)
         if known is not None and known.founders:
             return tuple(id for id, _ in known.founders)
-    places = [decode((folder / "book").read_bytes()) for folder in folders]
+    places = [decode((directory / "book").read_bytes()) for directory in directories]
     return tuple(sorted({place.id for each in places for place in each if not place.gone}))
-
-
-def _newest_values(nodes: list[Any]) -> dict[bytes, bytes]:
-    """Return the newest value of each key in the registers of CASPaxos or ABD."""
-    newest: dict[bytes, tuple[Any, bytes | None]] = {}
-    for node in nodes:
-        for key, register in node.registers.items():
-            if isinstance(register, Tagged):
-                found: tuple[Any, bytes | None] = register.timestamp, register.value
-            elif key == CONFIGURATION_KEY:
-                continue
-            else:
-                found = register.ballot, register.state.value
-            if key not in newest or newest[key][0] < found[0]:
-                newest[key] = found
-    return {key: value for key, (_, value) in newest.items() if value is not None}
-
-
-def _initial_register(protocol: str, value: bytes) -> Register | Tagged:
-    """Return a register that holds `value` from the beginning."""
-    if protocol == "caspaxos":
-        return Register(INITIAL_BALLOT, INITIAL_BALLOT, State(value))
-    return Tagged(Timestamp(1), value)

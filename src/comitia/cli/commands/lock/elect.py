@@ -7,7 +7,7 @@ import socket
 
 import click
 
-from comitia.coordination.locked_process import WrapperCommand, run, wrapper_options
+from comitia.cli.support.lock_options import WrapperCommand, run, wrapper_options
 
 
 @click.group(epilog="Example: comitia elect run scheduler -- python scheduler.py")

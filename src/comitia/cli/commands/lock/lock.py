@@ -6,14 +6,14 @@ import json
 
 import click
 
-from comitia.cli.support.node_options import ClusterUnreachable, output_option
-from comitia.coordination.locked_process import (
+from comitia.cli.support.lock_options import (
     WrapperCommand,
     run,
     session,
-    session_options,
+    url_option,
     wrapper_options,
 )
+from comitia.cli.support.node_options import output_option
 
 
 @click.group(epilog="Example: comitia lock run backup -- pg_dump -f /backup/db shop")
@@ -39,7 +39,7 @@ def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, ur
 
 
 @command.command(epilog="Example: comitia lock status -o json")
-@session_options
+@url_option
 @output_option
 def status(url: str, output: str) -> None:
     """Show the holders of locks, and the programs that wait.
@@ -51,7 +51,7 @@ def status(url: str, output: str) -> None:
         try:
             places = opened.places()
         except CoordinationError as error:
-            raise ClusterUnreachable(str(error)) from error
+            raise click.ClickException(str(error)) from error
     if output == "json":
         click.echo(json.dumps([place._asdict() for place in places]))
         return

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from comitia.cli.support.migration_options import Migration, source_options
+from comitia.cli.support.migration_options import migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
 
 
@@ -30,4 +30,4 @@ def command(**options: Any) -> None:
 
     The exit code is 0 only if all of SOURCE was read and nothing differs.
     """
-    Migration(copying=False, **options).run()
+    migrate(copying=False, **options)

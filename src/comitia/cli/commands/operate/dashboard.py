@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.node_options import DEFAULT_NODES, cluster_status, node_option
+from comitia.cli.support.node_options import node_option
 from comitia.cli.support.web_pages import browser_option, port_option, serve
+from comitia.ops.cluster_status import DEFAULT_NODES, cluster_status
 
 DEFAULT_PORT = 8138
 

@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
-from comitia.cli.support.node_options import cluster_status, node_option, output_option
-
-if TYPE_CHECKING:
-    from comitia.node.admin.event_log import Happening
-
-DUPLICATE_WINDOW_MS = 2000
-"""Equal reports of several nodes within this time are shown once."""
+from comitia.cli.support.node_options import node_option, output_option
 
 
 @click.command(epilog="Example: comitia events --last 20")
@@ -32,42 +24,16 @@ def command(nodes: tuple[str, ...], output: str, last: int) -> None:
     """
     import msgspec
 
-    from comitia.clients.admin import call
-    from comitia.node.admin.event_log import Happening
+    from comitia.ops.events import collect_events, merge_duplicates
 
-    found: list[Happening] = []
-    for id, at in sorted(cluster_status(nodes).where.items()):
-        try:
-            code, answer = call("GET", at, "/events")
-        except OSError as error:
-            code, answer = 0, {"error": error}
-        if code == 200:
-            found += msgspec.convert(answer, list[Happening])
-        else:
-            reason = "its version keeps no events" if code == 404 else answer.get("error", code)
-            click.echo(f"n{id}: {reason}", err=True)
-    found.sort(key=lambda event: event.at_ms)
+    found, errors = collect_events(nodes)
+    for id, reason in errors.items():
+        click.echo(f"n{id}: {reason}", err=True)
     if output == "json":
         click.echo(msgspec.json.encode(found[-last:]))
         return
     for at_ms, who, text in merge_duplicates(found)[-last:]:
         click.echo(f"{format_time(at_ms)}  {', '.join(f'n{id}' for id in who)}: {text}")
-
-
-def merge_duplicates(events: list[Happening]) -> list[tuple[int, list[int], str]]:
-    """Return the time, the text and the reporters of each event, once; `events` are in order."""
-    rows: list[tuple[int, list[int], str]] = []
-    for event in events:
-        for at_ms, who, text in reversed(rows):
-            if at_ms < event.at_ms - DUPLICATE_WINDOW_MS:
-                rows.append((event.at_ms, [event.node], event.text))
-                break
-            if text == event.text and event.node not in who:
-                who.append(event.node)
-                break
-        else:
-            rows.append((event.at_ms, [event.node], event.text))
-    return rows
 
 
 def format_time(at_ms: int) -> str:

@@ -7,12 +7,14 @@ from pathlib import Path
 import click
 
 from comitia.cli.support.migration_options import (
-    SCHEME,
+    cluster_endpoints,
     digest_option,
-    export_snapshot,
-    export_tree,
+    read_digests,
+    showing,
 )
 from comitia.cli.support.node_options import address, credential_options, output_option
+from comitia.ops.migrate.report import MigrationReport
+from comitia.ops.migrate.zookeeper.urls import SCHEME
 
 
 @click.command(epilog="Example: comitia export zookeeper://10.0.0.9:2181")
@@ -52,11 +54,16 @@ def command(
 
     The exit code is 1 if something was not copied, or a repeated export finds other nodes.
     """
+    from comitia.ops.migrate.export import export_snapshot, export_tree
+
+    cluster = cluster_endpoints(sources)
     if destination.startswith(SCHEME):
-        export_tree(
-            destination, sources, digest_file=digest_file, replace=replace,
-            catch_up=catch_up, output=output,
-        )  # fmt: skip
+        digests, report = read_digests(digest_file), MigrationReport("nodes", replacing=replace)
+        with showing(report, output) as on_progress:
+            export_tree(
+                cluster, destination, report, on_progress,
+                digests=digests, replace=replace, catch_up=catch_up,
+            )  # fmt: skip
         return
     file = Path(destination)
     if "://" in destination or file.suffix in (".rdb", ".aof"):
@@ -64,8 +71,6 @@ def command(
             f"{destination}: want {SCHEME}HOST:PORT, or a file for etcd's snapshot; "
             "docs/migrating-redis.md shows the way back to Redis"
         )
-    if not file.absolute().parent.is_dir():
-        raise click.ClickException(f"{file.absolute().parent} is not a directory: make it first")
-    if file.exists() and not (replace and file.is_file()):
-        raise click.ClickException(f"{file} exists already: choose another name, or add --replace")
-    export_snapshot(file, sources, output)
+    report = MigrationReport("keys")
+    with showing(report, output) as on_progress:
+        export_snapshot(cluster, file, report, on_progress, replace=replace)

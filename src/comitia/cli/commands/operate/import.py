@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from comitia.cli.support.migration_options import Migration, source_options
+from comitia.cli.support.migration_options import migrate, source_options
 from comitia.cli.support.node_options import credential_options, output_option
 
 
@@ -38,4 +38,4 @@ def command(**options: Any) -> None:
     The exit code is 1 if the cluster does not have all data of SOURCE in the end, or if a repeated
     import finds entries that SOURCE lacks.
     """
-    Migration(copying=True, **options).run()
+    migrate(copying=True, **options)

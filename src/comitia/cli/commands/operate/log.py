@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import click
 
-from comitia.cli.support.node_options import cluster_status, node_id, node_option, request_change
+from comitia.cli.support.node_options import node_id, node_option
+from comitia.ops.cluster_status import cluster_status
+from comitia.ops.node_requests import set_log_level
 
 
 @click.command(epilog="Example: comitia log debug n2")
@@ -18,7 +20,5 @@ def command(nodes: tuple[str, ...], level: str, who: tuple[str, ...]) -> None:
     """
     where = cluster_status(nodes).where
     for id in map(node_id, who) if who else sorted(where):
-        if id not in where:
-            raise click.ClickException(f"n{id} does not answer: see `comitia status`")
-        request_change(where[id], "/log", {"level": level})
+        set_log_level(where, id, level)
         click.echo(f"n{id} logs {level} and above")

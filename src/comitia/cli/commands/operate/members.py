@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
+import json
+
 import click
 
 from comitia.cli.support.confirm import confirm, yes_option
-from comitia.cli.support.node_options import (
-    address,
-    find_coordinator,
-    node_id,
-    node_option,
-    output_option,
-)
-from comitia.node.admin.status import Status
-from comitia.ops.membership import add_voter, change_members, tolerated_faults
+from comitia.cli.support.node_options import address, node_id, node_option, output_option
+from comitia.ops import membership
+from comitia.ops.member_replacement import plan_replacement
 
 
 @click.group(epilog="Example: comitia members add n4 --address 10.0.0.4:7101 --learner")
@@ -26,18 +22,9 @@ def command() -> None:
 @output_option
 def list_(nodes: tuple[str, ...], output: str) -> None:
     """Show the members and their addresses."""
-    import json
-
-    chief, at = find_coordinator(nodes)
-    addresses = {peer.node: peer.address for peer in chief.peers}
-    addresses[chief.node] = chief.address or f"(asked at {at})"  # earlier versions lack it
     rows = [
-        {
-            "node": f"n{id}",
-            "role": "learner" if id in chief.learners else "voter",
-            "address": addresses.get(id, ""),
-        }
-        for id in sorted({*chief.voters, *chief.learners})
+        {"node": f"n{id}", "role": "learner" if learner else "voter", "address": at}
+        for id, learner, at in membership.list_members(nodes)
     ]
     if output == "json":
         click.echo(json.dumps(rows))
@@ -67,24 +54,9 @@ def add(node: str, address: str | None, learner: bool, yes: bool, nodes: tuple[s
     NODE.
     """
     id = node_id(node)
-    chief, _ = find_coordinator(nodes)
-    if id in chief.voters or (learner and id in chief.learners):
-        raise click.ClickException(f"n{id} is a member already")
-    if learner:
-        click.echo(f"plan: add n{id} as a learner, which does not vote")
-    else:
-        click.echo(f"plan: add n{id}; {_outcome(chief, len(chief.voters) + 1)}")
-    confirm(yes, harmless=True)
-    if learner:
-        places = {} if address is None else {id: address}
-        change_members(nodes, chief.voters, {*chief.learners, id}, places)
-    else:
-        add_voter(nodes, id, address)
+    plan = membership.plan_addition(nodes, id, address, _print_progress, learner=learner)
+    _execute(plan, yes, harmless=True)
     click.echo(f"n{id} is a {'learner' if learner else 'voter'}")
-
-
-def _outcome(chief: Status, voters: int) -> str:
-    return f"of the {voters} voters that there are then, {tolerated_faults(chief, voters)} may fail"
 
 
 @command.command(epilog="Example: comitia members promote n4")
@@ -94,18 +66,15 @@ def _outcome(chief: Status, voters: int) -> str:
 def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     """Make the learner NODE a voter once it has caught up."""
     id = node_id(node)
-    chief, _ = find_coordinator(nodes)
-    if id not in chief.learners:
-        raise click.ClickException(f"n{id} is no learner")
-    click.echo(f"plan: make n{id} a voter; {_outcome(chief, len(chief.voters) + 1)}")
-    confirm(yes, harmless=True)
-    add_voter(nodes, id, None)
+    _execute(membership.plan_promotion(nodes, id, _print_progress), yes, harmless=True)
     click.echo(f"n{id} is a voter")
 
 
 @command.command(epilog="Example: comitia members replace n2")
 @click.argument("node")
-@click.option("--with", "heir", metavar="NODE", help="A node that was started under a new number.")
+@click.option(
+    "--with", "successor", metavar="NODE", help="A node that was started under a new number."
+)
 @click.option(
     "--address",
     type=address,
@@ -115,7 +84,7 @@ def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 @yes_option
 @node_option
 def replace(
-    node: str, heir: str | None, address: str | None, yes: bool, nodes: tuple[str, ...]
+    node: str, successor: str | None, address: str | None, yes: bool, nodes: tuple[str, ...]
 ) -> None:
     """Replace NODE after it lost its disk.
 
@@ -124,13 +93,13 @@ def replace(
     place of the old member.  Its configuration may stay as it is.  If the command is interrupted,
     repeat it.
     """
-    from comitia.ops.member_replacement import plan_replacement
-
-    found = plan_replacement(node_id(node), None if heir is None else node_id(heir), address, nodes)
+    found = plan_replacement(
+        nodes, node_id(node), None if successor is None else node_id(successor), address
+    )
     if not found.done:
-        click.echo(found.plan())
+        click.echo(f"plan: {found.description}")
         confirm(yes)
-        found.carry_out()
+        found.execute(_print_progress)
     click.echo(f"n{found.new} has taken the place of n{found.lost}")
 
 
@@ -145,15 +114,8 @@ def recover(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     is useless to a thief.
     """
     id = node_id(node)
-    chief, _ = find_coordinator(nodes, leaving=id)
-    if id not in chief.voters:
-        raise click.ClickException(f"n{id} is no member")
-    if not chief.quorum:
-        raise click.ClickException(f"members of {chief.protocol} sign nothing: they have no keys")
-    click.echo(f"plan: what was signed with older keys of n{id} counts no more")
-    confirm(yes)
-    change_members(nodes, chief.voters, chief.learners, leaving=id)
-    click.echo(f"n{id} is believed by its new key")
+    _execute(membership.plan_key_recovery(nodes, id), yes)
+    click.echo(f"the cluster accepts the new key of n{id}")
 
 
 @command.command(epilog="Example: comitia members remove n2")
@@ -165,22 +127,17 @@ def remove(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 
     Its data stay on its disk.  The command is refused if too few of the remaining members are up.
     """
-    from comitia.node.admin.fault_tolerance import spare
-    from comitia.quorums.byzantine import quorum_size
-
     id = node_id(node)
-    chief, _ = find_coordinator(nodes, leaving=id)
-    voters, learners = set(chief.voters) - {id}, set(chief.learners) - {id}
-    if id not in (*chief.voters, *chief.learners):
-        raise click.ClickException(f"n{id} is no member")
-    if not voters:
-        raise click.ClickException(f"n{id} is the only voter")
-    troubled = [other for other in sorted(voters) if f"n{other}" in chief.troubles]
-    needed = quorum_size(len(voters), tolerated_faults(chief, len(voters))) if chief.quorum else 0
-    tolerated = max(0, spare(voters, troubled, needed))
-    click.echo(f"plan: remove n{id}; {len(voters)} voters remain, {tolerated} of them may fail")
-    for other in troubled:
-        click.echo(f"  n{other} is in trouble: {chief.troubles[f'n{other}']}")
-    confirm(yes)
-    change_members(nodes, voters, learners, leaving=id)
+    _execute(membership.plan_removal(nodes, id), yes)
     click.echo(f"n{id} is no longer a member; stop it")
+
+
+def _execute(plan: membership.Plan, yes: bool, *, harmless: bool = False) -> None:
+    """Print `plan`, ask for confirmation, and execute it."""
+    click.echo(f"plan: {plan.description}")
+    confirm(yes, harmless=harmless)
+    plan.execute()
+
+
+def _print_progress(line: str) -> None:
+    click.echo(f"  {line}")

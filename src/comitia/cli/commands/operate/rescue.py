@@ -6,16 +6,10 @@ from pathlib import Path
 
 import click
 
-from comitia.cli.commands.operate.restore import (
-    beside,
-    make,
-    make_by,
-    new_name,
-    numbers,
-    refuse_existing,
-    tell_how_to_start,
-)
+from comitia.cli.support.backup_report import print_next_steps, print_plan
 from comitia.cli.support.confirm import confirm, yes_option
+from comitia.cli.support.logs import log_errors_only
+from comitia.cli.support.object_names import protocol_named
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
@@ -46,24 +40,16 @@ def command(
     Stop the nodes first.  Their data stay as they are.  Name all the folders that you have: the
     command keeps the contents of each, because any of it may have been acknowledged.
     """
-    import tempfile
+    from comitia.ops.rescue.surviving_data import read_surviving_data
+    from comitia.ops.restore import check_empty, new_cluster
 
-    from comitia.ops.rescue.surviving_data import SurvivingData
-
-    refuse_existing(data)
-    data.absolute().parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".rescue-", dir=data.absolute().parent) as making:
-        remains = SurvivingData(folders, Path(making))
-        click.echo("\n".join(remains.lines()))
-        ids = tuple(range(1, (nodes or len(remains.voters)) + 1))
-        name = new_name(cluster or remains.identity.cluster)
-        made = ", ".join(f"n{id}" for id in ids)
-        click.echo(f"plan: make {made} of the new cluster {name} in {data}")
-        click.echo("\n".join(numbers(remains.protocol)))
-        click.echo("\n".join(beside(remains.identity.cluster, name, lost=True)))
+    log_errors_only()
+    check_empty(data)
+    with read_surviving_data(folders, data.absolute().parent, protocol_named) as surviving:
+        click.echo("\n".join(surviving.lines()))
+        old, size = surviving.identity.cluster, nodes or len(surviving.voters)
+        new = new_cluster(cluster or old, surviving.protocol, size, data)
+        print_plan(new, old, lost=True)
         confirm(yes)
-        if remains.backup is not None:
-            make(remains.backup, data, name, remains.protocol, ids, remains.origins)
-        else:
-            make_by(lambda folder: remains.found(name, ids, folder), data)
-    tell_how_to_start(data, name)
+        surviving.rebuild(new)
+    print_next_steps(new)

@@ -7,10 +7,11 @@ import sys
 
 import click
 
-from comitia.cli.support.node_options import cluster_status, node_option, output_option
+from comitia.cli.support.node_options import node_option, output_option
 from comitia.node.admin.service_summary import Service, described
 from comitia.node.admin.status import Status
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
+from comitia.ops.cluster_status import cluster_status
 from comitia.system.service_reports import OUTDATED
 
 
@@ -31,51 +32,51 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
     import msgspec
 
     found, failed, _ = cluster_status(nodes)
-    outlook = assess_health(found, failed)
+    health = assess_health(found, failed)
     if output == "json":
         report = {
-            "cluster": outlook.lookout.cluster,
-            "verdict": outlook.verdict,
-            "tolerates": max(0, outlook.tolerates),
+            "cluster": health.reference.cluster,
+            "verdict": health.verdict,
+            "tolerates": max(0, health.tolerates),
             "nodes": [found[id] for id in sorted(found)],
-            "services": outlook.services,
+            "services": health.services,
             "unreachable": {f"n{id}": reason for id, reason in sorted(failed.items())},
-            "troubles": {f"n{id}": reason for id, reason in sorted(outlook.troubles.items())},
+            "troubles": {f"n{id}": reason for id, reason in sorted(health.troubles.items())},
         }
         click.echo(msgspec.json.encode(report))
     else:
-        _table(outlook, found, failed)
+        _table(health, found, failed)
     # A script that upgrades member after member waits for 0, and only it can end OUTDATED.
-    alarmed = outlook.alarms - {OUTDATED} and not ignore_alarms
-    sys.exit(0 if outlook.fine and not alarmed else 1)
+    alarmed = health.alarms - {OUTDATED} and not ignore_alarms
+    sys.exit(0 if health.healthy and not alarmed else 1)
 
 
-def _table(outlook: ClusterHealth, found: dict[int, Status], failed: dict[int, str]) -> None:
-    lookout, spare = outlook.lookout, outlook.tolerates
+def _table(health: ClusterHealth, found: dict[int, Status], failed: dict[int, str]) -> None:
+    reference, spare = health.reference, health.tolerates
     last = max(status.committed for status in found.values())
-    rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
+    rtts = {peer.node: peer.rtt_ms for peer in reference.peers}
     colour = {"HEALTHY": "green", "DEGRADED": "yellow", "NO SPARE": "yellow"}
-    verdict = _coloured(outlook.verdict, colour.get(outlook.verdict, "red"))
+    verdict = _coloured(health.verdict, colour.get(health.verdict, "red"))
     failures = "failure" if spare == 1 else "failures"
     tolerates = f", tolerates {spare} {failures}" if spare >= 0 else ", no majority is well"
-    click.echo(f"cluster {lookout.cluster} · {lookout.protocol} · {verdict}{tolerates}")
+    click.echo(f"cluster {reference.cluster} · {reference.protocol} · {verdict}{tolerates}")
     rows = [["", "NODE", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "RTT", "FSYNC p99", "VERSION"]]
-    for id in sorted({*found, *failed, *outlook.members}):
+    for id in sorted({*found, *failed, *health.members}):
         status = found.get(id)
         if status is None:
-            mark = _coloured("✘", "red") if id in outlook.troubles else ""
+            mark = _coloured("✘", "red") if id in health.troubles else ""
             rows.append([mark, f"n{id}", *["-"] * 8])
             continue
-        leads = id == lookout.leader
+        leads = id == reference.leader
         role = status.role.upper() if leads else status.role
         if status.outside is not None:
             role = "outside"
-        elif id not in outlook.members:
+        elif id not in health.members:
             role = "no member"
-        elif id in lookout.learners:
+        elif id in reference.learners:
             role += " (learner)"
         follows = status.led and status.outside is None
-        well = id in outlook.members and id not in outlook.troubles and status.outside is None
+        well = id in health.members and id not in health.troubles and status.outside is None
         rows.append(
             [
                 "" if well else _coloured("!", "yellow"),
@@ -91,10 +92,10 @@ def _table(outlook: ClusterHealth, found: dict[int, Status], failed: dict[int, s
             ]
         )
     _print_aligned(rows)
-    _print_aligned([_service_row(service) for service in outlook.services])
+    _print_aligned([_service_row(service) for service in health.services])
     for line in extension_usage(found):
         click.echo(line)
-    for note in outlook.notes:
+    for note in health.notes:
         click.echo(f"! {note}")
 
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from comitia.cli.support.node_options import DEFAULT_NODES, cluster_status, node_option
+from comitia.cli.support.node_options import node_option
+from comitia.ops.cluster_status import DEFAULT_NODES, cluster_status
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from comitia.cli.support.logs import logs_to_stderr
 from comitia.node.config import (
     SHORTEST_TIMEOUT_MS,
     TIMEOUT_MS,
@@ -82,7 +83,6 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
     """
     from comitia.bft.gateway_process import Settings
     from comitia.bft.gateway_process import run as serve
-    from comitia.cli.commands.run.serve import logs_to_stderr
     from comitia.node.listen_addresses import PortTaken
     from comitia.node.tls.keyring import Keyring, KeysError, number_of
 

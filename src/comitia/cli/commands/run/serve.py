@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import faulthandler
-import logging
 import os
-import sys
 from pathlib import Path
 from typing import Any
 
 import click
 
+from comitia.cli.support.logs import logs_to_stderr
 from comitia.cli.support.object_names import protocol_named
-from comitia.node.config import TABLES, Config, ConfigError, load, pairs, password_in
+from comitia.node.config import TABLES, ConfigError, load, pairs, password_in
 from comitia.node.port_protection import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run
-from comitia.system.nonblocking_stderr import unawaited
 
 
 @click.command(epilog="Example: comitia serve --config node1.toml")
@@ -176,34 +174,4 @@ def _startup_errors() -> tuple[type[Exception], ...]:
         OSError,
         ValueError,
         TypeError,
-    )
-
-
-def logs_to_stderr(config: Config) -> None:
-    """Write structured logs to standard error, as text or one JSON object a line.
-
-    The node continues even if the reader of its logs hangs or ends.
-    """
-    import structlog
-
-    sys.stderr = unawaited(sys.stderr)
-    renderer: Any = (
-        structlog.processors.JSONRenderer()
-        if config.log == "json"
-        else structlog.dev.ConsoleRenderer(
-            colors=sys.stderr.isatty() and not os.environ.get("NO_COLOR")
-        )
-    )
-    structlog.configure(
-        processors=[
-            structlog.contextvars.merge_contextvars,
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True),
-            structlog.processors.format_exc_info,
-            renderer,
-        ],
-        wrapper_class=structlog.make_filtering_bound_logger(
-            logging.getLevelNamesMapping()[config.log_level.upper()]
-        ),
-        logger_factory=structlog.WriteLoggerFactory(sys.stderr),
     )

@@ -7,8 +7,8 @@ import json
 import re
 import shlex
 import sys
-from collections.abc import Callable
-from contextlib import redirect_stdout
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,10 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
+from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
+from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.object_names import load_object, protocol_named, with_refinement
+from comitia.cli.support.progress import progress_bar
 from comitia.cli.support.specification_options import (
     load_specification,
     refusal,
@@ -36,8 +38,6 @@ if TYPE_CHECKING:
     from comitia.tla.step_navigation import Recording
 
 KINDS = {bool: "yes or no", int: "a whole number", float: "a number", str: "a word"}
-REPORT_S = 60
-"""Without a progress line, a line is printed this often."""
 
 
 @dataclass(frozen=True)
@@ -238,11 +238,11 @@ def _check_specification(
 
     target = Target(spec.module.name, None, (), None, None, "")
     try:
-        with redirect_stdout(sys.stderr), _Display(target.name) as display:
+        with redirect_stdout(sys.stderr), _showing_progress(target.name) as show:
             if seed is None:
-                report = spec.check(limits, display.show, jobs or processors())
+                report = spec.check(limits, show, jobs or processors())
             else:
-                report = spec.simulate(limits, display.show, seed)
+                report = spec.simulate(limits, show, seed)
     except SpecError as error:
         raise refusal(error) from error
     other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
@@ -287,17 +287,17 @@ def _search(target: Target, search: str, limits: Limits, seed: int, jobs: int | 
 
     assert target.what is not None
     space = space_of(target.what, target.promises, target.codec)
-    with _Display(target.name) as display:
+    with _showing_progress(target.name) as show:
         match search:
             case "breadth":
-                report = on_all_cores(space, limits, display.show, jobs or processors())
+                report = on_all_cores(space, limits, show, jobs or processors())
                 if report.cut.endswith("memory"):
                     report.cautions.append("with --folder, the search keeps its states on disk")
                 return report
             case "depth":
-                return depth_first(space, limits, display.show)
+                return depth_first(space, limits, show)
             case _:
-                return random_walks(space, limits, seed, display.show)
+                return random_walks(space, limits, seed, show)
 
 
 def _search_on_disk(
@@ -312,9 +312,9 @@ def _search_on_disk(
 
     load, bundle = partial(_space, *named_by), bundle_of(named_by[0], named_by[2:])
     try:
-        with _Display(target.name) as display, stopping_like_ctrl_c():
+        with _showing_progress(target.name) as show, stopping_like_ctrl_c():
             report = campaigns.search(
-                load, folder, limits, display.show, on=on, jobs=slots(on, jobs), bundle=bundle
+                load, folder, limits, show, on=on, jobs=slots(on, jobs), bundle=bundle
             )
     except campaigns.CampaignError as error:
         raise click.UsageError(str(error)) from error
@@ -433,41 +433,19 @@ def _bounds(make: Callable[..., Any], arguments: list[str]) -> dict[str, Any]:
     return bounds
 
 
-class _Display:
-    """Shows the progress of a search on one line; nothing without a terminal."""
+@contextmanager
+def _showing_progress(name: str) -> Iterator[Callable[[Progress], None]]:
+    """Yield a callback that shows the progress of the search in the model `name`."""
 
-    def __init__(self, name: str) -> None:
-        from rich.console import Console
-        from rich.live import Live
-
-        console = Console(stderr=True)
-        # It draws only on request: a thread of its own would be forked along with the search.
-        self._live = Live(console=console, auto_refresh=False, transient=True)
-        self._shown = console.is_terminal
-        self._name, self._due = name, float(REPORT_S)
-
-    def __enter__(self) -> _Display:
-        if self._shown:
-            self._live.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._shown:
-            self._live.stop()
-
-    def show(self, progress: Progress) -> None:
-        if not self._shown and progress.seconds < self._due:
-            return
+    def show(progress: Progress) -> None:
         rate = progress.generated / max(progress.seconds, 1e-9)
-        text = (
-            f"{self._name}: {progress.states:,} states, {progress.generated:,} generated, "
+        bar.update(
+            f"{name}: {progress.states:,} states, {progress.generated:,} generated, "
             f"depth {progress.depth}, {progress.waiting:,} waiting, {rate:,.0f}/s"
         )
-        if self._shown:
-            self._live.update(text, refresh=True)
-        else:
-            self._due = progress.seconds + REPORT_S
-            click.echo(text, err=True)
+
+    with progress_bar() as bar:
+        yield show
 
 
 def _as_text(target: Target, report: Report) -> str:

@@ -11,23 +11,20 @@ from pathlib import Path
 
 import click
 
+from comitia.campaigns.engine_defaults import PROCESSES
+from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
     VerifyOptions,
     load_model_class,
-    verify_file,
 )
-from comitia.campaigns.large_histories import (
-    too_large,
-    verify_by_key,
-    verify_large_file,
-    why_unsplittable,
-)
-from comitia.cli.support.engine_options import PROCESSES, on_option
-from comitia.cli.support.history_files import create_history_file, find_histories
-from comitia.system.resource_limits import processors
+from comitia.campaigns.large_histories import verify_by_key, verify_files, why_unsplittable
+from comitia.cli.support.engine_options import on_option
+from comitia.cli.support.history_files import create_history_file
+from comitia.cli.support.progress import progress_bar
 from comitia.system.signals import stopping_like_ctrl_c
+from comitia.system.user_modules import UserModuleError
 
 MODELS = (
     "register",
@@ -46,10 +43,13 @@ MODELS = (
 PROPERTIES = ("linearizable", "sequential", "sessions", *ISOLATION_LEVELS)
 
 
-def _known(context: click.Context, option: click.Parameter, name: str) -> str:
+def _check_model(context: click.Context, option: click.Parameter, name: str) -> str:
     """Refuse an unknown model before any file is read."""
     if ":" in name:
-        load_model_class(name)
+        try:
+            load_model_class(name)
+        except UserModuleError as error:
+            raise click.BadParameter(str(error)) from error
     elif name not in MODELS:
         raise click.BadParameter(f"no model {name!r}: {', '.join(MODELS)}, or MODULE:CLASS")
     return name
@@ -69,7 +69,7 @@ def command() -> None:
     "--model",
     default="register",
     show_default=True,
-    callback=_known,
+    callback=_check_model,
     metavar="NAME|MODULE:CLASS",
     help=f"One of {', '.join(MODELS)}; or a class of your own, as my_module:Toggle.",
 )
@@ -131,7 +131,7 @@ def verify(
 
     Example: comitia history verify run.jsonl other.edn --model register --html out.html
     """
-    how = VerifyOptions(model, claim, timeout, initial, independent, echo, html is not None)
+    options = VerifyOptions(model, claim, timeout, initial, independent, echo, html is not None)
     chosen = [file for path in files for file in _files(path)]
     if html is not None and Path(html).resolve() in {Path(file).resolve() for file in chosen}:
         raise click.BadParameter(f"{html} is a history: the picture would replace it")
@@ -139,17 +139,23 @@ def verify(
         raise click.UsageError(f"this history cannot be split: {why}.  Leave out --folder")
     if folder is None and on != PROCESSES:
         raise click.UsageError(f"the workers of {on} need a --folder that they all see")
-    each = _all(chosen, how, jobs) if folder is None else _split(chosen, how, folder, on, jobs)
+    if folder is None:
+        verdicts = verify_files(chosen, options, jobs)
+    else:
+        verdicts = _verify_by_key(chosen, options, folder, on, jobs)
     found: list[FileVerdict] = []
-    for judged in _progress(each, len(chosen)):
-        found.append(judged)
-        if output == "table":
-            click.echo(_line(judged), err=bool(judged.error))
-    found.sort(key=lambda judged: chosen.index(judged.file))
+    try:
+        for verdict in _with_progress(verdicts, len(chosen)):
+            found.append(verdict)
+            if output == "table":
+                click.echo(_line(verdict), err=bool(verdict.error))
+    except CampaignError as error:
+        raise click.UsageError(str(error)) from error
+    found.sort(key=lambda verdict: chosen.index(verdict.file))
     if html is not None:
         _write_page(html, found)
     if output == "json":
-        click.echo(json.dumps([_as_json(judged) for judged in found], indent=2))
+        click.echo(json.dumps([_as_json(verdict) for verdict in found], indent=2))
     elif len(found) > 1:
         click.echo(_summary(found))
     sys.exit(_exit_code(found))
@@ -203,23 +209,20 @@ def _run(arguments: tuple[str, ...], environment: dict[str, str]) -> int:
 
 def _count(path: Path) -> tuple[int, list[str]]:
     """Return the number of operations in a file, and remarks about them."""
-    from comitia.history import HistoryError, operations
-    from comitia.history.formats.decoding import text_of
-    from comitia.history.formats.readers import recorded
+    from comitia.campaigns.history_files import count_operations
+    from comitia.history import HistoryError
 
     if not path.stat().st_size:
         return 0, ["nothing was noted: clients append events to the file named in COMITIA_HISTORY"]
     try:
-        text, notes = text_of(path.read_bytes())
-        noted = recorded(text)
-        with noted.placed():
-            return len(operations(noted.events)), [*notes, *noted.notes]
+        return count_operations(path)
     except HistoryError as error:
         raise click.ClickException(f"{path}: {error}") from error
 
 
 def _files(path: str) -> list[str]:
     """Return the histories that a path names: the file itself, or those of the runs in a folder."""
+    from comitia.campaigns.history_files import find_histories
     from comitia.history import HistoryError
 
     try:
@@ -228,69 +231,44 @@ def _files(path: str) -> list[str]:
         raise click.BadParameter(f"{path}: {error}") from error
 
 
-def _split(
-    files: Sequence[str], how: VerifyOptions, folder: Path, on: str, jobs: int | None
+def _verify_by_key(
+    files: Sequence[str], options: VerifyOptions, folder: Path, on: str, jobs: int | None
 ) -> Iterator[FileVerdict]:
     """Judge one file after the other, each in parts and with a folder of its own."""
     try:
         with stopping_like_ctrl_c():
             for number, file in enumerate(files, 1):
-                yield verify_by_key(file, how, folder / f"history-{number}", on, jobs)
+                yield verify_by_key(file, options, folder / f"history-{number}", on, jobs)
     except KeyboardInterrupt:
         click.echo(f"interrupted: the same command goes on with the work in {folder}", err=True)
         sys.exit(130)
 
 
-def _all(files: Sequence[str], how: VerifyOptions, jobs: int | None) -> Iterator[FileVerdict]:
-    """Judge the files, several at once; yield each result when it is ready."""
-    large = list(filter(too_large, files))
-    yield from (verify_large_file(file, how, jobs) for file in large)
-    files = [file for file in files if file not in large]
-    workers = min(len(files), jobs or processors())
-    if workers <= 1:
-        yield from (verify_file(file, how) for file in files)
+def _with_progress(verdicts: Iterable[FileVerdict], total: int) -> Iterator[FileVerdict]:
+    """Yield `verdicts`; if there are several files, show how many of them are done."""
+    if total == 1:
+        yield from verdicts
         return
-    from concurrent.futures import ProcessPoolExecutor, as_completed  # slow to import
-    from concurrent.futures.process import BrokenProcessPool
-
-    with ProcessPoolExecutor(workers) as pool:
-        waiting = {pool.submit(verify_file, file, how): file for file in files}
-        for done in as_completed(waiting):
-            try:
-                yield done.result()
-            except BrokenProcessPool:
-                why = "a process that checked was killed; with --jobs 1 less memory is needed"
-                yield FileVerdict(waiting[done], error=why)
+    with progress_bar(total) as bar:
+        bar.update(f"0 of {total:,} files")
+        for done, verdict in enumerate(verdicts, 1):
+            yield verdict
+            bar.advance(f"{done:,} of {total:,} files")
 
 
-def _progress(found: Iterable[FileVerdict], total: int) -> Iterator[FileVerdict]:
-    """Show on a terminal how many files are done, if there are several."""
-    if total == 1 or not sys.stderr.isatty():
-        yield from found
-        return
-    from rich.console import Console
-    from rich.progress import Progress
-
-    with Progress(console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("checking", total=total)
-        for judged in found:
-            yield judged
-            bar.advance(task)
-
-
-def _line(judged: FileVerdict) -> str:
-    if judged.error:
-        return f"? {judged.file}: {judged.error}"
-    mark = {True: "✔", False: "✘", None: "?"}[judged.ok]
-    notes = "".join(f"\n  ({note})" for note in judged.notes)
-    return f"{mark} {judged.file}: {judged.text}{notes}"
+def _line(verdict: FileVerdict) -> str:
+    if verdict.error:
+        return f"? {verdict.file}: {verdict.error}"
+    mark = {True: "✔", False: "✘", None: "?"}[verdict.ok]
+    notes = "".join(f"\n  ({note})" for note in verdict.notes)
+    return f"{mark} {verdict.file}: {verdict.text}{notes}"
 
 
 def _summary(found: list[FileVerdict]) -> str:
-    count = sum(judged.operations for judged in found)
-    seconds = sum(judged.seconds for judged in found)
-    right = sum(judged.ok is True for judged in found)
-    wrong = sum(judged.ok is False for judged in found)
+    count = sum(verdict.operations for verdict in found)
+    seconds = sum(verdict.seconds for verdict in found)
+    right = sum(verdict.ok is True for verdict in found)
+    wrong = sum(verdict.ok is False for verdict in found)
     return (
         f"{len(found)} files: {right} right, {wrong} wrong, {len(found) - right - wrong} unknown; "
         f"{count} operations in {seconds:.3f} s, {count / max(seconds, 1e-9):,.0f} a second"
@@ -299,7 +277,7 @@ def _summary(found: list[FileVerdict]) -> str:
 
 def _write_page(path: str, found: list[FileVerdict]) -> None:
     """Write the picture of the first file that is not correct, or of the first file."""
-    shown = min(found, key=lambda judged: (judged.ok is not False, not judged.page))
+    shown = min(found, key=lambda verdict: (verdict.ok is not False, not verdict.page))
     if not shown.page:
         click.echo(f"no picture: {shown.file} gave none in its time", err=True)
         return
@@ -310,19 +288,19 @@ def _write_page(path: str, found: list[FileVerdict]) -> None:
     click.echo(f"picture of {shown.file}: {path}", err=True)
 
 
-def _as_json(judged: FileVerdict) -> dict[str, object]:
+def _as_json(verdict: FileVerdict) -> dict[str, object]:
     return {
-        "file": judged.file,
-        "ok": judged.ok,
-        "text": judged.error or judged.text,
-        "operations": judged.operations,
-        "seconds": round(judged.seconds, 6),
-        "engines": list(judged.engines),
-        "notes": list(judged.notes),
+        "file": verdict.file,
+        "ok": verdict.ok,
+        "text": verdict.error or verdict.text,
+        "operations": verdict.operations,
+        "seconds": round(verdict.seconds, 6),
+        "engines": list(verdict.engines),
+        "notes": list(verdict.notes),
     }
 
 
 def _exit_code(found: list[FileVerdict]) -> int:
-    if any(judged.ok is False for judged in found):
+    if any(verdict.ok is False for verdict in found):
         return 1
-    return 2 if any(judged.ok is None for judged in found) else 0
+    return 2 if any(verdict.ok is None for verdict in found) else 0

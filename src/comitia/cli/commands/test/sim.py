@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli.support.engine_options import PROCESSES, bundle_of, on_option, slots
+from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
+from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.object_names import protocol_named, with_refinement
+from comitia.cli.support.progress import ProgressBar, progress_bar
 from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
 
@@ -33,8 +35,6 @@ INTERRUPTED = 130
 """The exit code of a campaign that Ctrl-C ended before any failure was found."""
 EXTRA_SEEDS = 300
 """The number of further seeds that a campaign searches for a shorter story."""
-REPORT_S = 60
-"""Without a progress bar, a line is printed this often."""
 MAX_PRINTED_FAILURES = 20
 """The most failures that are printed while a campaign runs."""
 NO_PROGRESS = "  note: no node delivered a value or answered a client, so only safety was checked"
@@ -172,7 +172,11 @@ def command(
         raise click.UsageError("--seed runs in this process: --on and --out belong to --seeds")
     span = range(first, first + seeds) if seed is None else range(seed, seed + 1)
     campaign = _CampaignRunner(protocol, settings, span)
-    code = campaign.on_workers(on, jobs, out, timeout) if seed is None else campaign.here(found)
+    code = (
+        campaign.run_on_workers(on, jobs, out, timeout)
+        if seed is None
+        else campaign.run_in_process(found)
+    )
     _print_counterexamples(found, settings, campaign.results.tally, seed, trace, form)
     sys.exit(1 if campaign.results.tally.failed or campaign.results.lost else code)
 
@@ -224,9 +228,6 @@ class _CampaignRunner:
     """Runs seeds, and shows their progress and their results."""
 
     def __init__(self, name: str, settings: Settings, span: range) -> None:
-        from rich.console import Console
-        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
-
         from comitia.campaigns.results import Results
         from comitia.sim.seed_summary import Tally
 
@@ -234,13 +235,9 @@ class _CampaignRunner:
         self.results = Results()
         self._new = Tally()
         """The seeds of this run, without those of earlier runs in the file."""
-        self._console = Console(soft_wrap=True, highlight=False, markup=False)
-        self._began = self._reported = time.monotonic()
-        columns = BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[rates]}")
-        self._bar = Progress(*columns, console=self._console, transient=True)
-        self._task = self._bar.add_task(name, total=len(span), rates="")
+        self._began = time.monotonic()
 
-    def here(self, protocol: Protocol) -> int:
+    def run_in_process(self, protocol: Protocol) -> int:
         """Run the only seed in this process, where a debugger reaches it; return the exit code."""
         from comitia.campaigns.results import Line
         from comitia.sim.determinism import certain
@@ -249,16 +246,18 @@ class _CampaignRunner:
             line = Line([(self._span.start, self._span.stop)])
             line.tally.add(certain(protocol, self._span.start, self._settings))
             self.results.add(line)
-            self._show(self.results, line)
+            self._record(self.results, line)
 
-        return self._watch(run, "", None)
+        return self._run_and_report(run, "", None)
 
-    def on_workers(self, on: str, jobs: int | None, out: str | None, timeout: float | None) -> int:
+    def run_on_workers(
+        self, on: str, jobs: int | None, out: str | None, timeout: float | None
+    ) -> int:
         """Run the seeds on an engine; return the exit code of a campaign without a failure."""
         from comitia.campaigns import seeds
 
         def run() -> None:
-            with self._bar:
+            with progress_bar(len(self._span)) as bar:
                 seeds(
                     partial(_protocol, self._name, self._settings.refines),
                     self._span,
@@ -268,18 +267,18 @@ class _CampaignRunner:
                     out=out,
                     timeout_s=timeout,
                     bundle=bundle_of(self._name, [self._settings.refines]),
-                    on_progress=self._show,
+                    on_progress=partial(self._on_progress, bar),
                 )
 
         given = {"--on": on != PROCESSES and on, "--jobs": jobs, "--timeout": timeout, "--out": out}
         options = "".join(f" {flag} {shlex.quote(str(it))}" for flag, it in given.items() if it)
-        return self._watch(run, options, out)
+        return self._run_and_report(run, options, out)
 
-    def _watch(self, run: Callable[[], None], options: str, out: str | None) -> int:
+    def _run_and_report(self, run: Callable[[], None], options: str, out: str | None) -> int:
         from comitia.campaigns import CampaignError
         from comitia.kernel.error_origin import culprit
 
-        say, span, code = self._console.print, self._span, 0
+        span, code = self._span, 0
         try:
             with stopping_like_ctrl_c():
                 run()
@@ -287,21 +286,23 @@ class _CampaignRunner:
             code = INTERRUPTED
             who, where = culprit(error)
             if who is not None:
-                say(f"it was in the middle of a step: {where}")
+                click.echo(f"it was in the middle of a step: {where}")
             elif not self.results.tally.seeds:
-                say("no seed has ended: with --seed, Ctrl-C names a step that does not")
-            say(f"interrupted after {len(span) - self._missing():,} of {len(span):,} seeds")
+                click.echo("no seed has ended: with --seed, Ctrl-C names a step that does not")
+            click.echo(f"interrupted after {len(span) - self._missing():,} of {len(span):,} seeds")
             if "--on" in options.split():
-                say("tasks that have begun on the cluster run to their end, and are not counted")
+                click.echo(
+                    "tasks that have begun on the cluster run to their end, and are not counted"
+                )
         except CampaignError as error:
             if not self._new.seeds and not self.results.lost:
                 raise click.UsageError(str(error)) from error
             code = 2
-            say(f"✘ {error}")
+            click.echo(f"✘ {error}")
         if gaps := self.results.done.gaps(span):
             rest = span if out is not None else range(gaps[0].start, span.stop)
             which = f"--first {rest.start} --seeds {len(rest)}{options}"
-            say(f"go on:   {self._settings.command(self._name, which)}")
+            click.echo(f"go on:   {self._settings.command(self._name, which)}")
         if self.results.tally.seeds or self.results.lost:
             self._summary()
         return code
@@ -309,23 +310,23 @@ class _CampaignRunner:
     def _missing(self) -> int:
         return sum(map(len, self.results.done.gaps(self._span)))
 
-    def _show(self, results: Results, line: Line) -> None:
+    def _record(self, results: Results, line: Line) -> None:
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
             for failure in line.tally.first.values():
-                self._console.print(f"✘ {failure}")
+                click.echo(f"✘ {failure}")
         for seed, why in line.lost.items():
-            self._console.print(f"✘ seed {seed} {why}")
+            click.echo(f"✘ seed {seed} {why}")
         self._new.merge(line.tally)
-        missing, now = self._missing(), time.monotonic()
-        rates, done = self._rates(), len(self._span) - missing
+
+    def _on_progress(self, bar: ProgressBar, results: Results, line: Line) -> None:
+        self._record(results, line)
+        total, missing = len(self._span), self._missing()
+        text = f"{total - missing:,} of {total:,} seeds  {self._rates()}"
         if self._new.seeds:
-            left = timedelta(seconds=round(missing * (now - self._began) / self._new.seeds))
-            rates += f"  {left} left"
-        self._bar.update(self._task, completed=done, rates=rates)
-        if not self._console.is_terminal and now > self._reported + REPORT_S:
-            self._reported = now
-            self._console.print(f"{done:,} of {len(self._span):,} seeds  {rates}")
+            left_s = missing * (time.monotonic() - self._began) / self._new.seeds
+            text += f"  {timedelta(seconds=round(left_s))} left"
+        bar.update(text, total - missing)
 
     def _rates(self) -> str:
         took = max(time.monotonic() - self._began, 1e-9)
@@ -335,22 +336,24 @@ class _CampaignRunner:
         )
 
     def _summary(self) -> None:
-        say, tally, lost = self._console.print, self.results.tally, self.results.lost
+        tally, lost = self.results.tally, self.results.lost
         missing = self._missing()
         mark = "✘" if tally.failed or lost else "!" if missing else "✔"
         rest = f", {missing:,} not run" if missing else ""
-        say(
+        click.echo(
             f"{mark} {tally.seeds - tally.failed:,} of {tally.seeds + len(lost):,} seeds clean"
             f"{rest}: {tally.events:,} events, {tally.served:,} operations served, "
             f"{tally.virtual_ms / 3_600_000:,.1f} virtual hours; {self._rates()}"
         )
         if tally.seeds and not (tally.failed or tally.served or tally.decided):
-            say(NO_PROGRESS)
+            click.echo(NO_PROGRESS)
         for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
-            say(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
+            click.echo(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
         if lost:
-            say(f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}")
-            say(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
+            click.echo(
+                f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}"
+            )
+            click.echo(f"alone:   {self._settings.command(self._name, f'--seed {min(lost)}')}")
 
 
 def _print_counterexamples(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from comitia.clients.admin import credentials
@@ -14,9 +14,11 @@ from comitia.clients.etcd import EtcdClient, UnknownEtcdMethod
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.bulk_import import NOT_EMPTY
 from comitia.machines.etcd.leases import SHORTEST_S
+from comitia.node.tls.certificates import CERTIFICATE, KEY
 from comitia.ops.migrate.differences import Differences, key_name, listing
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
-from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
+from comitia.ops.migrate.interface import ClusterEndpoints
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport, OnProgress
 from comitia.system.addresses import Address
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import DecodeError, Values
@@ -112,12 +114,26 @@ class EtcdEndpoints:
             client.disconnect()
 
 
+def connect(cluster: ClusterEndpoints) -> EtcdEndpoints:
+    """Return a client of the cluster's etcd front end.  Raises MigrationError.
+
+    Without a password, the client authenticates with its TLS certificate, if it has one.
+    """
+    directory = cluster.certificates
+    if credentials.tls and directory and not credentials.password and (directory / KEY).is_file():
+        try:
+            credentials.tls.load_cert_chain(directory / CERTIFICATE, directory / KEY, password="")
+        except OSError as error:
+            raise MigrationError(f"{directory}: no certificate and its key: {error}") from error
+    return EtcdEndpoints(cluster.of("etcd"))
+
+
 def load(
     store: EtcdEndpoints,
     snapshot: EtcdSnapshot,
     digest: bytes,
-    tally: MigrationReport,
-    tell: Callable[[], None],
+    report: MigrationReport,
+    on_progress: OnProgress,
 ) -> None:
     """Make `snapshot` the content of an empty store.  Raises Stopped.
 
@@ -125,24 +141,24 @@ def load(
     """
     id, count = int.from_bytes(digest[:7]) + 1, len(snapshot.records)
     for account in snapshot.accounts:
-        tally.leave_out(account, ACCOUNTS)
+        report.leave_out(account, ACCOUNTS)
     large = _too_large(store, snapshot)
-    tally.warnings |= large
+    report.warnings |= large
     repeated = False
     try:
-        for part in _parts(snapshot, tally):
+        for part in _parts(snapshot, report):
             store.call("Load", ID=id, **part)
-            tally.add({"copied": len(part.get("kvs", ()))})
-            tell()
+            report.add({"copied": len(part.get("kvs", ()))})
+            on_progress()
     except MigrationError as error:
         if str(error) != NOT_EMPTY.text:
-            tally.counts["copied"] = 0  # clients see nothing of an unfinished import
+            report.counts["copied"] = 0  # clients see nothing of an unfinished import
             if large and any(part in str(error) for part in TOO_LARGE):
                 raise MigrationError(
                     "\n".join(listing("keys too large to import", large))
                 ) from error
             raise
-        tally.counts.update(copied=-tally.counts["copied"], there_already=count)
+        report.counts.update(copied=-report.counts["copied"], there_already=count)
         repeated = True
     try:
         store.call("Load", ID=id, revision=snapshot.revision, count=count)
@@ -153,9 +169,9 @@ def load(
             "the cluster has revisions of its own, which a snapshot cannot keep beside its own: "
             "import it into a new cluster, before any etcd client writes"
         ) from error
-    tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
+    report.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
     if repeated:  # otherwise the store has just checked that it has every key, and no other
-        tally.differences = compare(store, snapshot, tell)
+        report.differences = compare(store, snapshot, on_progress)
 
 
 def _too_large(store: EtcdEndpoints, snapshot: EtcdSnapshot) -> dict[str, str]:
@@ -184,9 +200,9 @@ def _too_large(store: EtcdEndpoints, snapshot: EtcdSnapshot) -> dict[str, str]:
     }
 
 
-def compare(store: EtcdEndpoints, source: EtcdSnapshot, tell: Callable[[], None]) -> Differences:
+def compare(store: EtcdEndpoints, source: EtcdSnapshot, on_progress: OnProgress) -> Differences:
     """Return how a store differs from a snapshot.  Raises Stopped."""
-    target, found = download(store, MigrationReport("keys"), tell), Differences()
+    target, found = download(store, MigrationReport("keys"), on_progress), Differences()
     for key, record in source.records.items():
         ours, theirs = KEY_VALUE.decode(target.records.pop(key, b"")), KEY_VALUE.decode(record)
         if not ours:
@@ -212,7 +228,7 @@ def compare(store: EtcdEndpoints, source: EtcdSnapshot, tell: Callable[[], None]
     return found
 
 
-def _parts(snapshot: EtcdSnapshot, tally: MigrationReport) -> Iterator[Values]:
+def _parts(snapshot: EtcdSnapshot, report: MigrationReport) -> Iterator[Values]:
     leases = [{"ID": id, "TTL": ttl_s} for id, ttl_s in snapshot.leases.items()]
     for first in range(0, max(len(leases), 1), LEASES_PER_REQUEST):
         yield {"leases": leases[first : first + LEASES_PER_REQUEST]}
@@ -222,7 +238,7 @@ def _parts(snapshot: EtcdSnapshot, tally: MigrationReport) -> Iterator[Values]:
         kv = KEY_VALUE.decode(record)
         if kv.get("lease") and kv["lease"] not in snapshot.leases:
             name = f"the lease of the key {key.decode(errors='replace')}"
-            tally.leave_out(
+            report.leave_out(
                 name, f"the file lacks lease {kv.pop('lease'):x}; the key stays for good"
             )
         if kvs and size + len(record) > PART_BYTES:
@@ -234,7 +250,7 @@ def _parts(snapshot: EtcdSnapshot, tally: MigrationReport) -> Iterator[Values]:
 
 
 def download(
-    store: EtcdEndpoints, tally: MigrationReport, tell: Callable[[], None]
+    store: EtcdEndpoints, report: MigrationReport, on_progress: OnProgress
 ) -> EtcdSnapshot:
     """Return the content of a store at its present revision.  Raises Stopped."""
     snapshot, attached = EtcdSnapshot(revision=0), set()
@@ -248,8 +264,8 @@ def download(
         records = {kv["key"]: KEY_VALUE.encode(kv) for kv in kvs}
         snapshot.records |= records
         attached |= {kv["lease"] for kv in kvs if kv.get("lease")}
-        tally.add({"copied": len(kvs)})
-        tell()
+        report.add({"copied": len(kvs)})
+        on_progress()
         if not page.get("more"):
             break
         start = kvs[-1]["key"] + b"\0"
@@ -260,6 +276,6 @@ def download(
     for kind in ("user", "role"):
         for name in store.call(f"{kind.title()}List").get(f"{kind}s", ()):
             snapshot.accounts.append(f"{kind} {name}")
-    tally.left_out |= dict.fromkeys(snapshot.accounts, ACCOUNTS)
-    tally.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
+    report.left_out |= dict.fromkeys(snapshot.accounts, ACCOUNTS)
+    report.add({"leases": len(snapshot.leases), "revision": snapshot.revision})
     return snapshot

@@ -38,7 +38,7 @@ from comitia.ops.migrate.redis.importer import (
     name_of,
     why_unsupported,
 )
-from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, OnProgress
 from comitia.system.addresses import Address
 
 T = TypeVar("T")
@@ -75,8 +75,11 @@ class RedisComparison:
         self.unlisted = ""
         """Why the keys that only the cluster has are not known: registers cannot be listed."""
 
-    async def run(self, items: Iterable[Item | None], tell: Callable[[], None]) -> Differences:
-        """Compare all `items`; `tell` is called at times.  Raises Stopped, errors of `items`."""
+    async def run(self, items: Iterable[Item | None], on_progress: OnProgress) -> Differences:
+        """Compare all `items` with the cluster, and call `on_progress` regularly.
+
+        Raises MigrationError, and whatever iterating over `items` raises.
+        """
         try:
             batch: list[tuple[RdbEntry, Probe]] = []
             size = 0
@@ -86,11 +89,11 @@ class RedisComparison:
                         if batch and (size > BATCH_BYTES or batch[0][0].database != item.database):
                             await self._probe(batch)
                             batch, size = [], 0
-                            tell()
+                            on_progress()
                         batch.append((item, probe))
                         size += probe.size + len(item.key) + 50
                 elif item is None:
-                    tell()
+                    on_progress()
                 else:
                     await self._text(item)
             if batch:

@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from hashlib import sha1
 from itertools import chain, islice
@@ -24,7 +24,7 @@ from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, version_
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
-from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport, OnProgress
 from comitia.system.addresses import Address
 
 BATCH_BYTES: Final = 128 << 10
@@ -53,22 +53,25 @@ class RetryableError(Exception):
 class RedisImporter:
     """Moves items into the cluster with the Redis ports `targets`."""
 
-    def __init__(self, targets: Sequence[Address], replace: bool, tally: MigrationReport) -> None:
+    def __init__(self, targets: Sequence[Address], replace: bool, report: MigrationReport) -> None:
         """Existing keys stay as they are, unless they are to be replaced."""
         self._targets, self._replace = targets, replace
         self._now_ms = 0  # by a member's clock: that of this machine may be wrong
-        self._tally = tally
-        tally.add({"there_already": 0, "expired": 0})
+        self._report = report
+        report.add({"there_already": 0, "expired": 0})
         self._progress_s = time.monotonic()
 
-    async def run(self, items: Iterator[Item | None], tell: Callable[[], None]) -> None:
-        """Move all `items`; `tell` is called at times.  Raises Stopped, and errors of `items`."""
+    async def run(self, items: Iterator[Item | None], on_progress: OnProgress) -> None:
+        """Copy all `items` into the cluster, and call `on_progress` regularly.
+
+        Raises MigrationError, and whatever iterating over `items` raises.
+        """
         self._now_ms = await check_reachable(self._targets)
         batches = self._batches(items)
         try:
             async with asyncio.TaskGroup() as group:
                 for number in range(CLIENTS):
-                    group.create_task(self._client(number, batches, tell))
+                    group.create_task(self._client(number, batches, on_progress))
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
 
@@ -85,10 +88,10 @@ class RedisImporter:
                 continue
             if isinstance(item, RdbEntry):
                 if (why := why_unsupported(item)) is not None:
-                    self._tally.leave_out(name_of(item), why)
+                    self._report.leave_out(name_of(item), why)
                     continue
                 if item.deadline_ms is not None and item.deadline_ms <= self._now_ms:
-                    self._tally.counts["expired"] += 1
+                    self._report.counts["expired"] += 1
                     continue
                 if item.database != database and batch:
                     yield batch
@@ -109,7 +112,7 @@ class RedisImporter:
     # -- one connection --
 
     async def _client(
-        self, number: int, batches: Iterator[list[Item]], tell: Callable[[], None]
+        self, number: int, batches: Iterator[list[Item]], on_progress: OnProgress
     ) -> None:
         client: RedisConnection | None = None
         try:
@@ -128,7 +131,7 @@ class RedisImporter:
                             client = None
                         number += 1
                     first = False
-                tell()
+                on_progress()
                 await asyncio.sleep(0)
         finally:
             if client is not None:
@@ -222,13 +225,13 @@ class RedisImporter:
         there = isinstance(reply, hiredis.ReplyError) and "already exists" in str(reply)
         if isinstance(reply, hiredis.ReplyError) and not there:
             check_reply(reply)
-            self._tally.leave_out(name_of(item), str(reply))
+            self._report.leave_out(name_of(item), str(reply))
         elif not isinstance(item, RdbEntry):
-            self._tally.counts["others"] += not there
+            self._report.counts["others"] += not there
         elif first and (there or reply in (None, 0)):
-            self._tally.counts["there_already"] += 1
+            self._report.counts["there_already"] += 1
         else:  # an existing key at a second attempt came from the first
-            self._tally.counts["copied"] += 1
+            self._report.counts["copied"] += 1
         self._progress_s = time.monotonic()
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from comitia.machines.zookeeper.bulk_import import Znode
 from comitia.machines.zookeeper.tree import parent_of
-from comitia.ops.migrate.report import MigrationError, MigrationReport
+from comitia.ops.migrate.report import MigrationError, MigrationReport, OnProgress
 from comitia.wire.zookeeper import snappy
 from comitia.wire.zookeeper.data_files import (
     GZIP,
@@ -50,7 +49,7 @@ def _files(folder: Path, kind: str) -> list[tuple[int, Path]]:
 
 
 def read(
-    path: Path, log_folder: Path | None, tally: MigrationReport, tell: Callable[[], None]
+    path: Path, log_folder: Path | None, report: MigrationReport, on_progress: OnProgress
 ) -> dict[bytes, Znode]:
     """Return the nodes that are not ephemeral, by path.  Raises Stopped, OSError.
 
@@ -76,7 +75,7 @@ def read(
     database, zxid, damage = _newest(snapshots)
     if zxid < 0:  # a backup, which the server takes while no transaction runs
         zxid = database.newest
-    zxid = _replay(database, zxid, logs, tell)
+    zxid = _replay(database, zxid, logs, on_progress)
     if zxid < (needed := max(database.newest, snapshots[-1][0])):
         raise MigrationError(
             f"{damage}the files are incomplete: the snapshots show traces of transaction "
@@ -85,8 +84,8 @@ def read(
     _check(database)
     if not database.matches_digest():
         why = f"its digest differs from the one in transaction {zxid:#x}: a log may be missing"
-        tally.leave_out("some part of the tree", why)
-    tally.add({"ephemeral": len(database.owners), "zxid": zxid})
+        report.leave_out("some part of the tree", why)
+    report.add({"ephemeral": len(database.owners), "zxid": zxid})
     for ephemeral in database.owners:
         del database.nodes[ephemeral]
     return database.nodes
@@ -104,12 +103,12 @@ def _newest(snapshots: list[tuple[int, Path]]) -> tuple[RecoveredTree, int, str]
 
 
 def _replay(
-    database: RecoveredTree, zxid: int, logs: list[tuple[int, Path]], tell: Callable[[], None]
+    database: RecoveredTree, zxid: int, logs: list[tuple[int, Path]], on_progress: OnProgress
 ) -> int:
     """Apply all transactions above `zxid`; return the last one's."""
     first = max((at for at, (begins, _) in enumerate(logs) if begins <= zxid + 1), default=0)
     for _, file in logs[first:]:
-        tell()
+        on_progress()
         try:
             for transaction in transactions(file.read_bytes()):
                 if transaction.zxid <= zxid:

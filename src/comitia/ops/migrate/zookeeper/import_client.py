@@ -50,11 +50,11 @@ class ImportClient:
         self._session: tuple[asyncio.Runner, ZooKeeperClient] | None = None
         self._reached = False
         self.limit = 0
-        """The bytes of the largest request that the cluster takes; known after `try_out`."""
+        """The bytes of the largest request that the cluster takes; known after `check_access`."""
         self.zxid = 0
         """The zxid of the latest reply."""
 
-    def try_out(self) -> None:
+    def check_access(self) -> None:
         """Raise Stopped unless the cluster takes an import from this client."""
         self.ask(LIMIT, b"")
         self.close()

@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 import time
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace as replaced
@@ -23,7 +23,7 @@ from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERI
 from comitia.machines.zookeeper.records import INT, OWNER, STAT, KeeperError, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, parent_of
 from comitia.ops.migrate.differences import Differences
-from comitia.ops.migrate.report import MigrationReport
+from comitia.ops.migrate.report import MigrationReport, OnProgress
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
 
 NodeComparison = tuple[int, int, int, int]
@@ -91,10 +91,15 @@ class TreeImporter:
         self,
         source: SourceTree,
         link: ImportClient,
-        tally: MigrationReport,
-        tell: Callable[[], None],
+        report: MigrationReport,
+        on_progress: OnProgress,
     ) -> None:
-        self._source, self._link, self._tally, self._tell = source, link, tally, tell
+        self._source, self._link, self._report, self._on_progress = (
+            source,
+            link,
+            report,
+            on_progress,
+        )
         self._key = b""  # the further entry in the ACL of a provisional node
         self._refused: set[bytes] = set()  # the nodes that are left out, with all below them
 
@@ -103,20 +108,20 @@ class TreeImporter:
 
         The first of `digests`, or else everybody, has all rights for a provisional node.
         """
-        source, tally = self._source, self._tally
+        source, report = self._source, self._report
         owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE
         self._key = access.encoded([(access.ALL, *owner)])[4:]
-        tally.add({"expired": source.expire()})
+        report.add({"expired": source.expire()})
         self._make_ancestors()
         storing, finishing = self._plan(replace)
         for count in self._store(map(self._provisional, storing)):
-            tally.add({"copied": count})
+            report.add({"copied": count})
         finishing = [node for node in reversed(finishing) if node.path not in self._refused]
         for _ in self._store(finishing):
             pass
         if max((max(n.mzxid, n.pzxid) for n in source.nodes.values()), default=0) > self._link.zxid:
             why = "they are higher than the cluster's, so fencing tokens made of them go back"
-            tally.leave_out("the zxids", why)
+            report.leave_out("the zxids", why)
         return self.compare()
 
     def _make_ancestors(self) -> None:
@@ -131,7 +136,7 @@ class TreeImporter:
         for _ in self._store(missing):
             pass
         why = "it lies above the subtree, and was created without data and open to everybody"
-        self._tally.warnings |= {name_of(node.path): why for node in missing}
+        self._report.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
         """Return the nodes to store, and those to finish when their children have arrived."""
@@ -145,7 +150,7 @@ class TreeImporter:
             ):
                 storing.append(node)
                 continue
-            self._tally.add({"there_already": node.path != b"/"})
+            self._report.add({"there_already": node.path != b"/"})
             if differs:
                 other.append(self._provisional(node))
             elif _behind(version, node.version) or _behind(counter, node.counter):
@@ -192,12 +197,12 @@ class TreeImporter:
                         node, _ERRORS.get(error, f"the cluster answers with error {error}")
                     )
             yield errors.count(0)
-            self._tell()
+            self._on_progress()
 
     def _refuse(self, node: Znode, why: str) -> None:
         self._refused.add(node.path)
         below = " and all below it" if self._source.children.get(node.path) else ""
-        self._tally.leave_out(name_of(node.path) + below, why)
+        self._report.leave_out(name_of(node.path) + below, why)
 
     # -- the comparison --
 
@@ -225,7 +230,7 @@ class TreeImporter:
                 if skipping and verdict[0] & bulk_import.MISSING:
                     missing.add(node.path)
                 yield node, (verdict[0] & counting, *verdict[1:])
-            self._tell()
+            self._on_progress()
         for node in skipped:
             yield node, (bulk_import.MISSING, 0, 0, 0)
 

@@ -26,7 +26,7 @@ from kazoo.security import ACL, ANYONE_ID_UNSAFE, Permissions, make_digest_acl
 
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.bulk_import import Znode, counter_of
-from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport
+from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport, OnProgress
 
 T = TypeVar("T")
 
@@ -134,9 +134,9 @@ def _znode(node: SourceNode) -> Znode:
 class TreeReader:
     """Reads the tree of a connected client."""
 
-    def __init__(self, source: Any, tally: MigrationReport, tell: Callable[[], None]) -> None:
-        """`tell` is called at times."""
-        self._source, self._tally, self._tell = source, tally, tell
+    def __init__(self, source: Any, report: MigrationReport, on_progress: OnProgress) -> None:
+        """`on_progress` is called at times."""
+        self._source, self._report, self._on_progress = source, report, on_progress
         self.unread: set[bytes] = set()
         """The nodes that are left out, with all below them."""
 
@@ -147,7 +147,7 @@ class TreeReader:
         while waiting:
             paths, waiting[-MAX_IN_FLIGHT:] = waiting[-MAX_IN_FLIGHT:], []
             counts, read = self._patiently(self._read, paths)
-            self._tally.add({**counts, "read": len(read)})
+            self._report.add({**counts, "read": len(read)})
             for node, names in read:
                 found[node.path.encode()] = _znode(node)
                 waiting += _children(node.path, names)
@@ -174,7 +174,7 @@ class TreeReader:
             except errors.KazooException as error:
                 raise MigrationError(f"a server answered with {type(error).__name__}") from error
             else:
-                self._tell()
+                self._on_progress()
                 return done
 
     def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[SourceNode, list[str]]]]:
@@ -204,7 +204,7 @@ class TreeReader:
 
     def _leave_out(self, path: str, why: str) -> None:
         self.unread.add(path.encode())
-        self._tally.leave_out(f"{path} and all below it", why)
+        self._report.leave_out(f"{path} and all below it", why)
 
 
 class TreeCopier(TreeReader):
@@ -214,14 +214,14 @@ class TreeCopier(TreeReader):
         self,
         source: Any,
         target: Any,
-        tally: MigrationReport,
-        tell: Callable[[], None],
+        report: MigrationReport,
+        on_progress: OnProgress,
         digests: Sequence[str],
         replace: bool,
         catch_up: int,
     ) -> None:
         """The copy raises no number by more than `catch_up`."""
-        super().__init__(source, tally, tell)
+        super().__init__(source, report, on_progress)
         self._target, self._replace, self._catch_up = target, replace, catch_up
         self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
         """The entry that lets the copy work on a protected node until the node is complete."""
@@ -273,7 +273,7 @@ class TreeCopier(TreeReader):
             children += _children(node.path, names)
         self._compare([node for node, _ in there], counts)
         self._find_extra(there)
-        self._tally.add(counts)
+        self._report.add(counts)
         return children
 
     def _fits(self, node: SourceNode) -> bool:
@@ -299,7 +299,7 @@ class TreeCopier(TreeReader):
                 for path in _children(node.path, sorted({*_answer(result)} - {*names})):
                     stat = _answer(self._target.exists_async(path))
                     if stat is not None and not stat.ephemeralOwner:
-                        self._tally.differences.extra[path] = ""
+                        self._report.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: SourceNode) -> bool:
         """Return whether the target has a node that it refused to create."""
@@ -328,11 +328,11 @@ class TreeCopier(TreeReader):
                     counts["copied"] += 1
                 else:
                     why = "the target has it with other data or another ACL (--replace overwrites)"
-                    self._tally.leave_out(node.path, why)
+                    self._report.leave_out(node.path, why)
                     continue
                 self._remember(node)
             except errors.NoAuthError:
-                self._tally.leave_out(node.path, "the target has it, closed to this client")
+                self._report.leave_out(node.path, "the target has it, closed to this client")
 
     def _provisional(self, node: SourceNode) -> list[Any]:
         """Return the ACL of a node while it is incomplete."""
@@ -358,7 +358,7 @@ class TreeCopier(TreeReader):
             ]
             behind = [node for node, result in raising if self._raised(node, _answer(result))]
             self._progress_s = time.monotonic()
-            self._tell()
+            self._on_progress()
         protected = [node for node in nodes if self._provisional(node) != node.acl]
         asked = [self._target.get_acls_async(node.path) for node in protected]
         closing = [
@@ -394,7 +394,7 @@ class TreeCopier(TreeReader):
         """Return by how much the copy has to raise a number."""
         if wanted - reached > self._catch_up:
             why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"
-            self._tally.leave_out(f"the {name} of {node.path}", why)
+            self._report.leave_out(f"the {name} of {node.path}", why)
             return 0
         return max(0, wanted - reached)
 
@@ -404,9 +404,9 @@ class TreeCopier(TreeReader):
         for result in results:
             if isinstance(result, Exception) and not isinstance(result, harmless):
                 why = f"the target answered with {type(result).__name__}"
-                self._tally.leave_out(f"the version and sequence counter of {node.path}", why)
+                self._report.leave_out(f"the version and sequence counter of {node.path}", why)
                 return False
-        self._tally.add({"transactions": 1})
+        self._report.add({"transactions": 1})
         return True
 
 

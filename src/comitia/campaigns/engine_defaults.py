@@ -1,0 +1,32 @@
+"""The default engine, number of tasks and code bundle of a campaign.
+
+The command line imports this module to parse its options, so it must load quickly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from comitia.system.resource_limits import processors
+
+if TYPE_CHECKING:
+    from comitia.campaigns.code_bundle import Bundle
+
+PROCESSES = "processes"
+"""The name of the default engine, which runs tasks in processes of this machine."""
+
+
+def slots(on: str, jobs: int | None) -> int | None:
+    """Return how many tasks may run at once on the engine `on`; None lets the engine decide."""
+    return jobs or (processors() if on == PROCESSES else None)
+
+
+def bundle_of(target: str, specifications: Iterable[str | None] = ()) -> Bundle:
+    """Pack the user's files that workers need for `target`, an already imported MODULE:NAME."""
+    from comitia.campaigns.code_bundle import Bundle
+
+    path = target.rpartition(":")[0]
+    module = Path(path).stem if path.endswith(".py") else path
+    return Bundle.of([module] if module else [], filter(None, specifications))

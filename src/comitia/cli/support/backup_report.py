@@ -1,0 +1,74 @@
+"""The output of `comitia backup`, `restore` and `rescue`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+if TYPE_CHECKING:
+    from comitia.kernel import Protocol
+    from comitia.ops.backup import BackupSummary
+    from comitia.ops.restore import NewCluster
+
+
+def print_summary(summary: BackupSummary, output: str, **more: Any) -> None:
+    """Print `summary` as text, or as JSON with the additional fields `more`."""
+    import msgspec
+
+    if output == "json":
+        click.echo(msgspec.json.encode(msgspec.to_builtins(summary) | more))
+    else:
+        click.echo("\n".join(summary.lines()))
+
+
+def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) -> None:
+    """Print which cluster will be created from the data of `old`, and what clients will notice."""
+    nodes = ", ".join(f"n{id}" for id in cluster.ids)
+    name = f"{cluster.name} ({cluster.protocol.name})"
+    lines = [
+        f"plan: make {nodes} of the new cluster {name} in {cluster.data}",
+        *_effect_on_numbers(cluster.protocol),
+        *_advice_on_old_cluster(old, cluster.name, lost),
+    ]
+    click.echo("\n".join(lines), err=err)
+
+
+def print_next_steps(cluster: NewCluster) -> None:
+    """Print the commands that start the new cluster."""
+    click.echo(f"made; on this machine:  comitia up --data {cluster.data}")
+    serve = f"comitia serve --cluster {cluster.name} --node ..."
+    click.echo(f"elsewhere, each with its directory:  {serve}")
+
+
+def _effect_on_numbers(protocol: Protocol) -> list[str]:
+    """Describe which counters skip ahead in the new cluster, and which may repeat old values."""
+    from comitia.frontends.registry import further_doors, keeps_log
+
+    if not keeps_log(protocol):
+        return ["  given again, if writes are missing: the numbers of INCR"]
+    leaping = "fencing tokens, counters of comitia.connect, IDs that XADD chooses"
+    again = "numbers in keys, such as those of INCR"
+    unused = "counters"
+    if further_doors(protocol):
+        unused += " and revisions"
+        leaping += ", zxids, etcd's revisions"
+        again += "; suffixes of sequential nodes; versions of nodes and keys"
+    return [
+        f"  leap ahead: {leaping}",
+        f"  may be given again: {again};",
+        f"    {unused} of a service that no client had used when the state was saved",
+    ]
+
+
+def _advice_on_old_cluster(old: str, new: str, lost: bool) -> list[str]:
+    """Describe what happens if the cluster `old` keeps running beside its successor `new`."""
+    if lost:
+        return [
+            f"  keep the nodes of {old} stopped, or empty their data directories: a node that",
+            f"  finds {new} at a peer's address stops serving, but any other serves old data",
+        ]
+    return [
+        f"  if {old} still runs, clients that know addresses of both see the data of either; if it",
+        "  is abandoned, add --lost: its nodes stop serving when they reach the new cluster",
+    ]

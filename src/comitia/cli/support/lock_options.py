@@ -1,0 +1,98 @@
+"""The options and exit codes that `comitia lock` and `comitia elect` share."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import click
+
+from comitia.system.signals import stopping_like_ctrl_c
+
+if TYPE_CHECKING:
+    from comitia.coordination.locks import Block, OnLost
+    from comitia.coordination.session import Session
+
+NOT_RUN = 69
+"""The exit code if the lock was not acquired, so that the command was not run."""
+NOT_EXECUTABLE, NO_COMMAND = 126, 127
+"""The exit codes of a shell for a command that cannot be executed, and for a missing one."""
+
+
+class WrapperCommand(click.Command):
+    """A subcommand that runs another program; it requires `--` if any option is given."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        options = [arg for arg in args if arg.startswith("-") and arg not in ("-h", "--help")]
+        if options and "--" not in args:
+            raise click.UsageError("write -- before the command, as in: NAME -- COMMAND ...", ctx)
+        return super().parse_args(ctx, args)
+
+
+url_option = click.option(
+    "--url",
+    default="comitia://",
+    envvar="COMITIA_URL",
+    metavar="URL",
+    help="comitia://HOST:PORT,... (Redis ports; default: those of `comitia up`) or "
+    "redis://HOST:PORT,... for independent Redis masters.",
+)
+
+
+def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--url`, `--ttl`, `--wait` and the argument COMMAND to a subcommand."""
+    for option in (
+        url_option,
+        click.option(
+            "--ttl", default=10.0, show_default=True, metavar="SECONDS",
+            help="How soon another program can take over if this machine dies or is cut off.",
+        ),
+        click.option(
+            "--wait", type=click.FloatRange(0), metavar="SECONDS",
+            help="Give up after waiting this long; 0 does not wait.  [default: no limit]",
+        ),
+        click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED),
+    ):  # fmt: skip
+        function = option(function)
+    return function
+
+
+def session(url: str, ttl: float = 10.0, title: str = "") -> Session:
+    """Return a session with the servers at `url`.  Raises BadParameter for a malformed URL."""
+    from comitia.coordination.urls import connect
+
+    try:
+        return connect(url, ttl=ttl, title=title)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--url") from error
+
+
+def run(
+    url: str, ttl: float, command: Sequence[str], make_lock: Callable[[Session, OnLost], Block]
+) -> NoReturn:
+    """Run `command` under the lock that `make_lock` returns, and exit with its exit code."""
+    from comitia.coordination.errors import CoordinationError, Lost
+    from comitia.coordination.locked_process import LOST, LockedProcess
+
+    process = LockedProcess(command)
+    title = f"{socket.gethostname()} {os.getpid()} {command[0]}"
+    try:
+        with stopping_like_ctrl_c(), session(url, ttl, title) as opened:
+            code = process.run_under(make_lock(opened, process.end))
+    except Lost as error:
+        _fail(LOST, f"{error}; the command was ended" if process.started else str(error))
+    except FileNotFoundError:
+        _fail(NO_COMMAND, f"{command[0]}: no such command")
+    except PermissionError:
+        _fail(NOT_EXECUTABLE, f"{command[0]} cannot be executed")
+    except (CoordinationError, ValueError) as error:
+        _fail(NOT_RUN, f"{error}; the command was not run")
+    sys.exit(code)
+
+
+def _fail(code: int, text: str) -> NoReturn:
+    click.echo(f"Error: {text}", err=True)
+    sys.exit(code)

@@ -1,0 +1,121 @@
+"""The checks of `comitia doctor`: this machine's disk and limits, and a cluster's members."""
+
+from __future__ import annotations
+
+import os
+import resource
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from comitia import extension
+from comitia.kernel.cluster_time import AGREE_MS
+from comitia.node.admin.status import Status
+from comitia.node.transport.frames import slow_checksums
+from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
+from comitia.ops.cluster_status import ClusterUnreachable, cluster_status
+from comitia.ops.membership import tolerated_faults
+from comitia.system.fsync import sync, sync_data
+
+SYNCS = 200
+"""The number of synced writes that measure a disk."""
+SLOW_SYNC_MS = 10.0
+MIN_OPEN_FILES = 4096
+MIN_FREE_BYTES = 1 << 30
+MAX_RTT_MS = 50.0
+
+Finding = tuple[bool, str]
+"""The result of one check: whether it passed, and a line for the operator."""
+
+
+def check_machine(data: Path) -> Iterator[Finding]:
+    """Check the speed and free space of the disk under `data`, and the speed of checksums."""
+    where = next(path for path in (data, *data.absolute().parents) if path.is_dir())
+    try:
+        median_ms, worst_ms = sync_ms(where)
+    except OSError as error:
+        yield False, f"nothing can be written in {where}: {error.strerror}"
+    else:
+        how = "inline" if median_ms < 0.5 else "in a thread"
+        yield (
+            median_ms < SLOW_SYNC_MS,
+            f"a sync of {where} takes {median_ms:.2f} ms (99 %: {worst_ms:.1f} ms): done {how}",
+        )
+    if (reason := slow_checksums()) is not None:
+        yield False, reason
+    disk = os.statvfs(where)
+    free = disk.f_bavail * disk.f_frsize
+    yield free > MIN_FREE_BYTES, f"{free / (1 << 30):.1f} GiB are free in {where}"
+
+
+def sync_ms(where: Path) -> tuple[float, float]:
+    """Time small synced writes in the directory `where`; return the median and 99th percentile."""
+    path = where / f".comitia-doctor-{os.getpid()}"
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    try:
+        os.pwrite(fd, bytes(1 << 20), 0)
+        sync(fd)
+        took = []
+        for number in range(SYNCS):
+            began_s = time.perf_counter()
+            os.pwrite(fd, b"x" * 512, number * 4096)
+            sync_data(fd)
+            took.append((time.perf_counter() - began_s) * 1000)
+    finally:
+        os.close(fd)
+        path.unlink()
+    took.sort()
+    return took[SYNCS // 2], took[SYNCS * 99 // 100]
+
+
+def describe_voters(status: Status) -> str:
+    """Describe how many voters may be faulty, and whether fewer voters would tolerate as many."""
+    voters = len(status.voters)
+    tolerated = tolerated_faults(status, voters)
+    enough = next(n for n in range(voters + 1) if tolerated_faults(status, n) == tolerated)
+    more = "" if enough == voters else f"; {enough} would tolerate as many"
+    return f"{voters} voters, {tolerated} of them may fail{more}"
+
+
+def check_cluster(nodes: tuple[str, ...]) -> Iterator[Finding]:
+    """Check a running cluster; if none answers, check the limits that a new node would inherit."""
+    try:
+        found, failed, _ = cluster_status(nodes)
+    except ClusterUnreachable:
+        yield not nodes, "no cluster answers" + ("" if nodes else " here; name one with --node")
+        files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        yield check_open_files("a node started from here", files)
+        yield True, f"the extension in C is {extension.described()}"
+        return
+    health = assess_health(found, failed)
+    reference = health.reference
+    tolerated = tolerated_faults(reference, len(reference.voters))
+    yield tolerated > 0, describe_voters(reference)
+    if health.tolerates < tolerated:
+        yield False, f"{health.verdict}: now {max(0, health.tolerates)} more of them may fail"
+    if reference.led:
+        leader = "none" if reference.leader is None else f"n{reference.leader}"
+        yield health.serves, f"leader: {leader}"
+    if not different_versions(found):
+        yield True, f"version: {reference.version}"
+    for line in extension_usage(found):
+        yield True, line
+    for note in health.notes:
+        yield False, note
+    for id, status in sorted(found.items()):
+        for peer in status.peers:
+            if peer.rtt_ms is not None and peer.rtt_ms > MAX_RTT_MS:
+                far = f"n{id} to n{peer.node} and back takes {peer.rtt_ms:.0f} ms"
+                yield False, f"{far}: raise election_timeout_ms"
+        if status.files:
+            yield check_open_files(f"n{id}", status.files)
+    for name, error_ms in reference.clocks.items():
+        if abs(error_ms) <= AGREE_MS:
+            yield True, f"{name}: its clock is {error_ms:+} ms from that of the cluster"
+
+
+def check_open_files(node: str, limit: int) -> Finding:
+    """Check that the `limit` on the open files of a node allows enough client connections."""
+    enough = limit >= MIN_OPEN_FILES
+    advice = "" if enough else "; raise it: ulimit -n, or LimitNOFILE under systemd"
+    return enough, f"{node} may have {limit:,} files open, one per client{advice}"

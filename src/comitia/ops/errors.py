@@ -1,0 +1,9 @@
+"""The base class of the exceptions that operations on a cluster raise."""
+
+from __future__ import annotations
+
+from comitia.errors import Error
+
+
+class OperationError(Error):
+    """An operation on a cluster has failed; the message tells the operator why, and what to do."""

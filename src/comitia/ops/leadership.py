@@ -1,0 +1,102 @@
+"""Finds the leader of a running cluster, and transfers leadership to another node."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+
+from comitia.node.admin.status import Status
+from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
+from comitia.ops.errors import OperationError
+from comitia.ops.node_requests import ChangeRejected, request_change
+from comitia.quorums import Electorate
+
+ELECTION_S = 5.0
+"""How long to wait for a leader while enough voters are up to elect one."""
+POLL_S = 0.1
+TRANSFER_S = 2.0
+"""How long to wait for the new leader after each request for a transfer."""
+ATTEMPTS = 4
+"""How often a transfer is requested: the target may lose the election if its disk is slow."""
+
+
+def find_leader(nodes: tuple[str, ...]) -> tuple[Status, str]:
+    """Return the leader's status and HTTP address.
+
+    Raises ClusterUnreachable, or OperationError if the protocol is leaderless.
+    """
+    leader, at = find_coordinator(nodes)
+    if not leader.led:
+        raise OperationError(f"{leader.protocol} has no leader: every member serves by itself")
+    return leader, at
+
+
+def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
+    """Return the status and HTTP address of the node that accepts membership changes.
+
+    That is the leader; in a leaderless or Byzantine protocol it may be any voter but `leaving`.
+    The call waits for an election that may be in progress.  Raises ClusterUnreachable.
+    """
+    deadline_s = time.monotonic() + ELECTION_S
+    while True:
+        found, failed, where = cluster_status(nodes)
+        candidates = [
+            status
+            for id, status in found.items()
+            if status.outside is None
+            and (
+                status.leader == id
+                # An idle Byzantine cluster keeps a dead leader, but any member accepts requests.
+                or ((not status.led or status.quorum) and id in status.voters and id != leaving)
+            )
+        ]
+        if candidates:
+            best = max(candidates, key=lambda status: (status.epoch, status.leader == status.node))
+            return best, where[best.node]
+        if not _may_elect(found) or time.monotonic() > deadline_s:
+            break
+        time.sleep(POLL_S)
+    raise ClusterUnreachable(
+        f"no leader answers ({node_names(found)} {'does' if len(found) == 1 else 'do'}, "
+        f"{node_names(failed) or 'nobody'} {'do' if len(failed) > 1 else 'does'} not); "
+        "see `comitia status`"
+    )
+
+
+def _may_elect(found: Mapping[int, Status]) -> bool:
+    """Return whether enough voters answer to elect a leader."""
+    return any(
+        status.led and Electorate(status.voters).is_quorum(found.keys())
+        for status in found.values()
+    )
+
+
+def transfer_leadership(nodes: tuple[str, ...], id: int) -> int | None:
+    """Make node `id` the leader; return its new epoch, or None if it was the leader already.
+
+    Raises OperationError if the node does not take over.
+    """
+    leader, at = find_leader(nodes)
+    if leader.node == id:
+        return None
+    request_change(at, "/leader", {"to": id})
+    for attempts_left in reversed(range(ATTEMPTS)):
+        if (epoch := _await_leader(nodes, id)) is not None:
+            return epoch
+        if attempts_left:
+            with suppress(ClusterUnreachable, ChangeRejected):  # an election is still in progress
+                request_change(find_leader(nodes)[1], "/leader", {"to": id})
+    raise OperationError(f"n{id} was asked to take over and has not: see `comitia status`")
+
+
+def _await_leader(nodes: tuple[str, ...], id: int) -> int | None:
+    """Wait until node `id` is the leader; return its epoch, or None after `TRANSFER_S`."""
+    deadline_s = time.monotonic() + TRANSFER_S
+    while time.monotonic() < deadline_s:
+        with suppress(ClusterUnreachable):
+            leader, _ = find_leader(nodes)
+            if leader.node == id:
+                return leader.epoch
+        time.sleep(0.05)
+    return None

@@ -1,0 +1,203 @@
+"""Sets up the cluster of `comitia up`: reads its existing data, assigns and checks its ports."""
+
+from __future__ import annotations
+
+import socket
+import tempfile
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+
+from comitia.clients.admin import credentials
+from comitia.frontends.registry import further_doors, min_cluster_size
+from comitia.kernel import Protocol
+from comitia.node.config import ConfigError, pairs
+from comitia.node.storage import identity as papers
+from comitia.node.storage.snapshots import SnapshotError
+from comitia.node.storage.wal import identity_in
+from comitia.node.storage.wal_segment import Corrupt, Identity
+from comitia.node.tls.certificates import CertificateError, trusting
+from comitia.ops.errors import OperationError
+from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
+from comitia.ops.temporary_cluster import protocol_options
+
+FRONTEND_PORT_OFFSETS = {"zookeeper": 300, "etcd": 400}
+"""By default, the ports of these front ends lie this far above the Redis ports."""
+
+
+class SetupError(OperationError):
+    """The local cluster cannot start with these data, ports or settings."""
+
+
+def prepare_cluster(
+    data: Path,
+    protocol: Protocol,
+    settings: Mapping[str, str],
+    *,
+    nodes: int | None,
+    port: int,
+    frontends: str,
+    warn: Callable[[str], None],
+) -> LocalCluster:
+    """Return a cluster that is ready to start, with the data in `data` if there are any.
+
+    `settings` are those of `comitia serve`.  `port` is the first Redis port, from which all other
+    ports are derived, and `frontends` has the form of `--doors`.  Raises SetupError.
+    """
+    settings = dict(settings)
+    if stored := stored_identities(data):
+        settings["cluster"] = next(iter(stored.values())).cluster
+        size = cluster_size(data, nodes, stored)
+    else:
+        size = nodes or min_cluster_size(protocol)
+    try:
+        settings["options"] = protocol_options(protocol, settings.get("options", ""))
+        chosen = parse_frontend_ports(frontends, further_doors(protocol))
+    except ConfigError as error:
+        raise SetupError(str(error)) from error
+    # Clients of a Byzantine cluster connect to a gateway, which gets the first port.
+    gated = protocol.lies is not None
+    ports = {n + 1: Ports(port + gated + n, port + 100 + n, port + 200 + n) for n in range(size)}
+    if "tls" in settings:
+        trust_certificates(Path(settings["tls"]), [*(f"n{id}" for id in ports), *["c1"] * gated])
+    cluster = LocalCluster(data, ports, settings)
+    cluster.doors = {name: at for name, at in chosen.items() if at is not None}
+    if gated:
+        LocalGateway(cluster, port)
+    others = [cluster.door(name, id) for name in cluster.doors for id in ports]
+    used = [port, *(each for at in ports.values() for each in at), *others]
+    check_ports(used)
+    check_writable(data)
+    unnamed = [name for name in further_doors(protocol) if name not in chosen]
+    cluster.doors |= default_frontend_ports(unnamed, port, size, used, warn)
+    return cluster
+
+
+def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int | None]:
+    """Parse `name=port,name=off`; None stands for off.
+
+    Raises ConfigError for an invalid port, or for a front end that is not `offered`.
+    """
+    found: dict[str, int | None] = {}
+    for name, port in pairs(text).items():
+        if port == "off" and (name in offered or name in FRONTEND_PORT_OFFSETS):
+            found[name] = None
+        elif name not in offered:
+            there = f"there are {', '.join(offered)}" if offered else "there is none"
+            raise ConfigError(f"--doors {name}={port}: beside the Redis port {there}")
+        elif not port.isdecimal() or not 0 < int(port) < 65536 - 49:
+            raise ConfigError(f"--doors {name}={port}: want the first node's port, or off")
+        else:
+            found[name] = int(port)
+    return found
+
+
+def default_frontend_ports(
+    names: Iterable[str], port: int, size: int, used: Sequence[int], warn: Callable[[str], None]
+) -> dict[str, int]:
+    """Return the first node's port for each front end in `names` whose default ports are free.
+
+    The user has not asked for these front ends, so a port that is taken causes only a warning.
+    """
+    found = {}
+    for name in (name for name in names if name in FRONTEND_PORT_OFFSETS):
+        first = port + FRONTEND_PORT_OFFSETS[name]
+        wanted = range(first, first + size)
+        if taken := [each for each in wanted if each in used or bind_error(each)]:
+            warn(f"no {name}: port {taken[0]} is not free; choose one: --doors {name}=PORT")
+        else:
+            found[name] = first
+    return found
+
+
+def trust_certificates(directory: Path, names: Sequence[str]) -> None:
+    """Make this process trust the certificate authority in `directory`.
+
+    Raises SetupError unless the directory also has a certificate for each of `names`.
+    """
+    if lacking := [name for name in names if not (directory / name).is_dir()]:
+        raise SetupError(
+            f"{directory} has no certificate of {', '.join(lacking)}; make them: comitia tls init "
+            f"{directory} {' '.join(lacking)}"
+        )
+    try:
+        credentials.tls = trusting(directory)
+    except CertificateError as error:
+        raise SetupError(str(error)) from error
+
+
+def stored_identities(data: Path) -> dict[int, Identity]:
+    """Return the identity in the log of each node directory (n1, n2, ...) below `data`.
+
+    The keys are the numbers of the directories.  Raises SetupError if a log is damaged.
+    """
+    try:
+        found = {
+            int(path.name[1:]): identity_in(path / "wal")
+            for path in data.glob("n*")
+            if path.name[1:].isdecimal()
+        }
+    except (Corrupt, OSError) as error:
+        raise SetupError(f"{error}; see docs/operations.md, After a crash") from error
+    return {id: identity for id, identity in sorted(found.items()) if identity is not None}
+
+
+def cluster_size(data: Path, nodes: int | None, stored: dict[int, Identity]) -> int:
+    """Return the number of nodes of the existing cluster in `data`.
+
+    A node whose directory is missing counts too: it starts, and its peers refuse it until it is
+    replaced.  Raises SetupError if no majority is left, or if `nodes` is another number.
+    """
+    try:
+        known = [papers.read(data / f"n{id}") for id in stored]
+    except (SnapshotError, OSError) as error:
+        raise SetupError(f"{error}; see docs/operations.md, After a crash") from error
+    initial = {id for each in known if each is not None for id, _ in each.founders}
+    size = len({*range(1, max(stored) + 1), *initial})
+    lost = [f"n{id}" for id in range(1, size + 1) if id not in stored]
+    if 2 * len(lost) >= size:
+        raise SetupError(
+            f"{data} lacks {', '.join(lost)}, and the rest is not a majority; make a new cluster "
+            f"from the remaining data: comitia rescue {data} --data NEW"
+        )
+    if nodes not in (None, size):
+        raise SetupError(
+            f"{data} holds {size} nodes ({', '.join(f'n{id}' for id in stored)}); start it with "
+            f"--nodes {size}, or choose another --data"
+        )
+    return size
+
+
+def check_ports(ports: Iterable[int]) -> None:
+    """Raise SetupError if one of `ports` is in use."""
+    for port in ports:
+        if reason := bind_error(port):
+            raise SetupError(
+                f"port {port} is taken ({reason}); is a cluster running "
+                "already? A second one needs other ports and a directory of its own: "
+                "comitia up --port PORT --data DIRECTORY"
+            )
+
+
+def check_writable(data: Path) -> None:
+    """Create the directory `data` if needed.  Raises SetupError if it is not writable."""
+    try:
+        data.mkdir(parents=True, exist_ok=True)
+        tempfile.TemporaryFile(dir=data).close()
+    except OSError as error:
+        raise SetupError(
+            f"{data} cannot hold the data ({error.strerror}); choose a directory: "
+            "comitia up --data DIRECTORY"
+        ) from error
+
+
+def bind_error(port: int) -> str | None:
+    """Try to bind `port` on the loopback interface; return the error, or None if it is free."""
+    with socket.socket() as sock:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            sock.bind(("127.0.0.1", port))
+        except OverflowError:
+            return "ports end at 65535"
+        except OSError as error:
+            return error.strerror
+    return None

@@ -1,0 +1,42 @@
+"""Detects whether the source of an import belongs to Redis, etcd or ZooKeeper."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from comitia.ops.migrate.etcd.source import EtcdSource, is_etcd_snapshot
+from comitia.ops.migrate.interface import MigrationSource
+from comitia.ops.migrate.redis.source import RedisSource
+from comitia.ops.migrate.report import InvalidLocation
+from comitia.ops.migrate.zookeeper.data_directory import is_zookeeper_data
+from comitia.ops.migrate.zookeeper.source import ZooKeeperEnsembleSource, ZooKeeperFileSource
+from comitia.ops.migrate.zookeeper.urls import SCHEME, parse_url, subtree_root
+
+
+def detect_source(
+    location: str,
+    *,
+    subtree: str | None = None,
+    log_dir: Path | None = None,
+    digests: Sequence[str] = (),
+) -> MigrationSource:
+    """Return the source at `location`: a file, a directory, or the URL of a running ZooKeeper.
+
+    The options are for ZooKeeper: the `subtree` to import, its dataLogDir, and the `digests`
+    (USER:PASSWORD) that its ACLs require.  Raises MigrationError, OSError.
+    """
+    if location.startswith(SCHEME):
+        hosts, root = parse_url(location, subtree)
+        return ZooKeeperEnsembleSource(hosts, root, digests)
+    if "://" in location:
+        raise InvalidLocation(
+            f"{location}: only ZooKeeper is read while it runs ({SCHEME}HOST:PORT); name "
+            "the file that `redis-cli --rdb FILE` or `etcdctl snapshot save FILE` writes"
+        )
+    path = Path(location)
+    if is_zookeeper_data(path):
+        return ZooKeeperFileSource(path, log_dir, subtree_root(subtree or ""), digests)
+    if subtree or log_dir:
+        raise InvalidLocation(f"--subtree and --log-dir: {path} holds no data of ZooKeeper")
+    return EtcdSource(path) if is_etcd_snapshot(path) else RedisSource(path)

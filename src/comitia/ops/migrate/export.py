@@ -1,0 +1,58 @@
+"""Exports a cluster's data to a running ZooKeeper, or to a snapshot file of etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from comitia.clients.admin import credentials
+from comitia.ops.migrate.etcd import snapshot_files, transfer
+from comitia.ops.migrate.interface import ClusterEndpoints
+from comitia.ops.migrate.report import MigrationError, MigrationReport, OnProgress
+from comitia.ops.migrate.zookeeper.source import operator_digests, require_kazoo
+from comitia.ops.migrate.zookeeper.urls import parse_url
+
+
+def export_tree(
+    cluster: ClusterEndpoints,
+    url: str,
+    report: MigrationReport,
+    on_progress: OnProgress,
+    *,
+    digests: Sequence[str],
+    replace: bool,
+    catch_up: int,
+) -> None:
+    """Copy the cluster's ZooKeeper tree to the ensemble at `url`.  Raises MigrationError.
+
+    No version or sequence counter at the destination is raised by more than `catch_up`.
+    """
+    require_kazoo()
+    from comitia.ops.migrate.zookeeper.tree_copy import Ensemble, TreeCopier
+
+    hosts, root = parse_url(url)
+    ours = Ensemble(
+        ",".join(cluster.of("zookeeper")), [*operator_digests(), *digests], credentials.tls
+    )
+    with ours.client() as source, Ensemble(hosts, digests).client() as target:
+        TreeCopier(source, target, report, on_progress, digests, replace, catch_up).run(root)
+
+
+def export_snapshot(
+    cluster: ClusterEndpoints,
+    file: Path,
+    report: MigrationReport,
+    on_progress: OnProgress,
+    *,
+    replace: bool,
+) -> None:
+    """Write the cluster's etcd keys to `file`, as a snapshot of etcd.  Raises MigrationError."""
+    if not file.absolute().parent.is_dir():
+        raise MigrationError(f"{file.absolute().parent} is not a directory: make it first")
+    if file.exists() and not (replace and file.is_file()):
+        raise MigrationError(f"{file} exists already: choose another name, or add --replace")
+    snapshot = transfer.download(transfer.connect(cluster), report, on_progress)
+    try:
+        snapshot_files.write(file, snapshot)
+    except OSError as error:
+        raise MigrationError(f"{file}: not written: {error.strerror}") from error

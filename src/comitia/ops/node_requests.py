@@ -1,0 +1,61 @@
+"""Administrative requests to running nodes: apply a change, set the log level, record a profile."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from comitia.clients.admin import TIMEOUT_S, call
+from comitia.ops.errors import OperationError
+
+
+class ChangeRejected(OperationError):
+    """A node has rejected a change, so the change has had no effect."""
+
+
+class ChangeOutcomeUnknown(OperationError):
+    """The request for a change timed out or lost its connection; it may still take effect."""
+
+
+def request_change(at: str, path: str, body: object) -> None:
+    """POST `body` to `path` of the node whose HTTP address is `at`.
+
+    Raises ChangeRejected or ChangeOutcomeUnknown unless the node confirms the change.
+    """
+    try:
+        code, answer = call("POST", at, path, body)
+    except OSError as error:
+        raise ChangeOutcomeUnknown(
+            f"{at}: {error}; outcome unknown: see `comitia status`"
+        ) from error
+    if code != 200:
+        failure = ChangeOutcomeUnknown if code == 504 else ChangeRejected
+        raise failure(str(answer.get("error", code)))
+
+
+def set_log_level(addresses: Mapping[int, str], id: int, level: str) -> None:
+    """Make node `id` log messages of `level` and above.  Raises OperationError.
+
+    `addresses` has the HTTP address of each node that is up.
+    """
+    request_change(_address_of(addresses, id), "/log", {"level": level})
+
+
+def record_profile(addresses: Mapping[int, str], id: int, seconds: float) -> str:
+    """Profile node `id` for `seconds`; return its stack samples in the format of flame graphs.
+
+    `addresses` has the HTTP address of each node that is up.  Raises OperationError.
+    """
+    at = _address_of(addresses, id)
+    try:
+        code, answer = call("POST", at, "/profile", {"seconds": seconds}, seconds + TIMEOUT_S)
+    except OSError as error:
+        raise OperationError(f"{at}: {error}") from error
+    if code != 200:
+        raise OperationError(str(answer.get("error", code)))
+    return str(answer["stacks"])
+
+
+def _address_of(addresses: Mapping[int, str], id: int) -> str:
+    if id not in addresses:
+        raise OperationError(f"n{id} does not answer: see `comitia status`")
+    return addresses[id]

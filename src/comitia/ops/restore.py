@@ -1,0 +1,148 @@
+"""Creates the data directories of a new cluster from a backup."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import re
+import secrets
+import shutil
+from collections.abc import Callable, Coroutine, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from comitia.frontends.registry import further_doors
+from comitia.kernel import Protocol
+from comitia.kernel.admission import Origin
+from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.sessions import RESTORED
+from comitia.machines.state_machine import Restorable
+from comitia.node.storage.backup_file import Backup, BackupError
+from comitia.ops.backup import BackupSummary, load_backup, verify_backup
+from comitia.ops.bootstrap import Bootstrap, BootstrapError
+from comitia.ops.errors import OperationError
+from comitia.system.fsync import sync_directory
+
+STAGING = ".restoring"
+"""The subdirectory in which the new data directories stay until all of them are complete."""
+
+
+class RestoreFailed(OperationError):
+    """The data directories of the new cluster were not created."""
+
+
+class NewCluster(NamedTuple):
+    """A cluster that a restore or a rescue is going to create."""
+
+    name: str
+    protocol: Protocol
+    ids: tuple[int, ...]
+    data: Path
+    """The directory that gets one subdirectory per node: n1, n2 and so on."""
+
+
+def new_cluster(name: str, protocol: Protocol, size: int, data: Path) -> NewCluster:
+    """Describe a cluster of `size` nodes; a new random suffix makes its `name` unique."""
+    unique = f"{re.sub(r'[+][0-9a-f]{8}$', '', name)[:55]}+{secrets.token_hex(4)}"
+    return NewCluster(unique, protocol, tuple(range(1, size + 1)), data)
+
+
+def open_backup(file: Path) -> Backup:
+    """Open a backup file and read its header.  Raises RestoreFailed."""
+    try:
+        return Backup(file)
+    except BackupError as error:
+        raise RestoreFailed(f"{error}; use another") from error
+    except OSError as error:
+        raise RestoreFailed(f"{file}: {error.strerror}") from error
+
+
+def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
+    """Verify `backup`, and check that `protocol` offers every service that has data in it.
+
+    Raises OperationError.
+    """
+    summary = verify_backup(backup)
+    if lacking := summary.services.keys() - {"redis", *further_doors(protocol)}:
+        keys = " and ".join(f"{summary.services[name]:,} of {name}" for name in sorted(lacking))
+        raise RestoreFailed(
+            f"{protocol.name} serves only Redis clients, and would lose the backup's other keys "
+            f"({keys}): choose another protocol; nothing was made"
+        )
+    return summary
+
+
+def check_empty(data: Path) -> None:
+    """Raise RestoreFailed if `data` contains anything but `lost+found` and `STAGING`."""
+    try:
+        names = sorted(
+            path.name for path in data.iterdir() if path.name not in (STAGING, "lost+found")
+        )
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise RestoreFailed(f"{data}: {error.strerror}") from error
+    if names:
+        raise RestoreFailed(
+            f"{data} is not empty ({', '.join(names[:5])}), and nothing is overwritten: "
+            "choose another directory with --data"
+        )
+
+
+def origins_of(backup: Backup, lost: bool) -> tuple[Origin, ...]:
+    """Return the cluster that `backup` was taken from; nothing if the backup lacks its ID.
+
+    If that cluster is declared `lost`, its nodes stop serving when they reach the new one.
+    """
+    header = backup.header
+    return (Origin(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()
+
+
+def restore_backup(backup: Backup, cluster: NewCluster, origins: tuple[Origin, ...] = ()) -> None:
+    """Create the data directories of `cluster` with the state in `backup`, all of them or none.
+
+    `verify_restorable` must have accepted the backup.  Raises OperationError.
+    """
+    gc.collect()  # free the copy of the state that verifying the backup has built
+    service = load_backup(backup)
+    machine = service.sessions.machine
+    if isinstance(machine, Multiplexer) and not further_doors(cluster.protocol):
+        machine.used.clear()  # the other state machines are empty, and this protocol lacks them
+    if isinstance(machine, Restorable):
+        machine.resume()
+
+    def state() -> Iterator[bytes]:
+        return filter(None, service.snapshot())
+
+    def bootstrap(staging: Path) -> Coroutine[Any, Any, None]:
+        members = Bootstrap(cluster.protocol, cluster.name, cluster.ids, staging)
+        return members.run(state, RESTORED, origins)
+
+    create_directories(cluster.data, bootstrap)
+
+
+def create_directories(data: Path, bootstrap: Callable[[Path], Coroutine[Any, Any, None]]) -> None:
+    """Run `bootstrap` in a staging directory, and move its result into `data` if it succeeds.
+
+    Raises RestoreFailed, also if `data` is not empty.
+    """
+    check_empty(data)
+    existed = data.exists()
+    staging = data / STAGING
+    try:
+        if staging.exists():  # left by an interrupted restore
+            shutil.rmtree(staging)
+        staging.mkdir(parents=True)
+        asyncio.run(bootstrap(staging))
+        for made in sorted(staging.iterdir()):
+            made.rename(data / made.name)
+        staging.rmdir()
+        sync_directory(data)
+    except BackupError as error:
+        raise RestoreFailed(f"{error}; nothing was made") from error
+    except (OSError, BootstrapError) as error:
+        raise RestoreFailed(f"{data}: {error}; nothing was made") from error
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
+        if not existed and data.exists() and not any(data.iterdir()):
+            data.rmdir()
