@@ -243,7 +243,7 @@ def test_members_come_and_go_by_command_under_load_and_every_increment_counts_on
                 assert "no longer a member" in operate(cluster, "remove", f"n{id}", "--yes")
                 cluster.signal(id, SIGKILL)
             assert "is a member already" in operate(cluster, "add", "n4", code=1)
-            assert "is no learner" in operate(cluster, "promote", "n4", code=1)
+            assert "is not a learner" in operate(cluster, "promote", "n4", code=1)
             address = f"127.0.0.1:{cluster.peer[1]}"
             words = ("add", "n1", "--address", address, "--learner")
             assert "does not reach n1" in operate(cluster, *words, code=1)

@@ -25,7 +25,7 @@ def test_a_replica_takes_the_place_of_another_while_clients_are_served(tmp_path:
             at = ("--node", f"127.0.0.1:{cluster.http[2]}")
             place = ("--address", f"127.0.0.1:{cluster.peer[5]}")
             said = comitia("members", "add", "n5", *place, *at, "--yes")
-            assert "of the 5 voters that there are then, 1 may fail" in said
+            assert "there will be 5 voters, 1 of them may fail" in said
             clients.more()
             cluster.signal(1, signal.SIGKILL)
             assert "n1 is no longer a member" in comitia("members", "remove", "n1", *at, "--yes")
@@ -57,7 +57,7 @@ def test_a_replica_recovers_with_a_new_key_and_the_old_one_opens_nothing(
         cluster.start(4)
         at = ("--node", f"127.0.0.1:{cluster.http[2]}")
         wait(lambda: cluster.status(4), "n4")
-        assert "by its new key" in comitia("members", "recover", "n4", *at, "--yes")
+        assert "accepts the new key of" in comitia("members", "recover", "n4", *at, "--yes")
         wait(lambda: (s := cluster.status(4)) and s.role in ("backup", "primary"), "n4 to vote")
         cluster.signal(3, signal.SIGKILL)  # so nothing is served without n4
         wait(lambda: served(client), "the next primary")  # if it was n3
@@ -146,7 +146,7 @@ def test_a_lost_disk_and_a_stolen_key_are_made_good_while_another_replica_lies(
             comitia("keys", "renew", str(tmp_path / "keys"), "n3")
             begin(3)
             at = ("--node", f"127.0.0.1:{cluster.http[4]}", "--yes")
-            assert "by its new key" in comitia("members", "recover", "n3", *at)
+            assert "accepts the new key of" in comitia("members", "recover", "n3", *at)
             wait(lambda: votes(3), "n3 to vote")
             cluster.signal(1, signal.SIGKILL)  # so nothing is served without n2 and n3
             clients.more(20)

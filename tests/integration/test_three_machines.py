@@ -84,7 +84,7 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         operator.first = operator.here(first[2])
         assert "n3 leads" in said
         assert "nobody else reports now" in said
-        assert "every checksum and the digest fit" in said
+        assert "all checksums and the digest match" in said
         assert (operator.folder / "password").read_text().strip() not in said
         yield operator
     finally:

@@ -102,7 +102,7 @@ def test_other_sources_are_refused_with_the_right_way(tmp_path: Path) -> None:
     assert "has no snapshot" in refusal("import", tmp_path / "zookeeper", nowhere)
     assert "etcdctl snapshot save" in refusal("import", tmp_path / "etcd")
     assert "etcdctl snapshot save" in refusal("import", "etcd://127.0.0.1:1")
-    assert "does not move" in refusal("import", "zookeeper://127.0.0.1:1/zookeeper/quota")
+    assert "is not copied" in refusal("import", "zookeeper://127.0.0.1:1/zookeeper/quota")
 
 
 def test_an_export_overwrites_nothing_unasked(saved: Path) -> None:
