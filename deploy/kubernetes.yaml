@@ -11,6 +11,9 @@
 #
 # Clients connect to comitia-clients:7001, which leads to pods that are ready.  Operators and Prometheus ask each pod:
 # comitia-0.comitia:7201, and so on.  Certificates that are replaced are taken over without a restart.
+#
+# To serve etcd instead of Redis, set COMITIA_REDIS to "off" and COMITIA_ETCD to "0.0.0.0:2379", and replace the three
+# ports named redis by {name: etcd, port: 2379}, with containerPort in the StatefulSet.  ZooKeeper works alike.
 
 apiVersion: v1
 kind: Service

@@ -16,9 +16,9 @@ from plain_commands import KNOWN, command
 
 from comitia.extension import native
 from comitia.frontends.redis.permissions import plain
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, SessionTable, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper

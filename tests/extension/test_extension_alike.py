@@ -16,10 +16,10 @@ from plain_commands import KEYS, KNOWN, MISFITS, OTHERS, command
 from comitia import extension
 from comitia.frontends.redis import RedisFrontend
 from comitia.frontends.redis.permissions import plain
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.node.flow_control import Intake

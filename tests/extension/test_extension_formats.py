@@ -12,7 +12,7 @@ from plain_commands import KNOWN, MISFITS, command, damaged
 
 from comitia import extension
 from comitia.frontends.redis.permissions import plain
-from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.reply import OK, Failure
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, bulk_command

@@ -13,7 +13,7 @@ LOG = """
 from hashlib import blake2b
 from redis_calls import CALLS, calls
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.reply import pack_replies
 
 for kind in CALLS:

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.kernel import DecodeError
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import Failure, Reply, pack_replies
 
 

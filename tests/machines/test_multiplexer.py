@@ -89,3 +89,16 @@ def test_a_machine_is_found_alone_and_beside_others() -> None:
     assert find_machine(machine, Redis) is machine.first
     assert find_machine(machine.first, Redis) is machine.first
     assert find_machine(machine.first, LockMachine) is None
+
+
+def test_the_multiplexer_keeps_time_and_level_and_the_primary_machine_stores_them() -> None:
+    machine, alone = Multiplexer(Redis(), {b"LOCKS": LockMachine}), Redis()
+    for each in (machine, alone):
+        each.apply([[b"LEVEL", b"2"]], 7)
+    assert (machine.cluster.level, machine.cluster.time_ms) == (2, 7)
+    assert [*machine.snapshot()] == [*alone.snapshot()]
+    restored = Multiplexer(Redis(), {b"LOCKS": LockMachine})
+    restored.restore(alone.snapshot())
+    assert (restored.level, restored.time_ms) == (2, 7)
+    restored.apply([[b"LEVEL", b"3"]], 5)
+    assert (restored.level, restored.time_ms) == (3, 7)

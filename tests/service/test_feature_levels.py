@@ -12,7 +12,8 @@ from redis_peer import Peer
 from served_member import Stage
 
 from comitia.frontends import redis
-from comitia.machines.redis import command_spec, commands
+from comitia.machines import cluster_state
+from comitia.machines.redis import commands
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
 
 
@@ -72,5 +73,5 @@ def test_what_there_is_keeps_its_level_when_the_next_version_has_another(
 
     now = levels()
     assert (now["GET"], now["RESTORE"], now["SUBSCRIBE"]) == (0, 1, 1)
-    monkeypatch.setattr(command_spec, "LEVEL", command_spec.LEVEL + 1)
+    monkeypatch.setattr(cluster_state, "LEVEL", cluster_state.LEVEL + 1)
     assert levels() == now

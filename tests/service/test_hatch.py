@@ -16,7 +16,7 @@ from pantry import Pantry
 
 from comitia.cli import main
 from comitia.frontends import registry
-from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.cluster_state import LEVEL
 from comitia.node.config import Config, ConfigError
 from comitia.ops.local_setup import default_frontend_ports, parse_frontend_ports
 from comitia.protocols.raft import PROTOCOL

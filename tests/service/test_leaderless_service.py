@@ -10,8 +10,8 @@ import pytest
 
 from comitia.frontends.redis.leaderless_commands import GRACE_MS, CasPaxosRegisters, redis_cell
 from comitia.frontends.redis.leaderless_scripts import ELSEWHERE
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.node.flow_control import Intake

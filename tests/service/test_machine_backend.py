@@ -7,10 +7,10 @@ import asyncio
 import pytest
 from fake_cluster import Cluster
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import Intake
 from comitia.service.auth import Authenticator

@@ -226,8 +226,8 @@ class Stage:
             self._configs[id] = Config(
                 node=id, data=str(folder / f"n{id}"), protocol=protocol, members=peers,
                 etcd=f"127.0.0.1:{self.ports[id]}", peer=peers[str(id)],
-                redis=f"127.0.0.1:{next(found)}", http=f"127.0.0.1:{next(found)}",
-                **{"timeout_ms": 1000 * PATIENCE_S} | settings,
+                http=f"127.0.0.1:{next(found)}",
+                **{"redis": f"127.0.0.1:{next(found)}", "timeout_ms": 1000 * PATIENCE_S} | settings,
             )  # fmt: skip
         self.port = self.ports[1]
         self.start(*ids)

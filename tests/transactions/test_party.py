@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from comitia.node.storage.wal_segment import Corrupt
+from comitia.node.tls.certificate_authority import Authority
 from comitia.node.transport.address_book import BookError
 from comitia.system.ports import free_ports
 from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Participant
@@ -190,3 +191,31 @@ def test_a_wrong_time_is_refused_before_anything_starts(tmp_path: Path, wrong: o
     with pytest.raises(ValueError, match="tidy_ms: want whole milliseconds"):
         Participant(1, {1: "127.0.0.1:0"}, tmp_path, Slow(), tidy_ms=wrong)
     assert not any(tmp_path.iterdir())
+
+
+def test_participants_with_certificates_commit_together_and_ignore_one_without(
+    tmp_path: Path,
+) -> None:
+    members = {id: f"127.0.0.1:{port}" for id, port in enumerate(free_ports(3), 1)}
+    Authority(tmp_path / "tls").certify(dict.fromkeys(members, ()), days=2)
+
+    async def main() -> None:
+        owner = Slow()
+        owner.let.set()
+        folders = {1: tmp_path / "tls" / "n1", 2: tmp_path / "tls" / "n2", 3: None}
+        parties = [
+            Participant(id, members, tmp_path / f"n{id}", owner, tls=tls, patience_ms=60_000)
+            for id, tls in folders.items()
+        ]
+        try:
+            for party in reversed(parties):
+                await party.start()
+            async with asyncio.timeout(30):
+                assert await parties[0].commit({1: b"-30", 2: b"30"})
+            assert [*parties[0].host.links.connected] == [2]
+            assert not parties[2].host.links.connected
+        finally:
+            for party in parties:
+                await party.close()
+
+    asyncio.run(main())

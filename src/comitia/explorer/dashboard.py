@@ -125,6 +125,8 @@ class Dashboard:
         found = await contents(addresses, asked.prefix, self.watch.asks)
         stores = [each.name for each in picture.services if "keys" in each.figures]
         if others := [name for name in stores if name != "redis"]:
+            if not addresses:
+                found.error = ""  # the Redis ports are off
             nodes = http_addresses(picture)
             found.services = await run_in_threadpool(excerpts, nodes, others, asked.prefix)
         return answer(found)

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
+from comitia.machines.cluster_state import ClusterState, ClusterStateStore
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import (
     Command,
@@ -45,7 +46,12 @@ class Multiplexer:
     ) -> None:
         """The names must not contain a zero byte."""
         assert not any(b"\0" in name or not name for name in others), others
-        self.first, self._make = first, dict(others)
+        assert isinstance(first, ClusterStateStore), first
+        self.cluster = ClusterState()
+        """Cluster time and the feature level."""
+        first.store_cluster_state(self.cluster)
+        self.first: StateMachine = first
+        self._make = dict(others)
         self.others = {name: make() for name, make in others.items()}
         self.used: set[bytes] = set()
         """The names of the machines that have executed a command."""
@@ -64,13 +70,12 @@ class Multiplexer:
     @property
     def level(self) -> int:
         """The newest feature level that commands may use."""
-        return self.first.level
+        return self.cluster.level
 
     @property
     def time_ms(self) -> Millis:
         """The latest time that a batch carried."""
-        time_ms: Millis = getattr(self.first, "time_ms", 0)
-        return time_ms
+        return self.cluster.time_ms
 
     def machine(self, name: bytes) -> StateMachine:
         """Return the state machine of this name; the primary one has the empty name."""
@@ -108,11 +113,12 @@ class Multiplexer:
         told: OnReplies | None = None,
     ) -> list[Reply]:
         """Execute `commands` in order, each by its machine."""
+        self.cluster.advance(time_ms)
         if self._all_for_first(commands):
             replies = self.first.apply(commands, time_ms, origin, told)
         else:
             replies = []
-            self.first.apply((), time_ms, origin)  # the first machine keeps the time
+            self.first.apply((), time_ms, origin)  # every batch expires some of its data
             for name, run in self._runs(commands):
                 if name:
                     self.used.add(name)

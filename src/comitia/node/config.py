@@ -28,6 +28,8 @@ TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
 """Front doors that have a setting of their own."""
+OFF = "off"
+"""In place of a front end's address: the node does not open that port."""
 _UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 
 
@@ -55,7 +57,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     error.
     """
     redis: str = "127.0.0.1:7001"
-    """The address on which this node serves Redis clients."""
+    """The address on which this node serves Redis clients, or `off` to serve none."""
     zookeeper: str = ""
     """The address on which this node serves ZooKeeper clients; without it, the node serves none."""
     zookeeper_max_request_bytes: int = 1 << 20
@@ -162,8 +164,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def listens(self) -> dict[str, Address]:
         """Return the addresses on which the front doors listen, by name."""
         own = {name: getattr(self, name) for name in DOORS if name not in self.doors}
-        found = {name: self.address(name, at) for name, at in own.items() if at}
-        return found | {name: self.address("doors", at) for name, at in self.doors.items()}
+        found = {name: self.address(name, at) for name, at in own.items() if at not in ("", OFF)}
+        return found | {n: self.address("doors", at) for n, at in self.doors.items() if at != OFF}
 
     def opened(self, offered: Collection[str]) -> dict[str, Address]:
         """Return the addresses on which a node opens front doors, out of those `offered`.
@@ -171,7 +173,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         Raises ConfigError if the configuration names another.
         """
         listens = self.listens()
-        for name in listens:
+        misspelt = [name for name in self.doors if name not in DOORS]  # even if they are off
+        for name in (*listens, *misspelt):
             if name not in offered and (name != "redis" or name in self.doors):
                 raise ConfigError(
                     f"{'doors' if name in self.doors else name}: with {self.protocol} there is no "
@@ -181,11 +184,13 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     def served_at(self, door: str = "redis") -> Address | None:
         """Return a front door's address for clients on other machines; None without access."""
+        if (at := self.listens().get(door)) is None:
+            return None
         advertised = {"redis": self.advertise_redis} | self.advertise_doors
         if told := advertised.get(door):
             name = "advertise_doors" if door in self.advertise_doors else "advertise_redis"
             return self.address(name, told)
-        at, peer = self.listens()[door], self.reached_at()
+        peer = self.reached_at()
         if at.everywhere:
             return Address(peer.host, at.port)
         return None if at.here_only and not peer.here_only else at
@@ -260,7 +265,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         for setting in ("etcd_quota_bytes", "zookeeper_quota_bytes"):
             if not 0 <= getattr(self, setting) < 1 << 63:
                 raise ConfigError(f"{setting}: want a number of bytes, or 0 for the default")
-        for setting in ("redis", "peer", "http"):
+        for setting in ("peer", "http") if self.redis == OFF else ("redis", "peer", "http"):
             self.address(setting, getattr(self, setting))
         for door in self.advertise_doors:
             if door not in self.listens():

@@ -15,6 +15,7 @@ from typing import BinaryIO, NamedTuple
 
 from comitia.clients.admin import credentials, status_of
 from comitia.node.admin.status import Status
+from comitia.node.config import OFF
 from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
@@ -68,6 +69,11 @@ class LocalCluster:
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.started_s: dict[int, float] = {}
 
+    @property
+    def serves_redis(self) -> bool:
+        """Whether the nodes open their Redis ports: not with the setting `redis` = `off`."""
+        return self.settings.get("redis") != OFF
+
     def start(self, id: int) -> None:
         """Start node `id` with its existing data."""
         ports = self.ports[id]
@@ -83,6 +89,8 @@ class LocalCluster:
         if "tls" in settings:
             settings["tls"] = str(Path(settings["tls"]) / f"n{id}")
         settings |= {door: f"127.0.0.1:{port}" for door, port in ports._asdict().items()}
+        if not self.serves_redis:
+            settings["redis"] = OFF
         if self.doors:
             doors = {name: self.door(name, id) for name in self.doors}
             settings["doors"] = ",".join(f"{name}=127.0.0.1:{at}" for name, at in doors.items())
@@ -130,7 +138,10 @@ class LocalCluster:
         if (code := self.processes[id].poll()) is not None:
             raise self._failed(f"n{id} ended with code {code}", id)
         status = self.status(id)
-        ready = status is not None and (status.leader or not status.led) and self._answers(id)
+        if status is None or (status.led and not status.leader):
+            return None
+        # A node reports its services only once all of its listeners serve.
+        ready = self._answers(id) if self.serves_redis else status.services
         return status if ready else None
 
     def _answers(self, id: int) -> bool:

@@ -10,7 +10,7 @@ from pathlib import Path
 from comitia.clients.admin import credentials
 from comitia.frontends.registry import further_doors, min_cluster_size
 from comitia.kernel import Protocol
-from comitia.node.config import ConfigError, pairs
+from comitia.node.config import OFF, ConfigError, pairs
 from comitia.node.storage import identity as papers
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal import identity_in
@@ -59,12 +59,15 @@ def prepare_cluster(
     ports = {n + 1: Ports(port + gated + n, port + 100 + n, port + 200 + n) for n in range(size)}
     if "tls" in settings:
         trust_certificates(Path(settings["tls"]), [*(f"n{id}" for id in ports), *["c1"] * gated])
+    if "redis" in chosen:
+        settings["redis"] = OFF
     cluster = LocalCluster(data, ports, settings)
     cluster.doors = {name: at for name, at in chosen.items() if at is not None}
     if gated:
         LocalGateway(cluster, port)
     others = [cluster.door(name, id) for name in cluster.doors for id in ports]
-    used = [port, *(each for at in ports.values() for each in at), *others]
+    redis = [port, *(at.redis for at in ports.values())] if cluster.serves_redis else []
+    used = [*redis, *(each for at in ports.values() for each in (at.peer, at.http)), *others]
     check_ports(used)
     check_writable(data)
     unnamed = [name for name in further_doors(protocol) if name not in chosen]
@@ -79,7 +82,13 @@ def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int |
     """
     found: dict[str, int | None] = {}
     for name, port in pairs(text).items():
-        if port == "off" and (name in offered or name in FRONTEND_PORT_OFFSETS):
+        if name == "redis":
+            if port != OFF:
+                raise ConfigError(f"--doors redis={port}: want off; --port moves the Redis ports")
+            if not offered:
+                raise ConfigError("--doors redis=off: this protocol serves only Redis clients")
+            found[name] = None
+        elif port == OFF and (name in offered or name in FRONTEND_PORT_OFFSETS):
             found[name] = None
         elif name not in offered:
             there = f"there are {', '.join(offered)}" if offered else "there is none"

@@ -12,7 +12,7 @@ what the service held when all members first knew of quotas, which the log recor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from functools import partial
 from typing import Final
 
@@ -97,10 +97,11 @@ class QuotaManager:
 
     def __init__(self, service: ReplicatedService) -> None:
         self._service, machine = service, service.machine
-        self._together = machine if isinstance(machine, Multiplexer) else Multiplexer(machine, {})
+        shared = machine if isinstance(machine, Multiplexer) else None
+        self._multiplexer = shared
         self._quotas = {
             name: Quota(name.decode(), each)
-            for name, each in self._together.others.items()
+            for name, each in (shared.others.items() if shared else ())
             if isinstance(each, MemoryReporter)
         }
         self.by_name = {quota.name: quota for quota in self._quotas.values()}
@@ -111,6 +112,11 @@ class QuotaManager:
         self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
         self._recording = False
         self._looking = Regularly(lambda: CHECK_S, self.look)
+
+    @property
+    def _used(self) -> Set[bytes]:
+        """The names of the secondary state machines that have executed a command."""
+        return self._multiplexer.used if self._multiplexer else frozenset()
 
     def announce(self) -> Memory:
         """Tell the other members, with each report, about this one's memory and settings."""
@@ -133,7 +139,7 @@ class QuotaManager:
 
     def look(self) -> None:
         """Work out the limits anew: members come and go, and so do their limits."""
-        used, held = self._together.used, self._record.held
+        used, held = self._used, self._record.held
         self._seen = len(used), len(held)
         members = [self.announce(), *self._service.host.memories]
         self.memory = min(member.limit for member in members)
@@ -153,13 +159,13 @@ class QuotaManager:
 
         All members hold the same data, so this member's use stands for that of the smallest.
         """
-        used = [quota for name, quota in self._quotas.items() if name in self._together.used]
+        used = [quota for name, quota in self._quotas.items() if name in self._used]
         promised = sum(max(quota.limit - quota.size, 0) for quota in used)
         margin = max(MARGIN, self.memory // MARGIN_PART)
         return memory_left(self.memory) - margin - min(promised, MAX_RESERVED)
 
     def _changed(self) -> None:
-        used, held = self._together.used, self._record.held
+        used, held = self._used, self._record.held
         if self._seen != (len(used), len(held)):
             self.look()
         for name in used:

@@ -19,6 +19,7 @@ from comitia.clients.errors import IndeterminateOutcome, RequestRefused, Unexpec
 from comitia.clients.redis import RedisClient
 from comitia.clients.request_gate import RequestGate
 from comitia.history import Register, check, operations, to_json_lines
+from comitia.node.config import OFF
 from comitia.ops.local_cluster import LocalCluster
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.system.addresses import Address
@@ -153,6 +154,7 @@ async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureRepo
     if cluster.gateway is None:  # otherwise nodes speak TLS, and a relay cannot tell who dials
         cluster.relayed = dict(relay.ports)
     if plan.door != "redis":
+        cluster.settings["redis"] = OFF
         cluster.doors[plan.door] = free_block(range(len(cluster.ids)))
     began_s = time.monotonic()
 

@@ -14,8 +14,8 @@ from redis_peer import Peer
 from served_member import Stage
 
 from comitia.frontends.redis import blocked_clients
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.sessions import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.wire.redis.encoder import bulk_command
 

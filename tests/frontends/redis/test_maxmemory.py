@@ -11,8 +11,8 @@ import redis
 from served_member import Stage
 
 from comitia.frontends.redis.maxmemory import Bounds
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 
 
 @pytest.fixture

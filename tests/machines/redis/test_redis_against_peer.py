@@ -10,8 +10,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from redis_peer import Peer
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA, Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
 pytestmark = pytest.mark.peer("redis-server")

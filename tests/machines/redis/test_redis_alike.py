@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from comitia.machines.redis.command_spec import LEVEL
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.key_listeners import BatchEvents
 from comitia.machines.redis.machine import Redis
 from comitia.machines.reply import Failure

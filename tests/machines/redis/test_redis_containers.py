@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.kernel import DecodeError
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.key_listeners import BatchEvents
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from comitia.machines.cluster_state import LEVEL, UnsupportedLevel
 from comitia.machines.redis import DATA, Redis
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
-from comitia.machines.redis.command_spec import LEVEL, TOO_NEW
-from comitia.machines.redis.databases import UnsupportedLevel
+from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
 

@@ -11,8 +11,8 @@ import pytest
 from redis_calls import CALLS, calls
 from redis_peer import Peer
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.rdb.encoding import opened, sealed
 from comitia.machines.reply import Failure, TypedReply
 from comitia.wire.redis.encoder import ENCODERS, bulk_command

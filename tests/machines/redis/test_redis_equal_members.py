@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from redis_calls import CALLS, calls, odd_calls
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types import chunked_dict, chunked_list, stream_index, streams
 from comitia.machines.reply import pack_replies
 from comitia.wire.redis.encoder import ENCODERS

@@ -10,8 +10,8 @@ import pytest
 from redis_calls import CALLS, calls
 from redis_peer import Peer
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.key_listeners import Publication
 from comitia.wire.redis.encoder import bulk_command
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from redis_calls import CALLS, calls
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.reply import pack_replies
 
 TESTS = Path(__file__).parents[2]

@@ -18,8 +18,8 @@ import pytest
 from redis_calls import CALLS, PICKS, UNORDERED, calls
 from redis_peer import Peer
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.ops.local_cluster import LocalCluster
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 

@@ -15,8 +15,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL, TOO_NEW
+from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.redis.scripts import engine
 from comitia.machines.reply import Failure, Reply, pack_replies, unpack_replies
 from comitia.wire.redis.encoder import ENCODERS

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types.geohash import EAST, NORTH, SearchShape, cell, distance, place
 from comitia.machines.redis.types.hyperloglog import (
     DenseRegisters,

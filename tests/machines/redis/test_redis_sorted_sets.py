@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types import score_index
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.score_index import ScoreIndex

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from redis_peer import Peer
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.types import stream_index
 from comitia.machines.redis.types.stream_index import HIGHEST, StreamIndex
 from comitia.machines.redis.types.streams import ConsumerGroup

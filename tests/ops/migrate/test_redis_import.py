@@ -18,8 +18,8 @@ from click.testing import CliRunner, Result
 
 from comitia.cli import main
 from comitia.clients.redis import RedisConnection
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.large_values import last_step, steps
 from comitia.machines.redis.rdb.encoding import checksum, opened, sealed
 from comitia.machines.redis.rdb.reader import CorruptRdb, RdbEntry, RdbFile

@@ -16,9 +16,9 @@ import msgspec
 
 from comitia.frontends.redis.leaderless_scripts import SCRIPTS, KnownScripts, OneKey
 from comitia.kernel import Node, Request, Table
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import MAX_STRING
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.redis.databases import Databases

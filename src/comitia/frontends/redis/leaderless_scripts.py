@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL, Command
+from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.databases import Databases
 from comitia.machines.redis.keyspace import Keyspace

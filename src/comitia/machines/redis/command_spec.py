@@ -49,15 +49,6 @@ def counted(position: int) -> FindKeys:
     return find
 
 
-LEVEL = 3
-"""The level of this version.
-
-It grows with the first new command, or new effect of an old one, after a release; the first release
-has 0.  Declarations name their level by number, which never changes, because members of other
-versions rely on it.
-"""
-
-
 @dataclass(frozen=True, slots=True)
 class Command:
     """One command, or one subcommand when `name` has a bar, as in `OBJECT|ENCODING`."""

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from comitia.kernel import DecodeError
+from comitia.machines.cluster_state import ClusterState
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.acl import AclUser, Users
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.key_listeners import (
     BatchEvents,
     ChangedKeys,
@@ -67,24 +67,12 @@ class SnapshotHeader(msgspec.Struct, array_like=True):
 _decode = msgspec.msgpack.Decoder(SnapshotHeader).decode
 
 
-class UnsupportedLevel(Exception):
-    """This member does not know the features that the cluster uses, so it must stop."""
-
-    def __init__(self, level: int) -> None:
-        super().__init__(
-            f"the cluster uses features of level {level}, and this version of Comitia knows those "
-            f"up to {LEVEL}: start this member with the version that the others run"
-        )
-
-
 class Databases:
     """All databases, by number."""
 
     def __init__(self, level: int = 0) -> None:
-        self.level = level
-        """The feature level that commands may use: all members know it."""
-        self.time_ms = 0
-        """The latest time that a batch carried: deadlines up to it have passed."""
+        self.cluster = ClusterState(level)
+        """Cluster time, up to which deadlines have passed, and the feature level."""
         self.origin = 0
         """The member whose clients sent the present batch."""
         self.ears: KeyListeners = []
@@ -145,17 +133,16 @@ class Databases:
     @property
     def count(self) -> int:
         """The number of usable databases: members of the first version know only one."""
-        return COUNT if self.level else 1
+        return COUNT if self.cluster.level else 1
 
     def advance(self, time_ms: int) -> None:
         """Move time forward, never back, and remove keys whose deadline has passed."""
-        if time_ms > self.time_ms:
-            self.time_ms = time_ms
+        self.cluster.advance(time_ms)
         self.dice = self._dice
-        self.dice.time_ms = self.time_ms
+        self.dice.time_ms = self.cluster.time_ms
         most = REMOVALS
         for db in self._used.values():
-            most -= db.advance(self.time_ms, most)
+            most -= db.advance(self.cluster.time_ms, most)
         if self.notices is not None:
             self.notices.expired()
         lazy_free.free()
@@ -164,20 +151,20 @@ class Databases:
         """Set the time from which reads count down the remaining time to live."""
         self.dice = self._others_dice
         for db in self._used.values():
-            db.now_ms = max(now_ms, self.time_ms)
+            db.now_ms = max(now_ms, self.cluster.time_ms)
 
     def next_deadline(self) -> float:
         """Return the earliest deadline of any key, in ms; infinity if there is none."""
         return min(map(Keyspace.next_deadline, self._used.values()), default=math.inf)
 
     def raise_to(self, level: int) -> None:
-        """All members know the features of `level`.  Raises TooOld if this member does not."""
-        if level > LEVEL:
-            raise UnsupportedLevel(level)
-        if self.level < 3 <= level:  # scripts get another global, whatever this member has run
+        """All members know the features of `level`.  Raises UnsupportedLevel if this member does
+        not."""
+        before = self.cluster.level
+        self.cluster.raise_level(level)
+        if before < 3 <= level:  # scripts get another global, whatever this member has run
             self.engine = None
             self.texts.libraries.unload()
-        self.level = max(self.level, level)
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
         """Inform listeners that these sessions have news."""
@@ -212,9 +199,13 @@ class Databases:
 
     def _head(self) -> bytes:
         # A member of the first version must find here exactly what it would write itself.
-        head: tuple[object, ...] = (FORMATS[self.level > 0], self.time_ms, self.watches.rows())
-        if self.level:
-            head = (*head, self.level, self._dice.drawn, *self._settings())
+        head: tuple[object, ...] = (
+            FORMATS[self.cluster.level > 0],
+            self.cluster.time_ms,
+            self.watches.rows(),
+        )
+        if self.cluster.level:
+            head = (*head, self.cluster.level, self._dice.drawn, *self._settings())
         return as_chunk(head)
 
     def _settings(self) -> Settings:
@@ -238,7 +229,7 @@ class Databases:
 
     @classmethod
     def of(cls, snapshot: Iterable[bytes]) -> Databases:
-        """Return the databases that `snapshot` describes.  Raises DecodeError, TooOld."""
+        """Return the databases that `snapshot` describes.  Raises DecodeError, UnsupportedLevel."""
         made, rest = cls(), iter(snapshot)
         coordination: list[bytes] = []
         try:
@@ -262,7 +253,7 @@ class Databases:
         if coordination:
             made.coordination.restore(coordination)
         made.watches.restore(head.watches)
-        made.time_ms = head.time_ms
+        made.cluster.time_ms = head.time_ms
         made._dice.drawn = head.drawn
         made.users = {user.name: user for user in head.users}
         for db in made:
@@ -296,7 +287,7 @@ def addressed(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[b
     In the log, a command for a database other than 0 begins with its number.
     """
     number = _NUMBERS.get(args[0])
-    if number is None or len(args) == 1 or not db.databases.level:
+    if number is None or len(args) == 1 or not db.databases.cluster.level:
         return db, args
     return db.databases[number], args[1:]
 

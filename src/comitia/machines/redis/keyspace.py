@@ -59,9 +59,9 @@ class Keyspace:
     def __init__(self, databases: Databases, number: int) -> None:
         self.databases, self.number = databases, number
         """All databases, and the number of this one."""
-        self.time_ms = databases.time_ms
+        self.time_ms = databases.cluster.time_ms
         """The machine's time, which only batches advance: it determines which keys exist."""
-        self.now_ms = databases.time_ms
+        self.now_ms = databases.cluster.time_ms
         """The time from which a time to live is counted down: that of the batch, or of the read."""
         self._ears = databases.ears
         self._frozen: dict[int, Values] = {}
@@ -389,7 +389,7 @@ class Keyspace:
 
     def digest(self) -> bytes:
         """Return 32 bytes that are equal for keyspaces with equal keys in the same order."""
-        if not self.databases.level:
+        if not self.databases.cluster.level:
             return self._first_digest()
         digest = blake2b(digest_size=32)
         for index, shard in enumerate(self._shards):

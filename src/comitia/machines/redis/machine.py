@@ -7,10 +7,11 @@ from functools import partial
 from operator import itemgetter
 
 from comitia.extension import Packed
+from comitia.machines.cluster_state import LEVEL, ClusterState
 from comitia.machines.locks import LockMachine
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL, Command, Function
+from comitia.machines.redis.command_spec import Command, Function
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.commands.strings import ALIKE
 from comitia.machines.redis.databases import Databases, addressed, addressing, bare
@@ -60,7 +61,7 @@ class Redis:
     call."""
 
     knows = LEVEL
-    """The newest feature level of this version: see `comitia.machines.redis.command_spec`."""
+    """The newest feature level of this version: see `comitia.machines.cluster_state`."""
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:
         """All members that replicate this machine know the features of `level`.
@@ -82,12 +83,17 @@ class Redis:
     @property
     def time_ms(self) -> int:
         """The latest time that a batch carried: deadlines up to it have passed."""
-        return self._databases.time_ms
+        return self._databases.cluster.time_ms
 
     @property
     def level(self) -> int:
         """The feature level that commands may use: a member that knows fewer cannot take part."""
-        return self._databases.level
+        return self._databases.cluster.level
+
+    def store_cluster_state(self, state: ClusterState) -> None:
+        """Use the multiplexer's time and level: see `ClusterStateStore`."""
+        state.restore(self._databases.cluster)
+        self._databases.cluster = state
 
     def apply(
         self,
@@ -201,7 +207,7 @@ class Redis:
 
     def _execute(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
         # The hot path: one lookup, one comparison and one call per command.
-        db, find = self._db, _BOUNDS[self._databases.level].get
+        db, find = self._db, _BOUNDS[self._databases.cluster.level].get
         replies: list[Reply] = []
         add = replies.append
         for args in commands:
@@ -218,7 +224,7 @@ class Redis:
     def _execute_other(self, args: Sequence[bytes]) -> Reply:
         """Execute a command for another database, or one that needs a closer look."""
         db, rest = addressed(self._db, args)
-        found = _BOUNDS[self._databases.level].get(rest[0])
+        found = _BOUNDS[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
             reply: Reply = found[0](db, rest)
             return reply
@@ -365,7 +371,8 @@ class Redis:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
-        self._databases = Databases.of(chunks)
+        shared, self._databases = self._databases.cluster, Databases.of(chunks)
+        self.store_cluster_state(shared)
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]
         self._users_changed()

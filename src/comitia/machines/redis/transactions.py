@@ -48,7 +48,7 @@ def exec_(db: Keyspace, args: Args) -> Reply:
     """
     databases = db.databases
     watcher = (databases.origin, args[1])
-    if databases.level > 1 and len(args) == 5 and args[2] == b"0":
+    if databases.cluster.level > 1 and len(args) == 5 and args[2] == b"0":
         parts = db.take(args[3])
         if not isinstance(parts, List) or b"%d" % len(parts) != args[4]:
             databases.watches.unwatch(watcher)

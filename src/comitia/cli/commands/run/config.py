@@ -67,7 +67,8 @@ def check(file: Path) -> None:
     asked = "no password" if password is None else "a password"
     click.echo(f"  connections are {encrypted}, clients need {asked}")
     if certificates is not None:
-        hosts = {at.host for at in (config.served_at(), config.asked_at()) if at is not None}
+        reached = (*map(config.served_at, config.listens()), config.asked_at())
+        hosts = {at.host for at in reached if at is not None}
         found = [certificates.care, *map(certificates.refusal, sorted(hosts))]
         for care in dict.fromkeys(filter(None, found)):
             click.echo(f"! {care}")

@@ -35,7 +35,7 @@ from comitia.system.event_loop import run
     "is at hand, however old.",
 )
 @click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
-@click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served.")
+@click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served, or off.")
 @click.option("--zookeeper", metavar="HOST:PORT", help="Where ZooKeeper clients are served.")
 @click.option(
     "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."

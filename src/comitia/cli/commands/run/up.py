@@ -69,7 +69,7 @@ class StopRequested(Exception):
     envvar="COMITIA_DOORS",
     metavar="NAME=PORT,...",
     help="Moves a front door to another port of the first node, or closes it: "
-    "zookeeper=2181,etcd=off.",
+    "zookeeper=2181,redis=off.",
 )
 @click.option("--chaos", is_flag=True, help="The dashboard may kill and pause nodes.")
 @click.option(
@@ -179,7 +179,8 @@ def show(cluster: LocalCluster) -> None:
         gateway.start()
         gateway.wait_until_served()
         redis = f"{gateway.port} (asks all, believes no single one)"
-    click.echo(f"  redis 127.0.0.1:{redis}     http {ports[0].http}-{ports[-1].http}")
+    redis = f"127.0.0.1:{redis}" if cluster.serves_redis else "off"
+    click.echo(f"  redis {redis}     http {ports[0].http}-{ports[-1].http}")
     for name in cluster.doors:
         at = " ".join(str(cluster.door(name, id)) for id in cluster.ids)
         click.echo(f"  {name} 127.0.0.1:{at}")
@@ -193,7 +194,8 @@ def show(cluster: LocalCluster) -> None:
     if (tls := cluster.settings.get("tls")) is not None:
         at += f" --tls {tls}"
     secure = "" if tls is None else f"--tls --cacert {tls}/ca.crt "
-    click.echo(f"  try:  redis-cli {secure}-p {port} set x 1    |   comitia status{at}")
+    client = f"redis-cli {secure}-p {port} set x 1    |   " if cluster.serves_redis else ""
+    click.echo(f"  try:  {client}comitia status{at}")
 
 
 def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:

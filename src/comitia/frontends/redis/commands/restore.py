@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.frontends.redis.actions import Answer, Later, Tell
 from comitia.frontends.redis.large_commands import NOBODY, Parts, failure_in
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL
 from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
 from comitia.machines.redis.databases import addressing
 from comitia.machines.redis.large_values import counting, last_step, steps

@@ -35,7 +35,7 @@ def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
     command = DATA.find(args)
     if isinstance(command, Failure):
         return command
-    if command.level > db.databases.level:
+    if command.level > db.databases.cluster.level:
         return TOO_NEW
     try:
         reply: Reply = command.function(db, args)

@@ -84,7 +84,7 @@ def dump(db: Keyspace, args: Args) -> Reply:
     if value is None:
         return None
     content = dumped(value)
-    return sealed(content, VERSION if db.databases.level < 2 else version_of(content))
+    return sealed(content, VERSION if db.databases.cluster.level < 2 else version_of(content))
 
 
 @commands.command(
@@ -99,7 +99,7 @@ def restore(db: Keyspace, args: Args) -> Reply:
     if not replace and db.value(key) is not None:
         return BUSY
     ttl_ms = ttl_of(args)
-    level = db.databases.level
+    level = db.databases.cluster.level
     content = opened(args[3], VERSION if level < 2 else None)
     if ttl_ms >= 1 << 62:  # in Redis the key would disappear at once
         return _BAD_TTL

@@ -182,7 +182,7 @@ def function_restore(db: Keyspace, args: Args) -> Reply:
     if policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
         why = "value should be either FLUSH, APPEND or REPLACE."
         return Failure(f"ERR Wrong restore policy given, {why}")
-    latest = encoding.VERSION if db.databases.level < 2 else None
+    latest = encoding.VERSION if db.databases.cluster.level < 2 else None
     reader, texts = encoding.RdbDecoder(encoding.opened(args[2], latest)), []
     try:
         while reader:

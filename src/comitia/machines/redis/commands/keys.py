@@ -158,7 +158,7 @@ def scan(db: Keyspace, args: Args) -> Reply:
     The cursor is the number of a shard, which is returned whole.  So a key that stays is returned
     exactly once, and COUNT is only a hint, as in Redis.
     """
-    cursor = cursor_of(args[1], db.databases.level)
+    cursor = cursor_of(args[1], db.databases.cluster.level)
     matches, count, kind = options(args[2:], keys=True)
     found: list[bytes] = []
     looked = 0

@@ -25,7 +25,7 @@ Args = Sequence[bytes]
 )  # fmt: skip
 def do(db: Keyspace, args: Args) -> Reply:
     """COORDINATION.DO word [argument ...]"""
-    return db.databases.coordination.apply([args[1:]], db.databases.time_ms)[0]
+    return db.databases.coordination.apply([args[1:]], db.databases.cluster.time_ms)[0]
 
 
 @commands.command(

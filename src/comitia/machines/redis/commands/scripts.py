@@ -41,7 +41,7 @@ def engine_of(db: Keyspace) -> LuaEngine:
         from comitia.machines.redis.commands import DATA, run  # this module is part of them
 
         databases.engine = LuaEngine(DATA, run)
-        if databases.level >= 3:
+        if databases.cluster.level >= 3:
             databases.engine.alias()
     return databases.engine
 

@@ -246,7 +246,7 @@ def strlen(db: Keyspace, args: Args) -> Reply:
 
 def _check(db: Keyspace, length: int) -> None:
     """Refuse to build a string of `length` bytes if that is too long."""
-    if length > (MAX_STRING if db.databases.level else FIRST_MAX_STRING):
+    if length > (MAX_STRING if db.databases.cluster.level else FIRST_MAX_STRING):
         raise CommandError(TOO_LONG)
 
 

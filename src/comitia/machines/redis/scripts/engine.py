@@ -232,7 +232,7 @@ class LuaEngine:
 
     def _begin(self, db: Keyspace | None, reads: bool, greedy: bool = False) -> None:
         self._db, self._only_reads, self._left, self._version = db, reads, CALLS, 2
-        self._level = 0 if db is None else db.databases.level
+        self._level = 0 if db is None else db.databases.cluster.level
         if self._level > 1 and not self._raised:
             self._raise()
             self._raised = True

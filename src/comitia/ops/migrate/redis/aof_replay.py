@@ -11,8 +11,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import LEVEL, Command
+from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.databases import COUNT, Databases
 from comitia.machines.redis.keyspace import SHARDS, Keyspace

@@ -1,0 +1,67 @@
+"""Cluster time and the feature level: the replicated state that all state machines of a log share.
+
+The multiplexer owns it.  The first releases had only the Redis state machine, so these two numbers
+are stored in the head of that machine's snapshot, and the command `LEVEL` has no prefix.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol, runtime_checkable
+
+from comitia.machines.state_machine import Millis
+
+LEVEL = 3
+"""The feature level of this version.
+
+It grows with the first new command, or new effect of an old one, after a release; the first release
+has 0.  Declarations name their level by number, which never changes, because members of other
+versions rely on it.
+"""
+
+
+class ClusterState:
+    """Both numbers only grow, except when a snapshot replaces the whole state."""
+
+    __slots__ = ("level", "time_ms")
+
+    def __init__(self, level: int = 0) -> None:
+        self.level = level
+        """The feature level that commands may use, because all members support it."""
+        self.time_ms: Millis = 0
+        """The latest time that a batch has carried."""
+
+    def advance(self, time_ms: Millis) -> None:
+        """Move cluster time forward to `time_ms`, but never back."""
+        if time_ms > self.time_ms:
+            self.time_ms = time_ms
+
+    def raise_level(self, level: int) -> None:
+        """Record that all members support `level`.  Raises UnsupportedLevel."""
+        if level > LEVEL:
+            raise UnsupportedLevel(level)
+        self.level = max(self.level, level)
+
+    def restore(self, stored: ClusterState) -> None:
+        """Replace both numbers by those of `stored`."""
+        self.level, self.time_ms = stored.level, stored.time_ms
+
+
+class UnsupportedLevel(Exception):
+    """This member does not support the features that the cluster uses, so it must stop."""
+
+    def __init__(self, level: int) -> None:
+        super().__init__(
+            f"the cluster uses features of level {level}, and this version of Comitia knows those "
+            f"up to {LEVEL}: start this member with the version that the others run"
+        )
+
+
+@runtime_checkable
+class ClusterStateStore(Protocol):
+    """What the primary state machine of a multiplexer does besides being a `StateMachine`."""
+
+    def store_cluster_state(self, state: ClusterState) -> None:
+        """Use `state` instead of an own time and level, and save it in snapshots and digests.
+
+        `state` begins with this machine's current values; the command `LEVEL` raises its level.
+        """
