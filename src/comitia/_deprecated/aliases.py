@@ -711,6 +711,7 @@ NAMES: dict[str, str] = {
     "frontends.registry.FURTHER": "frontends.registry.FRONTENDS",
     "frontends.registry.Further": "frontends.registry.FrontendSpec",
     "frontends.registry.front_of": "frontends.registry.server_factory",
+    "frontends.registry.further_doors": "frontends.registry.secondary_frontends",
     "frontends.registry.served": "frontends.registry.servable_protocols",
     "frontends.registry.smallest": "frontends.registry.min_cluster_size",
     "history.checker.Judged": "history.checker.EngineResult",

@@ -137,7 +137,7 @@ def frontends_of(protocol: Protocol) -> tuple[str, ...]:
     return tuple(FRONTENDS) if keeps_log(protocol) and protocol.keys is None else ("redis",)
 
 
-def further_doors(protocol: Protocol) -> tuple[str, ...]:
+def secondary_frontends(protocol: Protocol) -> tuple[str, ...]:
     """Return the front ends of `protocol` that have a secondary state machine."""
     return tuple(name for name in frontends_of(protocol) if name != PRIMARY)
 

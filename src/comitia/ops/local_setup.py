@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from comitia.clients.admin import credentials
-from comitia.frontends.registry import further_doors, min_cluster_size
+from comitia.frontends.registry import min_cluster_size, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.node.config import OFF, ConfigError, pairs
 from comitia.node.storage import identity as papers
@@ -51,7 +51,7 @@ def prepare_cluster(
         size = nodes or min_cluster_size(protocol)
     try:
         settings["options"] = protocol_options(protocol, settings.get("options", ""))
-        chosen = parse_frontend_ports(frontends, further_doors(protocol))
+        chosen = parse_frontend_ports(frontends, secondary_frontends(protocol))
     except ConfigError as error:
         raise SetupError(str(error)) from error
     # Clients of a Byzantine cluster connect to a gateway, which gets the first port.
@@ -70,7 +70,7 @@ def prepare_cluster(
     used = [*redis, *(each for at in ports.values() for each in (at.peer, at.http)), *others]
     check_ports(used)
     check_writable(data)
-    unnamed = [name for name in further_doors(protocol) if name not in chosen]
+    unnamed = [name for name in secondary_frontends(protocol) if name not in chosen]
     cluster.doors |= default_frontend_ports(unnamed, port, size, used, warn)
     return cluster
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from comitia.frontends.registry import further_doors
+from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.kernel.admission import Origin
 from comitia.machines.multiplexer import Multiplexer
@@ -63,7 +63,7 @@ def verify_restorable(backup: Backup, protocol: Protocol) -> BackupSummary:
     Raises OperationError.
     """
     summary = verify_backup(backup)
-    if lacking := summary.services.keys() - {"redis", *further_doors(protocol)}:
+    if lacking := summary.services.keys() - frontends_of(protocol):
         keys = " and ".join(f"{summary.services[name]:,} of {name}" for name in sorted(lacking))
         raise RestoreFailed(
             f"{protocol.name} serves only Redis clients, and would lose the backup's other keys "
@@ -106,7 +106,7 @@ def restore_backup(backup: Backup, cluster: NewCluster, origins: tuple[Origin, .
     gc.collect()  # free the copy of the state that verifying the backup has built
     service = load_backup(backup)
     machine = service.sessions.machine
-    if isinstance(machine, Multiplexer) and not further_doors(cluster.protocol):
+    if isinstance(machine, Multiplexer) and not secondary_frontends(cluster.protocol):
         machine.used.clear()  # the other state machines are empty, and this protocol lacks them
     if isinstance(machine, Restorable):
         machine.resume()

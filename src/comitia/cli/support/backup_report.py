@@ -43,14 +43,14 @@ def print_next_steps(cluster: NewCluster) -> None:
 
 def _effect_on_numbers(protocol: Protocol) -> list[str]:
     """Describe which counters skip ahead in the new cluster, and which may repeat old values."""
-    from comitia.frontends.registry import further_doors, keeps_log
+    from comitia.frontends.registry import keeps_log, secondary_frontends
 
     if not keeps_log(protocol):
         return ["  given again, if writes are missing: the numbers of INCR"]
     leaping = "fencing tokens, counters of comitia.connect, IDs that XADD chooses"
     again = "numbers in keys, such as those of INCR"
     unused = "counters"
-    if further_doors(protocol):
+    if secondary_frontends(protocol):
         unused += " and revisions"
         leaping += ", zxids, etcd's revisions"
         again += "; suffixes of sequential nodes; versions of nodes and keys"

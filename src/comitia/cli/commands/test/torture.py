@@ -157,9 +157,9 @@ def check_faults(names: tuple[str, ...], door: str) -> None:
 def with_door(names: Sequence[str], door: str, lenient: bool) -> list[str]:
     """Return the protocols that have `door`; unless `lenient`, raise UsageError for any other."""
     from comitia import protocols
-    from comitia.frontends.registry import further_doors
+    from comitia.frontends.registry import frontends_of
 
-    able = [name for name in names if door in ("redis", *further_doors(protocols.load(name)))]
+    able = [name for name in names if door in frontends_of(protocols.load(name))]
     if not lenient and (unable := [name for name in names if name not in able]):
         raise click.UsageError(f"{unable[0]} has no front door for {door}; raft has one")
     return able
