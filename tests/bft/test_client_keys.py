@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from comitia.bft import gateway_process
-from comitia.bft.client import Client, Refused
-from comitia.bft.gateway_process import Places, Settings
+from comitia.bft.client import BftClient, CommandFailed
+from comitia.bft.gateway_process import GatewaySettings, MemoryAddressBook
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import CLIENT, Keyring, KeysError, generate
@@ -40,7 +40,7 @@ async def replicas(keys: Path) -> AsyncIterator[dict[NodeId, Address]]:
         at = {}
         for id in MEMBERS:
             identity = Identity("comitia", id, PROTOCOL.name, PROTOCOL.codec.version)
-            links = Links(identity, Places(keys / "book", []), None, Keyring(keys, id))
+            links = Links(identity, MemoryAddressBook(keys / "book", []), None, Keyring(keys, id))
             await links.start(Address("127.0.0.1", 0), Silent())
             stack.push_async_callback(links.close)
             assert links._server is not None
@@ -48,10 +48,10 @@ async def replicas(keys: Path) -> AsyncIterator[dict[NodeId, Address]]:
         yield at
 
 
-async def told(client: Client, part: str) -> str:
+async def told(client: BftClient, part: str) -> str:
     """Return what a call says once it says `part`: at first the replicas may not be reached yet."""
     while True:
-        with pytest.raises(Refused) as error:
+        with pytest.raises(CommandFailed) as error:
             await client.call("INCR", "x")
         if part in str(error.value):
             return str(error.value)
@@ -67,10 +67,12 @@ def test_a_program_hears_whose_key_is_missing_where(tmp_path: Path) -> None:
 
     async def play() -> None:
         async with replicas(keys) as at:
-            async with Client(Settings(Keyring(more, -2), at, timeout_ms=200)) as client:
+            async with BftClient(GatewaySettings(Keyring(more, -2), at, timeout_ms=200)) as client:
                 text = await told(client, "hangs up on c2")
                 assert "copy members.pem" in text and str(more / "c2.pem") in text
-            async with Client(Settings(Keyring(other, CLIENT), at, timeout_ms=200)) as client:
+            async with BftClient(
+                GatewaySettings(Keyring(other, CLIENT), at, timeout_ms=200)
+            ) as client:
                 text = await told(client, "not in members.pem here")
                 assert str(other / "c1.pem") in text
 
@@ -87,15 +89,17 @@ def test_a_program_hears_at_once_that_another_uses_its_key(
     async def play() -> None:
         async with (
             replicas(keys) as at,
-            Client(Settings(Keyring(keys, CLIENT), at)) as first,
+            BftClient(GatewaySettings(Keyring(keys, CLIENT), at)) as first,
         ):
             while len(first._dialled.connected) < len(MEMBERS):
                 await asyncio.sleep(0.01)
-            async with Client(Settings(Keyring(keys, CLIENT), at, timeout_ms=200)) as client:
+            async with BftClient(
+                GatewaySettings(Keyring(keys, CLIENT), at, timeout_ms=200)
+            ) as client:
                 assert str(keys / "c1.pem") in await told(client, "c1 runs already")
-            monkeypatch.setattr(gateway_process, "WHO_S", 0.1)
-            patient = Settings(Keyring(keys, CLIENT), at, timeout_ms=10**9)
-            async with Client(patient) as client:
+            monkeypatch.setattr(gateway_process, "MEMBERSHIP_POLL_S", 0.1)
+            patient = GatewaySettings(Keyring(keys, CLIENT), at, timeout_ms=10**9)
+            async with BftClient(patient) as client:
                 for _ in range(2):  # while it waits, and afterwards
                     with pytest.raises(KeysError, match=f"comitia keys generate {keys} c2"):
                         await client.call("INCR", "x")

@@ -14,18 +14,18 @@ import pytest
 from comitia.bft.gateway import Gateway
 from comitia.bft.messages import (
     LEVEL,
-    Ask,
-    Member,
-    Members,
-    Told,
+    Membership,
+    ReplicaInfo,
+    ReplicaQuery,
+    ReplicaReply,
     batch_of,
-    decode_ask,
+    decode_query,
     digest,
     encode,
     timestamp,
 )
-from comitia.bft.replica_set import chosen
-from comitia.bft.reply_quorum import Poll
+from comitia.bft.replica_set import designated_replier
+from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId, replace
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply, pack_replies
@@ -73,7 +73,7 @@ class Replicas:
         self.members = tuple(range(1, size + 1))
         self.connected: Sequence[NodeId] = self.members
         self.sessions = {id: SessionTable(Redis(LEVEL)) for id in self.members}
-        self.lies: dict[NodeId, Callable[[Told], Told | None]] = {}
+        self.lies: dict[NodeId, Callable[[ReplicaReply], ReplicaReply | None]] = {}
         self.clocks = dict.fromkeys(self.members, NOW_MS)
         self.sent: list[int] = []
         self.objection = ""
@@ -93,25 +93,25 @@ class Replicas:
             for id in self.connected if not self.deaf else ():
                 self.sessions[id].apply(operation)
                 number = batch_of(timestamp)[1]
-                self.tell(id, timestamp, full=chosen(self.members, number) == id)
+                self.tell(id, timestamp, full=designated_replier(self.members, number) == id)
 
         return send
 
-    def follow(self, members: Sequence[NodeId], newcomers: Sequence[Member]) -> None:
+    def follow(self, members: Sequence[NodeId], newcomers: Sequence[ReplicaInfo]) -> None:
         self.followed = members, newcomers
 
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
-        ask: Ask = decode_ask(payload)
+        ask: ReplicaQuery = decode_query(payload)
         for id in (one,) if one else self.connected:
             if ask.commands:
                 self.show(id, ask)
             else:
                 self.tell(id, ask.timestamp, full=True)
 
-    def show(self, id: NodeId, ask: Ask) -> None:
+    def show(self, id: NodeId, ask: ReplicaQuery) -> None:
         packed = pack_replies(self.sessions[id].machine.read(ask.commands, ask.time_ms))
-        whole = packed if chosen(self.members, ask.timestamp) == id else None
-        self.send(id, Told(ask.timestamp, digest(packed), whole, 0, NOW_MS, len(packed)))
+        whole = packed if designated_replier(self.members, ask.timestamp) == id else None
+        self.send(id, ReplicaReply(ask.timestamp, digest(packed), whole, 0, NOW_MS, len(packed)))
 
     def tell(self, id: NodeId, timestamp: int, full: bool) -> None:
         replies = self.sessions[id].replies(-1, *batch_of(timestamp))
@@ -122,9 +122,9 @@ class Replicas:
         of, whole = digest(packed) if packed else b"", packed if full else None
         sessions = self.sessions[id]
         lapsed = sessions.machine.due(sessions.time_ms if timestamp else self.gateway.now_ms())
-        self.send(id, Told(timestamp, of, whole, newest, NOW_MS, len(packed), lapsed))
+        self.send(id, ReplicaReply(timestamp, of, whole, newest, NOW_MS, len(packed), lapsed))
 
-    def send(self, id: NodeId, told: Told | None) -> None:
+    def send(self, id: NodeId, told: ReplicaReply | None) -> None:
         if id in self.lies and told is not None:
             told = self.lies[id](told)
         if told is not None:
@@ -143,18 +143,20 @@ class Replicas:
         return replies[0]
 
 
-def false_reply(told: Told) -> Told:
+def false_reply(told: ReplicaReply) -> ReplicaReply:
     packed = pack_replies([b"a lie"])
-    return Told(told.timestamp, digest(packed), packed, told.newest, 1)
+    return ReplicaReply(told.timestamp, digest(packed), packed, told.newest, 1)
 
 
-def other_bytes(told: Told) -> Told:
+def other_bytes(told: ReplicaReply) -> ReplicaReply:
     """Its digest is right, and what it sends for it is not."""
-    return Told(told.timestamp, told.digest, pack_replies([b"a lie"]), told.newest, told.now_ms)
+    return ReplicaReply(
+        told.timestamp, told.digest, pack_replies([b"a lie"]), told.newest, told.now_ms
+    )
 
 
-def wrong_incarnation(told: Told) -> Told:
-    return Told(told.timestamp, b"", None, 1 << 60, told.now_ms)
+def wrong_incarnation(told: ReplicaReply) -> ReplicaReply:
+    return ReplicaReply(told.timestamp, b"", None, 1 << 60, told.now_ms)
 
 
 @pytest.mark.parametrize("lie", [false_reply, other_bytes, wrong_incarnation, lambda told: None])
@@ -449,12 +451,15 @@ def test_the_timestamp_of_a_batch_names_it() -> None:
 
 
 def test_a_gateway_learns_the_members_from_f_plus_one_replicas() -> None:
-    five, false = Member(5, "five:7101", b"certificate"), Member(5, "liar:7101", b"its own")
-    known = [Member(id, f"{id}:7101", b"") for id in (2, 3, 4)]
+    five, false = (
+        ReplicaInfo(5, "five:7101", b"certificate"),
+        ReplicaInfo(5, "liar:7101", b"its own"),
+    )
+    known = [ReplicaInfo(id, f"{id}:7101", b"") for id in (2, 3, 4)]
 
-    def told(epoch: int, *members: Member) -> bytes:
-        packed = encode(Members(epoch, members))
-        return encode(Told(0, digest(packed), packed, 0, NOW_MS))
+    def told(epoch: int, *members: ReplicaInfo) -> bytes:
+        packed = encode(Membership(epoch, members))
+        return encode(ReplicaReply(0, digest(packed), packed, 0, NOW_MS))
 
     replicas = Replicas()
     gateway = replicas.gateway
@@ -474,9 +479,9 @@ def test_tentative_replies_count_when_a_quorum_gives_them_with_one_vote() -> Non
     packed = pack_replies([b"OK"])
 
     def said(*votes: str, quorum: int = 3) -> bool:
-        poll, found = Poll(2, quorum, epoch=1), None
+        poll, found = ReplyQuorum(2, quorum, epoch=1), None
         for src, vote in enumerate(votes, 1):
-            told = Told(7, digest(packed) + vote.encode(), packed, 0, NOW_MS)
+            told = ReplicaReply(7, digest(packed) + vote.encode(), packed, 0, NOW_MS)
             assert found is None, "believed too soon"
             found = poll.add(src, told)
         return found == packed
@@ -493,10 +498,10 @@ def test_tentative_replies_count_when_a_quorum_gives_them_with_one_vote() -> Non
 
 def test_of_what_one_replica_answers_to_a_request_only_the_last_is_kept() -> None:
     """Else a liar could fill the memory of a gateway."""
-    poll, right = Poll(2), pack_replies([b"OK"])
+    poll, right = ReplyQuorum(2), pack_replies([b"OK"])
     for number in range(9):
         packed = pack_replies([b"%d" % number])
-        assert poll.add(1, Told(7, digest(packed), packed, 0, NOW_MS)) is None
+        assert poll.add(1, ReplicaReply(7, digest(packed), packed, 0, NOW_MS)) is None
     assert len(poll._replies) == 1
-    assert poll.add(2, Told(7, digest(right), right, 0, NOW_MS)) is None
-    assert poll.add(3, Told(7, digest(right), None, 0, NOW_MS)) == right
+    assert poll.add(2, ReplicaReply(7, digest(right), right, 0, NOW_MS)) is None
+    assert poll.add(3, ReplicaReply(7, digest(right), None, 0, NOW_MS)) == right

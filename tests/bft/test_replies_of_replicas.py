@@ -7,8 +7,16 @@ from typing import Any
 
 import pytest
 
-from comitia.bft import Answering, may_ask, messages
-from comitia.bft.messages import LEVEL, Ask, Told, decode_told, digest, encode, timestamp
+from comitia.bft import ReplicaService, is_authorized, messages
+from comitia.bft.messages import (
+    LEVEL,
+    ReplicaQuery,
+    ReplicaReply,
+    decode_reply,
+    digest,
+    encode,
+    timestamp,
+)
 from comitia.kernel import NodeId, Propose, View
 from comitia.machines.redis import Redis
 from comitia.machines.reply import unpack_replies
@@ -29,8 +37,8 @@ class Host:
     def __init__(self, id: NodeId) -> None:
         self.node: Any = PROTOCOL.make(id, (1, 2, 3, 4))
         self.view = View("backup", 0, 1, 0, 0, voters=(1, 2, 3, 4))
-        self.told: list[Told] = []
-        self.service = Answering(Redis(LEVEL))
+        self.told: list[ReplicaReply] = []
+        self.service = ReplicaService(Redis(LEVEL))
         self.service.attach(self)  # type: ignore[arg-type]
 
     def wake(self) -> None:
@@ -41,7 +49,7 @@ class Host:
 
     def send_application(self, to: NodeId, payload: bytes) -> None:
         assert to == CLIENT
-        self.told.append(decode_told(payload))
+        self.told.append(decode_reply(payload))
 
     def apply(self, sequence: int, *command: bytes) -> None:
         batch = Batch(CLIENT, 1, sequence, sequence, 1000, [command])
@@ -52,7 +60,7 @@ class Host:
         self.service.foresee(sequence, batch, VOTE)
         return batch
 
-    def ask(self, ask: Ask) -> Told:
+    def ask(self, ask: ReplicaQuery) -> ReplicaReply:
         """Return what a client is told."""
         self.service.application_message(CLIENT, encode(ask))
         for request in self.service.requests():
@@ -81,16 +89,16 @@ def test_replies_that_fit_into_no_frame_are_refused_alike_and_stop_no_replica(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They are answered alike: each as long as there is room for it."""
-    monkeypatch.setattr(messages, "LONGEST", 3 * len(LONG))
+    monkeypatch.setattr(messages, "MAX_REPLY_BYTES", 3 * len(LONG))
     get, get_thrice = [b"GET", b"k"], [b"MGET", b"k", b"k", b"k"]
     whole = []
     for host in hosts():
         host.apply(1, b"SET", b"k", LONG)
-        told = host.ask(Ask(-1, [get, get_thrice, get, get]))
-        assert told.size < messages.LONGEST
+        told = host.ask(ReplicaQuery(-1, [get, get_thrice, get, get]))
+        assert told.size < messages.MAX_REPLY_BYTES
         whole += [] if told.replies is None else unpack_replies(told.replies)
         host.apply(2, b"EVAL", b"return redis.call('MGET', 'k', 'k', 'k')", b"0")
-        told = host.ask(Ask(timestamp(1, 2)))
+        told = host.ask(ReplicaQuery(timestamp(1, 2)))
         assert told.replies is not None and unpack_replies(told.replies) == [messages.TOO_LONG]
     assert whole == [LONG, messages.TOO_LONG, LONG, messages.TOO_LONG]
 
@@ -100,7 +108,7 @@ def test_who_is_asked_again_sends_the_whole_reply() -> None:
     for host in hosts():
         host.apply(1, b"SET", b"k", LONG)
         host.apply(2, b"GET", b"k")
-        again = host.ask(Ask(timestamp(1, 2)))
+        again = host.ask(ReplicaQuery(timestamp(1, 2)))
         assert again.replies is not None and unpack_replies(again.replies) == [LONG]
 
 
@@ -109,7 +117,9 @@ def test_what_only_reads_is_answered_as_it_is() -> None:
     for host in replicas:
         host.apply(1, b"SET", b"k", LONG, b"PX", b"500")
     before = [host.service.digest() for host in replicas]
-    told = [host.ask(Ask(-3, [(b"GET", b"k"), (b"PTTL", b"k")], 1100)) for host in replicas]
+    told = [
+        host.ask(ReplicaQuery(-3, [(b"GET", b"k"), (b"PTTL", b"k")], 1100)) for host in replicas
+    ]
     assert len({each.digest for each in told}) == 1
     (whole,) = [each.replies for each in told if each.replies is not None]
     assert unpack_replies(whole) == [LONG, 400]
@@ -129,7 +139,7 @@ def test_what_would_change_something_is_left_to_the_order() -> None:
         ([()], 0),
         ([(b"GET", b"k")], 1500),
     ):
-        told = host.ask(Ask(-1, commands, time_ms))
+        told = host.ask(ReplicaQuery(-1, commands, time_ms))
         assert (told.digest, told.replies) == (b"", b""), commands
     assert host.service.digest() == before
 
@@ -140,10 +150,10 @@ def test_what_was_executed_early_is_told_with_a_vote_until_it_is_decided() -> No
     (told,) = host.told
     assert told.replies is not None and unpack_replies(told.replies) == [1]
     assert told.digest == digest(told.replies) + VOTE and host.service.ahead
-    assert host.ask(Ask(timestamp(1, 1))).digest == told.digest
+    assert host.ask(ReplicaQuery(timestamp(1, 1))).digest == told.digest
     host.service.apply(1, batch)
     assert not host.service.ahead and len(host.told) == 2, "told again only who asks"
-    assert host.ask(Ask(timestamp(1, 1))).digest == digest(told.replies)
+    assert host.ask(ReplicaQuery(timestamp(1, 1))).digest == digest(told.replies)
     host.applied = 1
     host.apply(2, b"INCR", b"k")
     told = host.told[-1]
@@ -174,7 +184,7 @@ def test_a_client_asks_neither_in_the_name_of_another_nor_for_a_time_that_is_far
         return encode_batch(Batch(CLIENT, 1, 1, 1, time_ms, [(b"SET", b"k", b"1")]))
 
     now_ms, hour_ms = time.time_ns() // 1_000_000, 3_600_000
-    assert may_ask(CLIENT, dated(now_ms + hour_ms)) and may_ask(CLIENT, dated(0))
-    assert not may_ask(CLIENT, dated(now_ms + 25 * hour_ms))
-    assert not may_ask(CLIENT - 1, dated(now_ms))
-    assert not may_ask(CLIENT, b"no batch")
+    assert is_authorized(CLIENT, dated(now_ms + hour_ms)) and is_authorized(CLIENT, dated(0))
+    assert not is_authorized(CLIENT, dated(now_ms + 25 * hour_ms))
+    assert not is_authorized(CLIENT - 1, dated(now_ms))
+    assert not is_authorized(CLIENT, b"no batch")

@@ -15,7 +15,7 @@ from door_commands import inner, of_etcd, of_zookeeper
 from plain_commands import KNOWN, command
 
 from comitia.extension import native
-from comitia.frontends.redis.permissions import plain
+from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.etcd.machine import Etcd
 from comitia.machines.redis import Redis
@@ -26,7 +26,7 @@ from comitia.machines.zookeeper.records import string
 from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from comitia.wire.redis.encoder import bulk_command, join
 
-PLAIN = plain(LEVEL)
+PLAIN = plain_commands(LEVEL)
 
 
 def packed(commands):

@@ -15,7 +15,7 @@ from plain_commands import KEYS, KNOWN, MISFITS, OTHERS, command
 
 from comitia import extension
 from comitia.frontends.redis import RedisFrontend
-from comitia.frontends.redis.permissions import plain
+from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
@@ -28,7 +28,7 @@ from comitia.wire.redis.encoder import bulk_command
 
 pytestmark = pytest.mark.usefixtures("native")
 
-PLAIN = plain(LEVEL)
+PLAIN = plain_commands(LEVEL)
 SETTINGS = ["WATCH 1 k", "UNWATCH 1", "UNWATCH 1", "QUOTA 2", "QUOTA 0", "LIMIT 0 noeviction"]
 SETTINGS += ["LIMIT 9999999 allkeys-lru"]
 

@@ -13,8 +13,8 @@ import pytest
 from door_commands import PATHS, inner, of_etcd, of_zookeeper
 from plain_commands import damaged
 
-from comitia.frontends.etcd.connection import Client
-from comitia.frontends.etcd.dispatch import Services
+from comitia.frontends.etcd.connection import EtcdConnection
+from comitia.frontends.etcd.dispatch import Dispatcher
 from comitia.machines.etcd.key_value import following, record
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.multiplexer import Multiplexer
@@ -224,9 +224,9 @@ class Connection:
         door.cluster, door.budget, door.strangers = None, ClientBudget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()
-        services = Services(door)
+        services = Dispatcher(door)
         services.who, services.touch = b"\x08\x01\x10\x02", lambda client: None
-        self.client = Client(services)
+        self.client = EtcdConnection(services)
         self.client._transport = SimpleNamespace(
             write=self._write, is_closing=lambda: True, get_write_buffer_size=int
         )

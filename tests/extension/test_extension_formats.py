@@ -11,14 +11,14 @@ import pytest
 from plain_commands import KNOWN, MISFITS, command, damaged
 
 from comitia import extension
-from comitia.frontends.redis.permissions import plain
+from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.reply import OK, Failure
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, bulk_command
 from comitia.wire.redis.parser import RequestParser
 
-PLAIN = plain(LEVEL)
+PLAIN = plain_commands(LEVEL)
 GET, SET = [b"GET", b"k"], [b"SET", b"k", b"v"]
 
 
@@ -63,7 +63,10 @@ def test_the_log_has_the_same_bytes_at_every_length(native, size: int) -> None:
 def test_it_takes_only_the_commands_that_the_client_may_send(native) -> None:
     assert native.parse(bulk_command(SET), PLAIN) == [SET]
     assert native.parse(bulk_command(SET), {}) is None
-    assert native.parse(bulk_command(GET) + bulk_command(SET), plain(LEVEL, tight=True)) is None
+    assert (
+        native.parse(bulk_command(GET) + bulk_command(SET), plain_commands(LEVEL, tight=True))
+        is None
+    )
     assert native.parse(bulk_command([*GET, b"more"]), PLAIN) is None
     assert native.parse(bulk_command([b"SET", b"k", bytes(1 << 20)]), PLAIN) is None
     assert native.parse(b"", PLAIN) is None

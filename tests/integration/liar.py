@@ -12,8 +12,8 @@ import sys
 from dataclasses import replace
 from typing import Any
 
-from comitia.bft import Answering
-from comitia.bft.messages import Told, decode_told, digest, encode
+from comitia.bft import ReplicaService
+from comitia.bft.messages import ReplicaReply, decode_reply, digest, encode
 from comitia.cli import main
 from comitia.frontends import registry
 from comitia.frontends.redis import RedisFrontend
@@ -25,7 +25,7 @@ from comitia.protocols.pbft.byzantine_nodes import ATTACKS, make_liar
 from comitia.protocols.pbft.options import Options
 
 
-class Lying(Answering):
+class Lying(ReplicaService):
     """Tells clients that everything is 666, and that its clock is a year ahead."""
 
     def _send(
@@ -40,9 +40,9 @@ class Lying(Answering):
         send, false = self.host.send_application, pack_replies([b"666"])
 
         def lie(to: NodeId, payload: bytes) -> None:
-            told: Told = decode_told(payload)
+            told: ReplicaReply = decode_reply(payload)
             year = told.now_ms + 365 * 86_400_000
-            send(to, encode(Told(told.timestamp, digest(false), false, 1 << 40, year)))
+            send(to, encode(ReplicaReply(told.timestamp, digest(false), false, 1 << 40, year)))
 
         self.host.send_application = lie  # type: ignore[method-assign]
         try:
@@ -66,7 +66,7 @@ if __name__ == "__main__":
         told = tuple(ATTACKS) if "all" in attacks else tuple(set(attacks) & set(ATTACKS))
         if told:
             protocol = replace(pbft.PROTOCOL, make=liar(told))
-        service = Lying if {"all", "replies"} & set(attacks) else Answering
+        service = Lying if {"all", "replies"} & set(attacks) else ReplicaService
         return protocol, lambda: RedisFrontend(service(Redis()))
 
     registry.server_factory = lying

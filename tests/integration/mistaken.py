@@ -9,14 +9,14 @@ import sys
 from typing import Any
 
 from comitia.cli import main
-from comitia.frontends.etcd.watch_events import Index
-from comitia.frontends.zookeeper.connection import Client
+from comitia.frontends.etcd.watch_events import WatchIndex
+from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 from comitia.machines.etcd import transactions
 from comitia.machines.zookeeper.tree import DataTree
 from comitia.protocols.raft.configuration import Configuration
 from comitia.service.lease_deadlines import LeaseDeadlines
 
-find, create = Index.find, DataTree.create
+find, create = WatchIndex.find, DataTree.create
 
 
 def create_twice(tree: DataTree, path: bytes, *more: Any) -> bytes:
@@ -33,10 +33,10 @@ MISTAKES = {
         lambda self, ttl_ms: self._running_ms + ttl_ms // 50,
     ),
     "writes-count-twice": (DataTree, "create", create_twice),
-    "watches-are-silent": (Client, "notify", lambda *_: None),
+    "watches-are-silent": (ZooKeeperConnection, "notify", lambda *_: None),
     "guards-always-hold": (transactions, "_compares", lambda *_: True),
     "watches-miss-a-key": (
-        Index,
+        WatchIndex,
         "find",
         lambda self, key: [] if key == b"ledger/0/3" else find(self, key),
     ),

@@ -31,8 +31,8 @@ from slowness import PATIENT
 from test_linearizable import Clients
 from test_redis_py import differences
 
-from comitia.bft.client import Client, Refused
-from comitia.bft.gateway_process import Settings
+from comitia.bft.client import BftClient, CommandFailed
+from comitia.bft.gateway_process import GatewaySettings
 from comitia.node.tls.keyring import CLIENT, Keyring
 from comitia.ops.local_cluster import LocalGateway
 from comitia.ops.local_setup import stored_identities
@@ -338,11 +338,11 @@ def test_status_names_a_replica_that_was_caught_in_a_lie(tmp_path: Path) -> None
 def test_a_program_asks_the_replicas_itself_and_one_of_them_lies(tmp_path: Path) -> None:
     async def visit(cluster: Gated) -> None:
         at = {id: Address("127.0.0.1", cluster.peer[id]) for id in cluster.ids}
-        settings = Settings(Keyring(tmp_path / "keys", CLIENT), at, timeout_ms=50_000)
-        async with Client(settings) as client:
+        settings = GatewaySettings(Keyring(tmp_path / "keys", CLIENT), at, timeout_ms=50_000)
+        async with BftClient(settings) as client:
             assert [await client.call("INCR", "visits") for _ in range(9)] == list(range(1, 10))
             assert await client.call("GET", "visits") == b"9"
-            with pytest.raises(Refused, match="WRONGTYPE"):
+            with pytest.raises(CommandFailed, match="WRONGTYPE"):
                 await client.call("LPUSH", "visits", 1)
 
     with serving(cluster := patient(tmp_path, liars={1: "all"})):

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from comitia.frontends.redis.leaderless_commands import GRACE_MS, CasPaxosRegisters, redis_cell
-from comitia.frontends.redis.leaderless_scripts import ELSEWHERE
+from comitia.frontends.redis.leaderless_scripts import UNDECLARED_KEY
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
@@ -252,5 +252,5 @@ def test_a_script_uses_the_register_that_it_names_and_no_other(host: Registry) -
     assert ask("EVALSHA", name.decode(), "1", "lock", "me") == 1
     assert ask("EVALSHA", "0" * 40, "1", "lock") == NO_SCRIPT
     for call in ("'set', 'other', 1", "'get', 'other'", "'mget', 'k', 'other'", "'dbsize'"):
-        assert ask("EVAL", f"return redis.pcall({call})", "1", "k") == ELSEWHERE
+        assert ask("EVAL", f"return redis.pcall({call})", "1", "k") == UNDECLARED_KEY
     assert list(host.values) == []

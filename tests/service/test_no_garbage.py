@@ -14,7 +14,7 @@ import pytest
 from redis_peer import Peer
 from served_member import Stage
 
-from comitia.frontends.redis.connection import Connection
+from comitia.frontends.redis.connection import RedisConnection
 from comitia.system.ports import free_ports
 
 
@@ -47,7 +47,7 @@ def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: 
     while stage.front.door.connections and time.monotonic() < until_s:
         time.sleep(0.01)
     stage.set(lambda cluster: None)  # a turn of the loop later
-    left = [each for each in gc.get_objects() if type(each) is Connection]
+    left = [each for each in gc.get_objects() if type(each) is RedisConnection]
     assert [each for each in left if each.door is stage.front.door] == []
 
 

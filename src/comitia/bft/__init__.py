@@ -7,6 +7,6 @@ a Redis port, and `client.py` inside a program.
 """
 
 from comitia.bft.gateway import Gateway
-from comitia.bft.replica_service import Answering, may_ask
+from comitia.bft.replica_service import ReplicaService, is_authorized
 
-__all__ = ["Answering", "Gateway", "may_ask"]
+__all__ = ["Gateway", "ReplicaService", "is_authorized"]

@@ -1,6 +1,6 @@
 """A client inside a program: it asks the replicas directly, without a gateway.
 
-    async with Client(Settings(Keyring(Path("keys"), CLIENT), replicas)) as client:
+    async with BftClient(GatewaySettings(Keyring(Path("keys"), CLIENT), replicas)) as client:
         assert await client.call("INCR", "visits") == 1
 
 It accepts the same answers as a gateway.  Each running client needs a key of its own.
@@ -12,14 +12,14 @@ import asyncio
 from collections.abc import Sequence
 from typing import Self
 
-from comitia.bft.gateway_process import Dialled, Settings
+from comitia.bft.gateway_process import GatewaySettings, ReplicaLinks
 from comitia.frontends.redis.pipeline_abort import error_of
 from comitia.machines.redis import only_reads
 from comitia.machines.reply import Failure, Reply
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Unknown
 
 
-class Refused(Exception):
+class CommandFailed(Exception):
     """The replicas have answered with an error, or not at all: the text is that of Redis.
 
     If they do not talk to this client, the text gives the reason: mostly a key that is missing in a
@@ -27,14 +27,14 @@ class Refused(Exception):
     """
 
 
-class Client:
+class BftClient:
     """Calls Redis commands in database 0."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: GatewaySettings) -> None:
         self._settings = settings
 
     async def __aenter__(self) -> Self:
-        self._dialled = Dialled(self._settings)
+        self._dialled = ReplicaLinks(self._settings)
         self._dialled.start()
         self._following = asyncio.create_task(self._dialled.keep_up())
         self._following.add_done_callback(lambda done: self._dialled.gateway.end())
@@ -67,7 +67,7 @@ class Client:
         if isinstance(reply, NotExecuted | Unknown):
             reply = error_of(reply)
         if isinstance(reply, Failure):
-            raise Refused(reply.text)
+            raise CommandFailed(reply.text)
         return reply
 
     def _check_key(self) -> None:

@@ -23,18 +23,18 @@ import msgspec
 
 from comitia.bft.messages import (
     LEVEL,
-    SEQUENCES,
-    WHO,
-    Ask,
-    Member,
-    Told,
-    decode_told,
+    MEMBERSHIP_QUERY,
+    SEQUENCE_BITS,
+    ReplicaInfo,
+    ReplicaQuery,
+    ReplicaReply,
+    decode_reply,
     encode,
     timestamp,
 )
-from comitia.bft.read_only import Reading
-from comitia.bft.replica_set import Roster
-from comitia.bft.reply_quorum import Poll
+from comitia.bft.read_only import ReadOnlyRequests
+from comitia.bft.replica_set import ReplicaSet
+from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.sessions import Batch, encode_batch
@@ -47,18 +47,18 @@ from comitia.service.batching.polling import ClientPolling
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback, Unknown
 from comitia.service.replicated import BEHIND, UNKNOWN
 
-AGAIN_S = 0.2
-"""How long a request waits before it is sent again; doubled each time, up to `LONGEST_S`."""
-LONGEST_S = 2.0
+RETRY_S = 0.2
+"""How long a request waits before it is sent again; doubled each time, up to `MAX_RETRY_S`."""
+MAX_RETRY_S = 2.0
 
-NOBODY = NotExecuted(
+TOO_FEW_REPLICAS = NotExecuted(
     Reason.NO_QUORUM, "too few replicas are reached to tell a lie from the truth; try again"
 )
 
-LATE = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; try again")
+TIMED_OUT = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; try again")
 
 
-class Replicas(Protocol):
+class ReplicaTransport(Protocol):
     """A gateway's connections to the replicas."""
 
     @property
@@ -75,7 +75,7 @@ class Replicas(Protocol):
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
         """Send `payload` to the services of all replicas, or of `one`."""
 
-    def follow(self, members: Collection[NodeId], newcomers: Collection[Member]) -> None:
+    def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
         """Replace the set of replicas; the addresses of `newcomers` were not known before."""
 
 
@@ -88,19 +88,19 @@ class Gateway:
         self,
         client: NodeId,
         members: Collection[NodeId],
-        replicas: Replicas,
+        replicas: ReplicaTransport,
         timeout_ms: int = TIMEOUT_MS,
     ) -> None:
         """A command is given up after `timeout_ms` and the time that its size needs."""
         self.client, self._replicas = client, replicas
-        self._roster = Roster(members)
+        self._roster = ReplicaSet(members)
         self.intake = Intake(timeout_ms)
         self.intake.give_up = self._give_up
         self._waiting: deque[PendingBatch] = deque()
         self._under_way: PendingBatch | None = None
         self._send: Callable[[], None] = lambda: None
-        self._poll = Poll(self.needed)
-        self._reading = Reading(self._roster, replicas.ask, self._answer, self._order)
+        self._poll = ReplyQuorum(self.needed)
+        self._reading = ReadOnlyRequests(self._roster, replicas.ask, self._answer, self._order)
         self._incarnation, self._sequence = 0, 0
         self._entered = False
         """Whether the replicas have heard of this incarnation."""
@@ -110,7 +110,7 @@ class Gateway:
             False  # whether a turn is due; whether replicas have answered since the last
         )
         self._again: asyncio.TimerHandle | None = None
-        self._pause_s, self._weight = AGAIN_S, 0
+        self._pause_s, self._weight = RETRY_S, 0
         """How long a request waits before it is repeated, and its bytes, for all replicas."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
         self.answered = self.repeated = self.given_up = 0
@@ -212,7 +212,7 @@ class Gateway:
         self._under_way = gathered
         self.intake.waiting -= len(gathered.commands)
         self._linger.sent()
-        if self._entered and self._sequence + 1 < 1 << SEQUENCES:
+        if self._entered and self._sequence + 1 < 1 << SEQUENCE_BITS:
             self._ask(gathered.commands)
         else:
             self._enter(max(self.now_ms(), self._incarnation + 1))
@@ -229,8 +229,8 @@ class Gateway:
     def _ask(self, commands: Sequence[Command]) -> None:
         """Make the next request."""
         self._sequence += 1
-        roster, self._pause_s = self._roster, AGAIN_S
-        self._poll = Poll(roster.needed, roster.quorum, roster.epoch)
+        roster, self._pause_s = self._roster, RETRY_S
+        self._poll = ReplyQuorum(roster.needed, roster.quorum, roster.epoch)
         batch = Batch(
             self.client,
             self._incarnation,
@@ -259,31 +259,31 @@ class Gateway:
     def _repeat(self) -> None:
         """There is no answer yet: the request, or its reply, may be lost."""
         self.repeated += 1
-        self._pause_s = min(2 * self._pause_s, LONGEST_S)
+        self._pause_s = min(2 * self._pause_s, MAX_RETRY_S)
         if self._poll.agreed:
             self._roster.on_silence(self._sequence)
             self._fetch()
             return
         self._send()
-        self._replicas.ask(encode(Ask(self._timestamp)))
+        self._replicas.ask(encode(ReplicaQuery(self._timestamp)))
         self.ask_who()  # other clients may know other members by now, whose votes do not count here
         self._repeat_later(self._weight)
 
     def _fetch(self) -> None:
         """The digest of the right replies is known: let another replica send them."""
-        self._replicas.ask(encode(Ask(self._timestamp)), self._poll.another())
+        self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._poll.another())
         self._repeat_later(self._poll.size)
 
     def on_told(self, src: NodeId, payload: bytes) -> None:
         """Handle a message of replica `src`."""
         try:
-            told: Told = decode_told(payload)
+            told: ReplicaReply = decode_reply(payload)
         except msgspec.MsgspecError:
             return  # an obvious lie
         if src not in self._roster.members:
             return
         (self._lapsed.add if told.lapsed else self._lapsed.discard)(src)
-        if told.timestamp == WHO:
+        if told.timestamp == MEMBERSHIP_QUERY:
             self._on_members(src, told)
             self._remove_lapsed()
             return
@@ -320,9 +320,9 @@ class Gateway:
 
     def ask_who(self) -> None:
         """Ask whether the members are still the same."""
-        self._replicas.ask(encode(Ask(WHO)))
+        self._replicas.ask(encode(ReplicaQuery(MEMBERSHIP_QUERY)))
 
-    def _on_members(self, src: NodeId, told: Told) -> None:
+    def _on_members(self, src: NodeId, told: ReplicaReply) -> None:
         newcomers = self._roster.on_told(src, told.replies)
         if newcomers is not None:
             members = self._roster.members
@@ -388,7 +388,7 @@ class Gateway:
         """Return the outcome of commands that were not sent."""
         if objection := self._replicas.objection:
             return NotExecuted(Reason.NO_QUORUM, objection)
-        return NOBODY if len(self._replicas.connected) < self.needed else LATE
+        return TOO_FEW_REPLICAS if len(self._replicas.connected) < self.needed else TIMED_OUT
 
     def end(self) -> None:
         """Give up everything, including future commands: replicas will not answer any more."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import structlog
 
 from comitia.bft.gateway import Gateway
-from comitia.bft.messages import Member
+from comitia.bft.messages import ReplicaInfo
 from comitia.frontends.redis.listener import RedisListener
 from comitia.kernel import Codec, NodeId, replace
 from comitia.node.clocks import wall_ms
@@ -31,7 +31,7 @@ from comitia.service.member_process import stop_signal_event
 from comitia.system.addresses import Address
 from comitia.system.systemd import notify
 
-WHO_S = 5.0
+MEMBERSHIP_POLL_S = 5.0
 """How often replicas are asked for the members: a longer time than they need to notice that another
 gateway is gone.
 """
@@ -39,7 +39,7 @@ gateway is gone.
 log = structlog.get_logger("comitia")
 
 
-class Settings:
+class GatewaySettings:
     """The settings of a gateway."""
 
     def __init__(
@@ -63,17 +63,17 @@ class Settings:
         self.cluster, self.timeout_ms = cluster, timeout_ms
 
 
-class Places(Book):
+class MemoryAddressBook(Book):
     """The addresses of the replicas, kept in memory: a gateway has no disk."""
 
     def _save(self) -> None:
         """Do nothing: there is no disk."""
 
 
-class Dialled:
-    """A gateway's connections to the replicas: see `comitia.bft.gateway.Replicas`."""
+class ReplicaLinks:
+    """A gateway's connections to the replicas: see `comitia.bft.gateway.ReplicaTransport`."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: GatewaySettings) -> None:
         ring, codec = settings.keyring, PROTOCOL.codec
         self._codec: Codec = codec
         self._cluster, self._members = settings.cluster, tuple(settings.members)
@@ -81,7 +81,7 @@ class Dialled:
         identity = Identity(settings.cluster, ring.id, PROTOCOL.name, codec.version)
         places = [Place(id, at) for id, at in settings.members.items()]
         self._ring = ring
-        self.links = Links(identity, Places(Path("/dev/null/book"), places), None, ring)
+        self.links = Links(identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring)
         self.gateway = Gateway(ring.id, self._members, self, settings.timeout_ms)
 
     def start(self) -> None:
@@ -91,10 +91,10 @@ class Dialled:
 
     async def keep_up(self) -> None:
         """Regularly ask for the members.  Raises KeysError: another gateway has this key."""
-        await asyncio.sleep(WHO_S)
+        await asyncio.sleep(MEMBERSHIP_POLL_S)
         while not self.is_second:
             self.gateway.ask_who()
-            await asyncio.sleep(WHO_S)
+            await asyncio.sleep(MEMBERSHIP_POLL_S)
         own, next = name_of(self._ring.id), name_of(self._ring.id - 1)
         raise KeysError(
             f"another gateway runs with the key of {own}, or a program, and each needs its own: "
@@ -122,7 +122,7 @@ class Dialled:
         enough = (id for id in alike if said.count(alike[id]) >= self.gateway.needed)
         return reasons.get(next(enough, 0), "")
 
-    def follow(self, members: Collection[NodeId], newcomers: Collection[Member]) -> None:
+    def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
         """Replace the known members."""
         self._ring.learn({each.id: each.certificate for each in newcomers})
         came = [Place(each.id, Address.parse(each.at)) for each in newcomers]
@@ -162,11 +162,11 @@ class Dialled:
         log.info("linked", node=peer)
 
 
-async def run(settings: Settings, redis: Address) -> None:
+async def run(settings: GatewaySettings, redis: Address) -> None:
     """Serve Redis clients at `redis` until a signal says to stop.  Raises PortTaken, KeysError."""
     listen: socket.socket = listening("redis", str(redis))
     stopped = stop_signal_event()
-    dialled = Dialled(settings)
+    dialled = ReplicaLinks(settings)
     door = RedisListener(dialled.gateway)
     if settings.password is not None:
         door.access.set_password(settings.password.encode())

@@ -19,11 +19,11 @@ from comitia.node.transport import frames
 
 LEVEL = 1
 """Features that replicas and gateways all know: see `comitia.machines.redis.command_spec`."""
-SEQUENCES = 20
+SEQUENCE_BITS = 20
 """This many bits of a timestamp are the batch's sequence; those above are its incarnation."""
 
 
-class Ask(Record):
+class ReplicaQuery(Record):
     """A client's question to a replica: what is the result of this request?  Or, with commands,
     which only read: what is your answer to them?
     """
@@ -37,11 +37,11 @@ class Ask(Record):
     """The configuration whose members are asked to read."""
 
 
-WHO = 0
+MEMBERSHIP_QUERY = 0
 """The timestamp of the question for the members."""
 
 
-class Member(Record):
+class ReplicaInfo(Record):
     """A replica, as others know it."""
 
     id: NodeId
@@ -50,14 +50,14 @@ class Member(Record):
     certificate: bytes
 
 
-class Members(Record):
+class Membership(Record):
     """All replicas of one configuration."""
 
     epoch: int
-    members: tuple[Member, ...]
+    members: tuple[ReplicaInfo, ...]
 
 
-class Told(Record):
+class ReplicaReply(Record):
     """A replica's answer to a client's request."""
 
     timestamp: int
@@ -80,35 +80,38 @@ class Told(Record):
 
 
 encode = msgspec.msgpack.Encoder().encode
-decode_ask = msgspec.msgpack.Decoder(Ask).decode
-decode_members = msgspec.msgpack.Decoder(Members).decode
-decode_told = msgspec.msgpack.Decoder(Told).decode
+decode_query = msgspec.msgpack.Decoder(ReplicaQuery).decode
+decode_membership = msgspec.msgpack.Decoder(Membership).decode
+decode_reply = msgspec.msgpack.Decoder(ReplicaReply).decode
 
 
 def timestamp(incarnation: int, sequence: int) -> int:
     """Return the timestamp of a batch, which is unique for its client."""
-    assert 0 < sequence < 1 << SEQUENCES
-    return incarnation << SEQUENCES | sequence
+    assert 0 < sequence < 1 << SEQUENCE_BITS
+    return incarnation << SEQUENCE_BITS | sequence
 
 
 def batch_of(timestamp: int) -> tuple[int, int]:
     """Return the incarnation and the sequence of the batch with this timestamp."""
-    return timestamp >> SEQUENCES, timestamp & (1 << SEQUENCES) - 1
+    return timestamp >> SEQUENCE_BITS, timestamp & (1 << SEQUENCE_BITS) - 1
 
 
-LONGEST = frames.LIMIT - (1 << 16)
+MAX_REPLY_BYTES = frames.LIMIT - (1 << 16)
 """The most bytes of all replies to one request: with the other data they fit into a frame."""
 TOO_LONG = Failure(
     f"ERR executed, and the reply cannot be sent: all that is answered at a time has at most "
-    f"{LONGEST} bytes; ask for less"
+    f"{MAX_REPLY_BYTES} bytes; ask for less"
 )
 
 
 def pack(replies: Sequence[Reply]) -> bytes:
     """Return `replies` in encoded form, with TOO_LONG in place of those that do not fit."""
-    if least_size(replies) <= LONGEST and len(whole := pack_replies(replies)) <= LONGEST:
+    if (
+        least_size(replies) <= MAX_REPLY_BYTES
+        and len(whole := pack_replies(replies)) <= MAX_REPLY_BYTES
+    ):
         return whole
-    room, told = LONGEST - len(pack_replies([TOO_LONG] * len(replies))), []
+    room, told = MAX_REPLY_BYTES - len(pack_replies([TOO_LONG] * len(replies))), []
     for reply in replies:
         fits = least_size(reply) <= room and (size := len(pack_replies([reply]))) <= room
         told.append(reply if fits else TOO_LONG)
@@ -116,10 +119,10 @@ def pack(replies: Sequence[Reply]) -> bytes:
     return pack_replies(told)
 
 
-DIGEST = 32
+DIGEST_BYTES = 32
 """The number of bytes of a digest."""
 
 
 def digest(replies: bytes) -> bytes:
     """Return the digest that represents replies sent by another replica."""
-    return blake2b(replies, digest_size=DIGEST).digest()
+    return blake2b(replies, digest_size=DIGEST_BYTES).digest()

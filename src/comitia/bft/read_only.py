@@ -11,25 +11,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from comitia.bft.messages import Ask, Told, encode
-from comitia.bft.replica_set import Roster
-from comitia.bft.reply_quorum import Poll
+from comitia.bft.messages import ReplicaQuery, ReplicaReply, encode
+from comitia.bft.replica_set import ReplicaSet
+from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
 from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import ReplyCallback
 
-PATIENCE_S = 0.1
+AGREEMENT_TIMEOUT_S = 0.1
 """How long replicas may take to agree."""
 
 
-class Reading:
+class ReadOnlyRequests:
     """The reads of clients, and the replicas' answers."""
 
     def __init__(
         self,
-        roster: Roster,
+        roster: ReplicaSet,
         ask: Callable[[bytes], None],
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
@@ -42,7 +42,7 @@ class Reading:
         self._asked: PendingBatch | None = None
         self._replicas = 0
         self._number = 0
-        self._poll = Poll(roster.quorum)
+        self._poll = ReplyQuorum(roster.quorum)
         self._late: asyncio.TimerHandle | None = None
         self.answered = 0
 
@@ -69,18 +69,20 @@ class Reading:
         self._number -= 1
         while self._roster.is_silent(self._number):
             self._number -= 1
-        self._poll = Poll(self._roster.quorum)
+        self._poll = ReplyQuorum(self._roster.quorum)
         self._wait()
-        self._ask(encode(Ask(self._number, self._asked.commands, time_ms, self._roster.epoch)))
+        self._ask(
+            encode(ReplicaQuery(self._number, self._asked.commands, time_ms, self._roster.epoch))
+        )
 
     def _wait(self, size: int = 0) -> None:
         """Give replicas their time, and more while `size` bytes are on their way."""
         if self._late is not None:
             self._late.cancel()
-        pause_s = PATIENCE_S + size / BYTES_A_MS / 1000
+        pause_s = AGREEMENT_TIMEOUT_S + size / BYTES_A_MS / 1000
         self._late = asyncio.get_running_loop().call_later(pause_s, self._on_late)
 
-    def on_told(self, src: NodeId, told: Told) -> None:
+    def on_told(self, src: NodeId, told: ReplicaReply) -> None:
         """A replica has sent an answer."""
         if self._asked is None or told.timestamp != self._number:
             return

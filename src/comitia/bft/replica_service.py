@@ -9,19 +9,19 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from comitia.bft.messages import (
-    WHO,
-    Ask,
-    Member,
-    Members,
-    Told,
+    MEMBERSHIP_QUERY,
+    Membership,
+    ReplicaInfo,
+    ReplicaQuery,
+    ReplicaReply,
     batch_of,
-    decode_ask,
+    decode_query,
     digest,
     encode,
     pack,
     timestamp,
 )
-from comitia.bft.replica_set import chosen
+from comitia.bft.replica_set import designated_replier
 from comitia.frontends.redis.event_dispatch import databases_of
 from comitia.kernel import NodeId, Request, Slot
 from comitia.machines.redis import only_reads
@@ -33,13 +33,13 @@ from comitia.protocols.pbft.messages import ReadOnly
 from comitia.service.outcome import NotExecuted, Reason
 from comitia.service.replicated import ReplicatedService
 
-SHORT = 1 << 10
+SMALL_REPLY_BYTES = 1 << 10
 """Replies of up to this many bytes are sent by every replica."""
-AHEAD_MS = 86_400_000
+MAX_CLOCK_SKEW_MS = 86_400_000
 """A client's time may be this far ahead of this machine's clock: either of the two may be wrong."""
 
 
-def may_ask(client: NodeId, operation: bytes) -> bool:
+def is_authorized(client: NodeId, operation: bytes) -> bool:
     """Return whether `client` may have this batch executed.
 
     No client may act in the name of another.  The time in the batch is checked as well (PBFT,
@@ -47,11 +47,11 @@ def may_ask(client: NodeId, operation: bytes) -> bool:
     expire, or no key ever after.
     """
     batch = decode_raw_batch(operation)
-    latest_ms = time.time_ns() // 1_000_000 + AHEAD_MS
+    latest_ms = time.time_ns() // 1_000_000 + MAX_CLOCK_SKEW_MS
     return batch is not None and batch.origin == client and batch.time_ms <= latest_ms
 
 
-class Early(NamedTuple):
+class TentativeBatch(NamedTuple):
     """A client's batch that was executed tentatively, when it had prepared."""
 
     value: bytes
@@ -60,7 +60,7 @@ class Early(NamedTuple):
     vote: bytes
 
 
-class Answering(ReplicatedService):
+class ReplicaService(ReplicatedService):
     """A `ReplicatedService` of one replica, for clients of its own and for those that ask all
     replicas."""
 
@@ -71,9 +71,11 @@ class Answering(ReplicatedService):
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
         super().__init__(machine, reads, deadline_ms)
-        self._came: list[tuple[NodeId, Ask]] = []  # the reads of clients in this turn
-        self._looks: dict[int, list[tuple[NodeId, Ask]]] = {}  # asked of the node, by token
-        self._ahead: dict[Slot, Early] = {}
+        self._came: list[tuple[NodeId, ReplicaQuery]] = []  # the reads of clients in this turn
+        self._looks: dict[
+            int, list[tuple[NodeId, ReplicaQuery]]
+        ] = {}  # asked of the node, by token
+        self._ahead: dict[Slot, TentativeBatch] = {}
 
     # The events of the databases, under names that programs may use: see
     # `comitia.frontends.redis.event_dispatch`.
@@ -133,7 +135,7 @@ class Answering(ReplicatedService):
         if batch is not None and batch.origin < 0 and follows and not watched:
             super().apply(slot, value)
             at = timestamp(batch.incarnation, batch.sequence)
-            self._ahead[slot] = Early(value, batch.origin, at, vote)
+            self._ahead[slot] = TentativeBatch(value, batch.origin, at, vote)
             self._tell_client(batch)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -142,17 +144,17 @@ class Answering(ReplicatedService):
 
     def _is_chosen(self, number: int) -> bool:
         """Return whether this replica is to send the whole reply, and not only its digest."""
-        return chosen(self.host.view.voters, number) == self.member
+        return designated_replier(self.host.view.voters, number) == self.member
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
         """A client asks again.  Messages of other members are ignored here: they may lie."""
         if src > 0 or not self.member:
             return
         try:
-            ask: Ask = decode_ask(payload)
+            ask: ReplicaQuery = decode_query(payload)
         except msgspec.MsgspecError:
             return  # nonsense gets no answer
-        if ask.timestamp == WHO:
+        if ask.timestamp == MEMBERSHIP_QUERY:
             self._introduce(src)
         elif ask.commands:
             self._came.append((src, ask))
@@ -184,7 +186,7 @@ class Answering(ReplicatedService):
         else:
             super().refused(request, reason)
 
-    def _show(self, client: NodeId, ask: Ask) -> None:
+    def _show(self, client: NodeId, ask: ReplicaQuery) -> None:
         """Send `client` the answer to its reads; nothing, if they would change the data."""
         machine, packed = self.sessions.machine, b""
         if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):
@@ -193,11 +195,11 @@ class Answering(ReplicatedService):
 
     def _introduce(self, client: NodeId) -> None:
         """Send `client` the list of members."""
-        members = tuple(Member(*each) for each in self.host.roster)
+        members = tuple(ReplicaInfo(*each) for each in self.host.roster)
         configuration = getattr(self.host.node, "configuration", None)
         if configuration is not None and len(members) == len(self.host.view.voters):
-            packed = encode(Members(configuration.epoch, members))
-            self._send(client, WHO, packed, True, 0)
+            packed = encode(Membership(configuration.epoch, members))
+            self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
     def _tell(self, client: NodeId, timestamp: int, fully: bool) -> None:
         """Send `client` the earlier answer to its request, if there was one."""
@@ -221,14 +223,16 @@ class Answering(ReplicatedService):
         vote: bytes = b"",
     ) -> None:
         now_ms = time.time_ns() // 1_000_000
-        told = Told(
+        told = ReplicaReply(
             timestamp,
             digest(packed) + vote if packed else b"",
-            packed if fully or len(packed) <= SHORT else None,
+            packed if fully or len(packed) <= SMALL_REPLY_BYTES else None,
             newest,
             now_ms,
             len(packed),
-            self.sessions.machine.due(now_ms if timestamp == WHO else self.sessions.time_ms),
+            self.sessions.machine.due(
+                now_ms if timestamp == MEMBERSHIP_QUERY else self.sessions.time_ms
+            ),
         )
         self.host.send_application(client, encode(told))
 

@@ -16,29 +16,29 @@ from typing import TypeVar
 
 import msgspec
 
-from comitia.bft.messages import Member, Members, decode_members
+from comitia.bft.messages import Membership, ReplicaInfo, decode_membership
 from comitia.kernel import NodeId
 from comitia.quorums.byzantine import quorum_size
 
 T = TypeVar("T", bound=Hashable)
 
-SILENCE_S = 60.0
+SUSPICION_S = 60.0
 """For this long, clients do not wait for a replica that failed to send replies."""
 
 
-def chosen(members: Sequence[NodeId], number: int) -> NodeId:
+def designated_replier(members: Sequence[NodeId], number: int) -> NodeId:
     """Return which of `members` sends the replies to the request with this number."""
     return members[number % len(members)]
 
 
-class Roster:
+class ReplicaSet:
     """The replicas' answers about the members."""
 
     def __init__(self, members: Collection[NodeId]) -> None:
         """At its start, a client has these `members`."""
         self.members = tuple(sorted(members))
         self.epoch = 0
-        self._told: dict[NodeId, Members] = {}
+        self._told: dict[NodeId, Membership] = {}
         self._silent: dict[NodeId, float] = {}  # the ends of their times, the latest last
 
     @property
@@ -57,22 +57,22 @@ class Roster:
         Up to f replicas may fail like this.  If there are more, the network or the load is the
         cause.
         """
-        who = chosen(self.members, number)
+        who = designated_replier(self.members, number)
         self._silent.pop(who, None)
-        self._silent[who] = time.monotonic() + SILENCE_S
+        self._silent[who] = time.monotonic() + SUSPICION_S
         if len(self._silent) >= self.needed:
             del self._silent[next(iter(self._silent))]
 
     def is_silent(self, number: int) -> bool:
         """Return whether it is useless to wait for the sender of the replies to `number`."""
-        return self._silent.get(chosen(self.members, number), 0) > time.monotonic()
+        return self._silent.get(designated_replier(self.members, number), 0) > time.monotonic()
 
-    def on_told(self, src: NodeId, packed: bytes | None) -> tuple[Member, ...] | None:
+    def on_told(self, src: NodeId, packed: bytes | None) -> tuple[ReplicaInfo, ...] | None:
         """Replica `src` names the members.  Return the new ones if the answer is new, and
         believed.
         """
         try:
-            told = decode_members(packed or b"")
+            told = decode_membership(packed or b"")
         except msgspec.MsgspecError:
             return None
         self._told[src] = told

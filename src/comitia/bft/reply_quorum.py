@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 
-from comitia.bft.messages import DIGEST, Told, digest
+from comitia.bft.messages import DIGEST_BYTES, ReplicaReply, digest
 from comitia.kernel import NodeId
 
 
-class Poll:
+class ReplyQuorum:
     """The replicas' answers to one request."""
 
     def __init__(self, needed: int, quorum: int = 0, epoch: int = 0) -> None:
@@ -16,24 +16,26 @@ class Poll:
         `epoch`, if not all say that the request is committed.
         """
         self._needed, self._quorum, self._epoch = needed, quorum, b"%d/" % epoch
-        self._told: dict[NodeId, Told] = {}
+        self._told: dict[NodeId, ReplicaReply] = {}
         self._replies: dict[NodeId, tuple[bytes, bytes]] = {}  # the last of each, with its digest
         self._right = b""  # the digest of the replies, once they are believed
         self._asked: set[NodeId] = set()
         self.size = 0
         """The size of the replies in bytes, if their digest is known."""
 
-    def add(self, src: NodeId, told: Told) -> bytes | None:
+    def add(self, src: NodeId, told: ReplicaReply) -> bytes | None:
         """Return the replies, once as many replicas as needed have given the same."""
         self._told[src] = told
         if told.replies is not None:
             self._replies[src] = digest(told.replies), told.replies
-        of = told.digest[:DIGEST]
+        of = told.digest[:DIGEST_BYTES]
         if not of or not self._is_believed(of):
             return None
         self._right = of
         # A replica that gives too small a size is only asked too soon.
-        self.size = min(each.size for each in self._told.values() if each.digest[:DIGEST] == of)
+        self.size = min(
+            each.size for each in self._told.values() if each.digest[:DIGEST_BYTES] == of
+        )
         return dict(self._replies.values()).get(of)
 
     @property
@@ -44,7 +46,7 @@ class Poll:
     def another(self) -> NodeId:
         """Return a replica that has those replies, and was not asked for them yet; 0: ask all."""
         for src, told in self._told.items():
-            has = told.digest[:DIGEST] == self._right and told.replies is None
+            has = told.digest[:DIGEST_BYTES] == self._right and told.replies is None
             if has and src not in self._asked:
                 self._asked.add(src)
                 return src

@@ -49,9 +49,9 @@ def _zookeeper_machine() -> StateMachine:
 
 
 def _zookeeper_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
-    from comitia.frontends.zookeeper.listener import Door
+    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
-    return Door(backend, machine)
+    return ZooKeeperListener(backend, machine)
 
 
 def _etcd_machine() -> StateMachine:
@@ -61,9 +61,9 @@ def _etcd_machine() -> StateMachine:
 
 
 def _etcd_listener(backend: MachineBackend, machine: Any) -> Listener[Any]:
-    from comitia.frontends.etcd.listener import EtcdDoor
+    from comitia.frontends.etcd.listener import EtcdListener
 
-    return EtcdDoor(backend, machine)
+    return EtcdListener(backend, machine)
 
 
 FRONTENDS: dict[str, FrontendSpec] = {
@@ -109,13 +109,13 @@ def server_factory(
             f"those that do: {', '.join(servable_protocols())}"
         )
     if protocol.keys is not None:
-        from comitia.bft import Answering, may_ask
+        from comitia.bft import ReplicaService, is_authorized
         from comitia.bft.messages import LEVEL
 
-        protocol = replace(protocol, make=partial(protocol.make, permits=may_ask))
+        protocol = replace(protocol, make=partial(protocol.make, permits=is_authorized))
         # A member that may lie must not decide that a session has ended.
         machine = partial(Redis, LEVEL, timed=False)
-        return protocol, lambda: RedisFrontend(Answering(machine(), reads, timeout_ms))
+        return protocol, lambda: RedisFrontend(ReplicaService(machine(), reads, timeout_ms))
     return protocol, lambda: _multiplexed_server(reads, timeout_ms)
 
 

@@ -18,7 +18,7 @@ from etcd_stage import KNOWN, PATIENCE_S, Failed, Stage
 
 from comitia.cli.commands.run.tls import command as tls
 from comitia.extension import USED
-from comitia.frontends.etcd.http2 import Http2
+from comitia.frontends.etcd.http2 import Http2Transport
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR, READ, READWRITE, WRITE
 
@@ -291,7 +291,7 @@ class Scene:
 
 @pytest.fixture
 def scene(tmp_path, monkeypatch, guarded, enabled):
-    monkeypatch.setattr("comitia.frontends.etcd.compactor.LOOK_S", 3600)
+    monkeypatch.setattr("comitia.frontends.etcd.compactor.CHECK_S", 3600)
     monkeypatch.setattr("comitia.frontends.etcd.auth._hashed", lambda word, salt: salt + word)
     certificates, settings = None, {}
     if guarded:
@@ -313,8 +313,8 @@ def scene(tmp_path, monkeypatch, guarded, enabled):
 def test_a_client_is_served_exactly_if_it_has_the_right(scene, guarded, enabled, path, monkeypatch):
     if path == "fast" and not USED:
         pytest.skip("needs the extension")
-    alone, take_alone = [], Http2._take_alone
-    monkeypatch.setattr(Http2, "_take_alone", lambda *a: alone.append(1) or take_alone(*a))
+    alone, take_alone = [], Http2Transport._take_alone
+    monkeypatch.setattr(Http2Transport, "_take_alone", lambda *a: alone.append(1) or take_alone(*a))
     if path == "ordinary":  # this includes the reads in slices
         for module in ("serve.etcd.http2", "machines.etcd.machine"):
             monkeypatch.setattr(f"comitia.{module}.USED", False)

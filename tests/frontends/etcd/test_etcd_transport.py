@@ -131,13 +131,13 @@ def test_a_malformed_deadline_is_refused(client, timeout):
 
 def test_a_request_that_does_not_arrive_in_time_ends_and_idle_streams_stay(stage, monkeypatch):
     for module in (call, connection):
-        monkeypatch.setattr(module, "UNFINISHED_S", 0.05)
+        monkeypatch.setattr(module, "REQUEST_TIMEOUT_S", 0.05)
     monkeypatch.setattr(connection, "CHECK_S", 0.05)
     client = stage.client()
     watch = client.watch(b"a")
     for stream in (client.open("Put"), client.open("Watch").raw((100).to_bytes(5) + bytes(50))):
         client.settle()
-        assert failure(stream) == call.UNFINISHED
+        assert failure(stream) == call.REQUEST_TIMED_OUT
     assert only_connection(stage).buffered == 0
     stage.inside(lambda: stage.door().machine.apply([[b"PUT", b"", encode({"key": b"a"})]]))
     assert watch.events(1)
@@ -171,7 +171,7 @@ def test_unfinished_requests_count_for_the_budget_of_the_member(stage, version):
 
 
 def test_many_large_responses_are_made_as_the_client_reads_them(stage, client, monkeypatch):
-    monkeypatch.setattr(connection, "BACKLOG", 200_000)
+    monkeypatch.setattr(connection, "BACKLOG_BYTES", 200_000)
     stage.door().budget.unread.limit = 500_000
     client.put(b"large", VALUE)
     streams = [client.start("Txn", **GET) for _ in range(30)]
@@ -184,7 +184,7 @@ def test_many_large_responses_are_made_as_the_client_reads_them(stage, client, m
 
 
 def test_large_requests_do_not_pile_up_behind_their_responses(stage, client, monkeypatch):
-    monkeypatch.setattr(connection, "BACKLOG", 10_000)
+    monkeypatch.setattr(connection, "BACKLOG_BYTES", 10_000)
     client.put(b"large", VALUE)
     lost = {"compare": [{"key": b"large", "version": 9}], "failure": GET["success"]}
     put = {"request_put": {"key": b"large", "value": VALUE}}
@@ -195,8 +195,8 @@ def test_large_requests_do_not_pile_up_behind_their_responses(stage, client, mon
 
 
 def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypatch):
-    monkeypatch.setattr(connection, "BACKLOG", 10_000)
-    monkeypatch.setattr("comitia.frontends.etcd.grpc.ALL_CONGESTED", 10_000)
+    monkeypatch.setattr(connection, "BACKLOG_BYTES", 10_000)
+    monkeypatch.setattr("comitia.frontends.etcd.grpc.CONNECTION_CONGESTION_BYTES", 10_000)
     client.widen()
     client.put(b"large", 3 * VALUE)
     watch = client.watch(b"a")
@@ -242,16 +242,16 @@ def test_a_renewal_is_read_and_answered_while_large_responses_fill_the_socket(st
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_long_response_becomes_json_in_slices(stage, client, version, monkeypatch):
     monkeypatch.setattr("comitia.wire.etcd.protobuf.SLICE", 100)
-    monkeypatch.setattr("comitia.frontends.etcd.json_gateway.SLICE", 200)
-    monkeypatch.setattr(call, "SLICE", 200)
+    monkeypatch.setattr("comitia.frontends.etcd.json_gateway.SLICE_BYTES", 200)
+    monkeypatch.setattr(call, "SLICE_BYTES", 200)
     keys = [b"%03d" % n for n in range(100)]
     client.call("Txn", success=[{"request_put": {"key": key, "value": key}} for key in keys])
     client.put(b"050", VALUE)
     everything = {"key": b"\0", "range_end": b"\0"}
     nested = {"request_txn": {"success": [{"request_range": everything | {"limit": 60}}]}}
     request = {"success": [{"request_range": everything}, nested]}
-    txn, turns, free = METHODS["Txn"], [], call.Call.free
-    monkeypatch.setattr(call.Call, "free", lambda self: turns.append(1) or free(self))
+    txn, turns, free = METHODS["Txn"], [], call.RpcCall.free
+    monkeypatch.setattr(call.RpcCall, "free", lambda self: turns.append(1) or free(self))
     body = json.dumps(txn.request.to_json(request)).encode()
     if version == 1:
         answer = post(stage.port, "/v3/kv/txn", body)[1]

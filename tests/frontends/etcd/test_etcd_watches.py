@@ -12,7 +12,7 @@ import pytest
 from etcd_stage import PATIENCE_S, until
 
 from comitia.frontends.etcd import watch_events, watches
-from comitia.frontends.etcd.watch_events import Index, Watch, prefix_end
+from comitia.frontends.etcd.watch_events import Watch, WatchIndex, prefix_end
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import MvccStore, within
 
@@ -38,7 +38,7 @@ def keys(told):
 
 
 def test_the_index_finds_exactly_the_watches_of_a_key():
-    random, index = Random(1), Index()
+    random, index = Random(1), WatchIndex()
 
     def word():
         return bytes(random.choices(b"\0ab\xff", k=random.randint(1, 4)))
@@ -57,7 +57,7 @@ def test_the_index_finds_exactly_the_watches_of_a_key():
 
 
 def test_a_key_is_not_compared_with_every_range(monkeypatch):
-    index, compared = Index(), []
+    index, compared = WatchIndex(), []
     for n in range(1000):
         index.add(Watch(None, 0, {"key": b"%03d/a" % n, "range_end": b"%03d/n" % n}, 1))
     monkeypatch.setattr(
@@ -90,7 +90,7 @@ def test_each_watch_gets_its_events_once_and_each_revision_whole(
     """Pages and buffers are tiny, so watches keep falling behind and catching up."""
     for module in (watch_events, watches):
         monkeypatch.setattr(module, "PAGE", 3)
-    monkeypatch.setattr("comitia.frontends.etcd.grpc.CONGESTED", 100)
+    monkeypatch.setattr("comitia.frontends.etcd.grpc.CONGESTION_BYTES", 100)
     random, stream, asked, history = Random(seed), client.open("Watch"), [], []
     machine = stage.door().machine
 

@@ -170,7 +170,7 @@ def test_who_keeps_copies_is_disconnected_when_its_member_may_be_behind(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client_cache, "CHECK_S", 0.01)
-    monkeypatch.setattr(client_cache, "BEHIND_S", 0.1)
+    monkeypatch.setattr(client_cache, "MAX_UNCONFIRMED_S", 0.1)
     stage.open()
     reader = Peer(stage.port)
     reader.call(b"CLIENT TRACKING ON\r\n")

@@ -232,7 +232,7 @@ def test_a_client_that_is_never_silent_is_told_and_disconnected_and_nothing_more
     stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # With the time-out, less than StackExchange.Redis waits, which shares a connection.
-    assert config.TIMEOUT_MS / 1000 + pipeline_abort.PATIENCE_S < 5
+    assert config.TIMEOUT_MS / 1000 + pipeline_abort.ABORT_TIMEOUT_S < 5
     monkeypatch.setattr(connection, "PATIENCE_S", 0.5)
     monkeypatch.setattr(connection, "silence_s", lambda transport: 60)  # however slow this machine
     monkeypatch.setattr(service_connection, "LINGER_S", 60)

@@ -10,7 +10,7 @@ import pytest
 import redis
 from served_member import Stage
 
-from comitia.frontends.redis.maxmemory import Bounds
+from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 
@@ -177,7 +177,7 @@ def test_nothing_is_weighed_while_there_is_no_limit() -> None:
     machine = Redis(LEVEL)
     service = SimpleNamespace(machine=machine, glance=lambda command: weighed.append(command))
     quotas = SimpleNamespace(spare=lambda: 1 << 30, memory=1 << 31)
-    Bounds(service, refused.append, quotas).look()
+    MemoryLimiter(service, refused.append, quotas).look()
     assert (weighed, refused) == ([], [False])
 
 

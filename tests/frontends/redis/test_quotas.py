@@ -59,7 +59,7 @@ def test_a_client_watches_and_hears_no_more_than_others_can_keep_in_mind(
     stage: Stage, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction, "MAX_REQUEST", 1000)
-    monkeypatch.setattr(pubsub, "NAMED", 1000)
+    monkeypatch.setattr(pubsub, "MAX_SUBSCRIPTION_BYTES", 1000)
     one = client.client()  # one connection
     for round_ in range(3):
         for number in range(10):

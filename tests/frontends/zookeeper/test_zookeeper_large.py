@@ -137,7 +137,7 @@ def test_a_session_is_renewed_while_its_pings_wait_behind_a_long_read(
     name = client.session.to_bytes(8)
     client.send(children("/many"))
     until(lambda: brake.reached)
-    monkeypatch.setattr("comitia.frontends.zookeeper.session_renewal.GATHER", 0)
+    monkeypatch.setattr("comitia.frontends.zookeeper.session_renewal.BATCH_FRACTION", 0)
     alone.door._attached[name]._renew_s = 0  # as if the last renewal were old
     client.send(PING)
     until(lambda: alone.door.machine.sessions[name].renewal > 1)

@@ -41,7 +41,7 @@ from zookeeper_raw import (
 )
 
 import comitia
-from comitia.frontends.zookeeper.connection import PIECE, Client
+from comitia.frontends.zookeeper.connection import FLUSH_BYTES, ZooKeeperConnection
 from comitia.node.config import ConfigError, load
 from comitia.node.tls.certificate_authority import Authority
 from comitia.service.backend import ignore_replies
@@ -174,7 +174,7 @@ def test_a_client_that_does_not_read_makes_the_member_hold_little(
     client.send(*[get(top)] * 200)
     until(lambda: connection._choked)
     other.do(sync())
-    assert alone.inside(connection._transport.get_write_buffer_size) < 2 * (PIECE + 1_000_000)
+    assert alone.inside(connection._transport.get_write_buffer_size) < 2 * (FLUSH_BYTES + 1_000_000)
     assert all(len(client.reply().body) > 1_000_000 for _ in range(200))
 
 
@@ -301,7 +301,11 @@ def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:
             until(lambda: not alone.door.connections)
             alone.inside(lambda: alone.door.backend.write([[b"ALIVE", b""]], 1, ignore_replies))
             until(lambda: not alone.door.intake.commands)  # the service keeps its last batch
-            left = [x for x in gc.get_objects() if type(x) is Client and x.door is alone.door]
+            left = [
+                x
+                for x in gc.get_objects()
+                if type(x) is ZooKeeperConnection and x.door is alone.door
+            ]
         finally:
             gc.enable()
         assert left == []

@@ -12,7 +12,7 @@ import pytest
 from zookeeper_raw import SEQUENTIAL, create, fields
 
 from comitia.check import System, SystemSpace, breadth_first
-from comitia.frontends.zookeeper.session_renewal import renew_after_s, speak_for_s
+from comitia.frontends.zookeeper.session_renewal import may_send_for_s, renew_after_s
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.service.lease_deadlines import spare_ms
@@ -42,7 +42,7 @@ class Times(NamedTuple):
 
 def times(mutant: str = "") -> System:
     """The rules of `comitia.frontends.zookeeper.session_renewal`, with its constants."""
-    old = round(speak_for_s(T))  # greater ages make no difference
+    old = round(may_send_for_s(T))  # greater ages make no difference
 
     def steps(s: Times) -> Iterator[tuple[str, Times]]:
         older = s._replace(told=min(s.told + 1, BELIEVES), timed=min(s.timed + 1, LASTS))

@@ -102,7 +102,7 @@ def test_watches_that_overlap_in_several_requests_get_each_event_once(
 def test_without_all_changes_only_ordinary_watches_get_their_events_as_in_zookeeper(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(missed_events, "KEPT", 8)
+    monkeypatch.setattr(missed_events, "HISTORY_LENGTH", 8)
     with Alone(tmp_path) as alone:
         client, other = Raw(alone.port), Raw(alone.port)
         client.do(create("/tree"), create("/gone"), add_watch("/tree", recursive=True))

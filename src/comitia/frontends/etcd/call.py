@@ -21,25 +21,27 @@ from comitia.wire.etcd.messages import RpcMethod
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.connection import EtcdConnection
 
-SMALL = 16 << 10
+MAX_UNCHECKED_BYTES = 16 << 10
 """A longer request is not decoded before its credentials are accepted."""
-CONGESTED = 256 << 10
+CONGESTION_BYTES = 256 << 10
 """The bytes of a call that may wait for its client before watches and long responses pause."""
-SLICE = 32 << 10
+SLICE_BYTES = 32 << 10
 """A long response lets others have a turn once it has written this many bytes."""
-RENEWS = 2
+RENEWAL_BATCH = 2
 """Renewals go to the backend apart from other writes, so that they can overtake them."""
-UNFINISHED_S, SLOWEST = 30.0, 16 << 10
-"""A request may take this long to arrive, and a second more for each `SLOWEST` bytes."""
+REQUEST_TIMEOUT_S, MIN_BYTES_PER_S = 30.0, 16 << 10
+"""A request may take this long to arrive, and a second more for each `MIN_BYTES_PER_S` bytes."""
 
-EXCEEDED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "context deadline exceeded")
-UNFINISHED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time")
+DEADLINE_EXCEEDED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "context deadline exceeded")
+REQUEST_TIMED_OUT = GrpcStatus(
+    GrpcCode.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time"
+)
 BAD_TIMEOUT = GrpcStatus(GrpcCode.INTERNAL, "malformed grpc-timeout")
 NOT_SENT = GrpcStatus(GrpcCode.UNAVAILABLE, "there is no connection available")
 """The only error after which etcd's Go client repeats a write by itself."""
-_LASTING = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAPABLE}
+_PERMANENT = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAPABLE}
 _UNITS_S = dict(zip(b"HMSmun", (3600, 60, 1, 1e-3, 1e-6, 1e-9), strict=True))
 
 
@@ -49,7 +51,7 @@ def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> GrpcSta
         return GrpcStatus.of(outcome)
     if isinstance(outcome, Unknown):
         return errors.TIMED_OUT
-    return _LASTING.get(outcome.reason, NOT_SENT if writes else errors.NO_LEADER)
+    return _PERMANENT.get(outcome.reason, NOT_SENT if writes else errors.NO_LEADER)
 
 
 def timeout_s(header: bytes) -> float | None:
@@ -65,10 +67,10 @@ def new_lease() -> int:
     return secrets.randbits(62) + 1
 
 
-class Call:
+class RpcCall:
     """A transport derives its own; all methods do nothing once the call is `over`."""
 
-    client: Client
+    client: EtcdConnection
     method: RpcMethod
     request: Values
     """The request of a Range, whose later pages need it."""
@@ -152,7 +154,7 @@ class Call:
     def _may_decode(self, size: int) -> bool:
         """Return whether a request of `size` bytes may be decoded; if not, the call waits."""
         services = self.client.services
-        if size > SMALL and services.access.refusal(self) is not None:
+        if size > MAX_UNCHECKED_BYTES and services.access.refusal(self) is not None:
             self._checking = True  # this member may be behind
             services.backend.sync(self._judge)
         return not self._checking
@@ -174,16 +176,18 @@ class Call:
     def check(self, now_s: float) -> float:
         """End the call if its time is over; return when to check again."""
         if self.deadline_s <= now_s:
-            self.end(EXCEEDED)
+            self.end(DEADLINE_EXCEEDED)
         elif self._last or not (self._partial or not (self.asked or self.method.many_requests)):
             return self.deadline_s
         elif not (self.over or self.client.ignored):
             self._awaited_s = min(self._awaited_s, now_s)
-            limit_s = self._awaited_s + UNFINISHED_S + len(self._partial or b"") / SLOWEST
+            limit_s = (
+                self._awaited_s + REQUEST_TIMEOUT_S + len(self._partial or b"") / MIN_BYTES_PER_S
+            )
             if limit_s > now_s:
                 return min(limit_s, self.deadline_s)
-            self.end(UNFINISHED)
-        return inf if self.over else min(now_s + UNFINISHED_S, self.deadline_s)
+            self.end(REQUEST_TIMED_OUT)
+        return inf if self.over else min(now_s + REQUEST_TIMEOUT_S, self.deadline_s)
 
     # -- long responses --
 
@@ -196,7 +200,7 @@ class Call:
         written = 0
         for data in self._framed(parts, size):
             self._write(data)
-            if (written := written + len(data)) > SLICE:
+            if (written := written + len(data)) > SLICE_BYTES:
                 written = 0
                 await self.free()
         if not self.method.many_responses:

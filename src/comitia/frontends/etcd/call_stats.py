@@ -12,7 +12,7 @@ from comitia.machines.etcd.errors import GrpcCode
 from comitia.wire.etcd.messages import METHODS, RpcMethod
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.call import Call
+    from comitia.frontends.etcd.call import RpcCall
 
 OK, CANCELED = 0, 1
 """The codes of a call without an error, and of one that its client gave up."""
@@ -23,15 +23,15 @@ FAILURES = (
     GrpcCode.UNAVAILABLE,
 )
 """The codes of calls that the cluster could not serve."""
-_WAITING = ("Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe")
+_BLOCKING = ("Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe")
 """For these methods, a deadline only says how long the client wanted to wait."""
 _NAMES = {OK: "OK", CANCELED: "Canceled"} | {c: c.name.title().replace("_", "") for c in GrpcCode}
-_USUAL = ("etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch")
+_ALWAYS_EXPORTED = ("etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch")
 """The methods of other services appear once they are called: each line delays the member."""
 _LABELS = ["grpc_service", "grpc_method", "grpc_type"]
 
 
-class Counts:
+class CallStats:
     """A call is counted once, at its end; those that wait are looked up when somebody asks."""
 
     def __init__(self) -> None:
@@ -46,13 +46,13 @@ class Counts:
         for method in METHODS.values():
             for code, count in self.ended[method.path].items():
                 totals["requests"] += count
-                if code == GrpcCode.DEADLINE_EXCEEDED and method.name in _WAITING:
+                if code == GrpcCode.DEADLINE_EXCEEDED and method.name in _BLOCKING:
                     continue
                 if code not in (OK, CANCELED):
                     totals["failures" if code in FAILURES else "errors"] += count
         return totals
 
-    def metrics(self, lasting: Iterable[Call]) -> Iterator[Metric]:
+    def metrics(self, lasting: Iterable[RpcCall]) -> Iterator[Metric]:
         """Yield the metrics of gRPC servers; the `lasting` calls have started and not ended."""
         waiting = Counter(call.method.path for call in lasting if not call.over)
         started = CounterMetricFamily("grpc_server_started", "Calls begun", labels=_LABELS)
@@ -61,7 +61,7 @@ class Counts:
         )
         for method in METHODS.values():
             labels, ended = _labels(method), self.ended[method.path]
-            if not (ended or waiting[method.path] or labels[0] in _USUAL):
+            if not (ended or waiting[method.path] or labels[0] in _ALWAYS_EXPORTED):
                 continue
             started.add_metric(labels, sum(ended.values()) + waiting[method.path])
             # Zeros are included: Prometheus sees no increase in a first value.

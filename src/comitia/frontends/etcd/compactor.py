@@ -10,7 +10,7 @@ from comitia.machines.etcd.users import OPERATOR
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.periodic import Regularly
 
-LOOK_S = 1.0
+CHECK_S = 1.0
 HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
 """Without a setting, the history may have this size, or one part of the quota if that is less."""
 
@@ -20,7 +20,7 @@ class Compactor:
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._looking = Regularly(lambda: CHECK_S, self._look)
         self._freeing: asyncio.Handle | None = None
         self._proposing = False
 

@@ -16,10 +16,10 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Protocol
 
-from comitia.frontends.etcd.call import NOT_SENT, UNFINISHED_S, Call, status_of
-from comitia.frontends.etcd.http1 import Http1
-from comitia.frontends.etcd.http2 import Http2
-from comitia.frontends.etcd.request_limits import expected
+from comitia.frontends.etcd.call import NOT_SENT, REQUEST_TIMEOUT_S, RpcCall, status_of
+from comitia.frontends.etcd.http1 import Http1Transport
+from comitia.frontends.etcd.http2 import Http2Transport
+from comitia.frontends.etcd.request_limits import estimate_response
 from comitia.machines.etcd import errors
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
@@ -29,24 +29,25 @@ from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.dispatch import Dispatcher
 
-LISTS = 8
+MAX_LONG_READS = 8
 """The number of long lists that are sent to one client at a time."""
-LARGE, BACKLOG = 4 << 10, 8 << 20
-"""A call with a `LARGE` response waits while responses of `BACKLOG` bytes are due or unread."""
-GROWTH = 16
+LARGE_RESPONSE_BYTES, BACKLOG_BYTES = 4 << 10, 8 << 20
+"""A call with a `LARGE_RESPONSE_BYTES` response waits while responses of `BACKLOG_BYTES` bytes are
+due or unread."""
+MIN_AMPLIFICATION = 16
 """It waits only if its response is this much longer than its request, which takes memory too."""
-CLOGGED = 2 << 20
+MAX_BUFFERED_BYTES = 2 << 20
 """A client of HTTP/2 is read until this many bytes wait in the transport, beside the queues."""
-CHECK_S, SOONEST_S = 10.0, 0.02
+CHECK_S, MIN_CHECK_S = 10.0, 0.02
 """How soon after input a connection looks for unfinished requests, and how often at most."""
 _REPLY = (tuple, list)
 
 log = Journal("comitia")
 
 
-class Speech(Protocol):
+class Transport(Protocol):
     """The protocol of a connection."""
 
     @property
@@ -77,7 +78,7 @@ class Speech(Protocol):
         """The connection has ended, and with it all calls."""
 
 
-class Client(ClientConnection):
+class EtcdConnection(ClientConnection):
     """A connection with its calls."""
 
     __slots__ = (
@@ -86,7 +87,7 @@ class Client(ClientConnection):
         "lists", "services", "to_read",
     )  # fmt: skip
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         super().__init__(services.door)
         self.services = services
         self.certified = b""
@@ -97,24 +98,24 @@ class Client(ClientConnection):
         """Whether the transport takes no more responses."""
         self.buffered = 0
         """The bytes of requests that calls hold."""
-        self.lasting: dict[Call, None] = {}
+        self.lasting: dict[RpcCall, None] = {}
         """The calls that wait for something other than the reply to a command."""
-        self.blocked: dict[Call, Callable[[], None]] = {}
+        self.blocked: dict[RpcCall, Callable[[], None]] = {}
         """The congested calls, each with the function that continues it."""
         self.answering = False
         """Whether `flush` follows the responses that are being sent."""
-        self.lists = asyncio.Semaphore(LISTS)
-        self._speech: Speech | None = None
+        self.lists = asyncio.Semaphore(MAX_LONG_READS)
+        self._speech: Transport | None = None
         self._first = b""
         # The commands that go to the backend together, and their calls, by whether they write.
-        self._portions: dict[int, tuple[list[Command], list[Call]]] = {}
+        self._portions: dict[int, tuple[list[Command], list[RpcCall]]] = {}
         self._sizes = [0, 0, 0]  # the bytes of each portion
         self.due = 0
         """The number of portions that await their replies."""
         self._expected = 0  # the estimated bytes of the large responses that are due
         self.to_read = 0
         """Once the client has read this many bytes, one held call goes on despite the backlog."""
-        self._held: dict[Call, tuple[Values, int]] = {}  # by backpressure: requests, their sizes
+        self._held: dict[RpcCall, tuple[Values, int]] = {}  # by backpressure: requests, their sizes
         self._timer: asyncio.TimerHandle | None = None
         self._check_s = inf  # when it fires
 
@@ -136,7 +137,7 @@ class Client(ClientConnection):
     def pause_writing(self) -> None:
         super().pause_writing()
         self.choked = True
-        if isinstance(self._speech, Http2) and not (self.closing or self._ended):
+        if isinstance(self._speech, Http2Transport) and not (self.closing or self._ended):
             self._choked = False  # renewals and cancellations must not wait for large responses
 
     def resume_writing(self) -> None:
@@ -169,18 +170,18 @@ class Client(ClientConnection):
             if len(data) < 4 and PREFACE.startswith(data):
                 self._first = data
                 return
-            self._speech = Http2(self) if data[:4] == PREFACE[:4] else Http1(self)
+            self._speech = Http2Transport(self) if data[:4] == PREFACE[:4] else Http1Transport(self)
         unwritten = self._speech.feed(data)
         if self._portions:
             self.hand_in()
         if unwritten or self.blocked:
             self.flush()
 
-    def begin(self, call: Call, request: Values, size: int) -> None:
+    def begin(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a request of `size` bytes, at once unless backpressure holds it."""
         services = self.services
-        response = expected(services.machine.store, call.method.name, request)
-        if response > LARGE + GROWTH * size:
+        response = estimate_response(services.machine.store, call.method.name, request)
+        if response > LARGE_RESPONSE_BYTES + MIN_AMPLIFICATION * size:
             call.expected = response
             if self._held or self._is_behind():
                 self._held[call] = request, size
@@ -192,15 +193,15 @@ class Client(ClientConnection):
     def _is_behind(self) -> bool:
         if self._speech is None:
             return True
-        full = self._expected + self._speech.backlog > BACKLOG
+        full = self._expected + self._speech.backlog > BACKLOG_BYTES
         return full and (self._expected > 0 or self.to_read > 0)
 
-    def _expect(self, call: Call) -> None:
+    def _expect(self, call: RpcCall) -> None:
         self._expected += call.expected
         self.to_read = 2 * call.expected  # so the backlog shrinks, and no call waits for ever
 
-    def settle(self, call: Call) -> None:
-        """The response of `call` is no longer `expected`."""
+    def settle(self, call: RpcCall) -> None:
+        """The response of `call` is no longer `estimate_response`."""
         if (held := self._held.pop(call, None)) is None:
             self._expected -= call.expected
         else:
@@ -217,7 +218,7 @@ class Client(ClientConnection):
             self.services.handle(call, request, size)
         self.hand_in()
 
-    def submit(self, call: Call, command: Command, size: int, writes: int) -> None:
+    def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
         """Note a command for `hand_in`; its reply goes to the client.
 
         `writes` is False, True or `RENEWS`, and names the portion that the command joins.
@@ -246,7 +247,7 @@ class Client(ClientConnection):
             else:
                 backend.read(commands, self._sizes[False], done)
 
-    def answer(self, calls: list[Call], writes: bool, outcomes: Sequence[Any]) -> None:
+    def answer(self, calls: list[RpcCall], writes: bool, outcomes: Sequence[Any]) -> None:
         """Respond to the `calls` of one portion."""
         services, self.answering = self.services, True
         for at, call in enumerate(calls):
@@ -270,7 +271,7 @@ class Client(ClientConnection):
         if self._speech is not None:
             self._speech.flush()
         if self.choked:
-            self._choked = self._choked or super().unread > CLOGGED
+            self._choked = self._choked or super().unread > MAX_BUFFERED_BYTES
         if self.blocked:
             for call in [call for call in self.blocked if not call.congested]:
                 self.blocked.pop(call)()
@@ -289,8 +290,8 @@ class Client(ClientConnection):
         if time_s < self._check_s:
             if self._timer is not None:
                 self._timer.cancel()
-            wait_s = max(time_s - (now_s := time.monotonic()), SOONEST_S)
-            self._check_s = min(time_s, now_s) if wait_s == SOONEST_S else time_s
+            wait_s = max(time_s - (now_s := time.monotonic()), MIN_CHECK_S)
+            self._check_s = min(time_s, now_s) if wait_s == MIN_CHECK_S else time_s
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._check)
 
     def _check(self) -> None:
@@ -299,10 +300,10 @@ class Client(ClientConnection):
             self.check_at(self._speech.check(now_s))
         if self._first or (self._speech is not None and self._speech.unfinished):
             waits = self.ignored or self.choked or self.due or self.lasting
-            if waits or now_s - self.last_s < UNFINISHED_S:
+            if waits or now_s - self.last_s < REQUEST_TIMEOUT_S:
                 self.check_at(now_s + CHECK_S)
             else:
-                self.disconnect(f"it has not finished its request for {UNFINISHED_S:g} s")
+                self.disconnect(f"it has not finished its request for {REQUEST_TIMEOUT_S:g} s")
         self.flush()
 
     # -- the end --

@@ -9,15 +9,15 @@ from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from comitia.frontends.etcd.auth import Access
-from comitia.frontends.etcd.call import NOT_SENT, RENEWS, Call, new_lease, status_of
-from comitia.frontends.etcd.call_stats import Counts
-from comitia.frontends.etcd.health_pages import Pages
-from comitia.frontends.etcd.locks import Locks
-from comitia.frontends.etcd.maintenance import Maintenance
-from comitia.frontends.etcd.reads import Reads, only_reads
-from comitia.frontends.etcd.request_limits import Limits
-from comitia.frontends.etcd.watches import Watches
+from comitia.frontends.etcd.auth import AuthService
+from comitia.frontends.etcd.call import NOT_SENT, RENEWAL_BATCH, RpcCall, new_lease, status_of
+from comitia.frontends.etcd.call_stats import CallStats
+from comitia.frontends.etcd.health_pages import HealthPages
+from comitia.frontends.etcd.locks import LockService
+from comitia.frontends.etcd.maintenance import MaintenanceService
+from comitia.frontends.etcd.reads import ReadService, only_reads
+from comitia.frontends.etcd.request_limits import RequestLimits
+from comitia.frontends.etcd.watches import WatchService
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import encode
@@ -28,16 +28,16 @@ from comitia.system.periodic import Regularly
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
-    from comitia.frontends.etcd.listener import EtcdDoor
+    from comitia.frontends.etcd.connection import EtcdConnection
+    from comitia.frontends.etcd.listener import EtcdListener
 
-LOOK_S = 0.25
-SLICES = 4
+CHECK_S = 0.25
+SLICES_PER_TURN = 4
 """The most slices of long responses in one turn of the event loop."""
 LEADERLESS_S = 2.0
 """Streams that ask for a leader survive an election that is shorter than this."""
 
-_OPEN = ("Authenticate", "Status", "MemberList", "Watch")
+_UNAUTHENTICATED = ("Authenticate", "Status", "MemberList", "Watch")
 """The methods that need no credentials, or judge them by themselves."""
 _READS = {
     name: name.upper().encode()
@@ -61,29 +61,31 @@ _WRITES = {
 _LOGGED = {*_WRITES, "Txn", "LeaseGrant", "LeaseKeepAlive"}
 
 T = TypeVar("T")
-Work = Callable[[Call, Values], Coroutine[Any, Any, Any]]
+AsyncHandler = Callable[[RpcCall, Values], Coroutine[Any, Any, Any]]
 """Serves a call in a task; it returns revision and response, or None if it has sent them."""
 
 
-class Services:
+class Dispatcher:
     """All services of one member."""
 
-    def __init__(self, door: EtcdDoor) -> None:
+    def __init__(self, door: EtcdListener) -> None:
         self.door, self.backend, self.machine = door, door.backend, door.machine
-        self.unflushed: dict[Client, None] = {}
+        self.unflushed: dict[EtcdConnection, None] = {}
         """The clients that have responses to write."""
-        self.turns = asyncio.Semaphore(SLICES)
-        """A long response takes a turn for each of its slices: see `Call.free`."""
-        self.limits = Limits(door.backend)
-        self.access = Access(self)
-        self.reads = Reads(self)
-        self.watches = Watches(self)
-        self.maintenance = Maintenance(self)
-        self.pages = Pages(self)
-        self.counts = Counts()
-        self._work: dict[str, Work] = self.access.work | self.maintenance.work | Locks(self).work
+        self.turns = asyncio.Semaphore(SLICES_PER_TURN)
+        """A long response takes a turn for each of its slices: see `RpcCall.free`."""
+        self.limits = RequestLimits(door.backend)
+        self.access = AuthService(self)
+        self.reads = ReadService(self)
+        self.watches = WatchService(self)
+        self.maintenance = MaintenanceService(self)
+        self.pages = HealthPages(self)
+        self.counts = CallStats()
+        self._work: dict[str, AsyncHandler] = (
+            self.access.work | self.maintenance.work | LockService(self).work
+        )
         self._work["LeaseLeases"] = self.reads.leases
-        self._quick: dict[str, Callable[[Call, Values, int], None]] = {
+        self._quick: dict[str, Callable[[RpcCall, Values, int], None]] = {
             "Range": self.reads.range,
             "LeaseTimeToLive": self.reads.time_to_live,
             "Txn": self._txn,
@@ -93,7 +95,7 @@ class Services:
         }
         self._tasks: set[asyncio.Task[Any]] = set()
         self._flushing = self._looks = False
-        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._looking = Regularly(lambda: CHECK_S, self._look)
         self._led_s = time.monotonic()  # when this member last knew of a leader
         self.who = b""
         """All fields of a header but the revision."""
@@ -101,11 +103,11 @@ class Services:
 
     # -- requests --
 
-    def handle(self, call: Call, request: Values, size: int) -> None:
+    def handle(self, call: RpcCall, request: Values, size: int) -> None:
         """Begin to serve a request of `size` bytes."""
         name = call.method.name
         judged = call.credentials or (self.machine.users.secret and name in _LOGGED)
-        if judged and name not in _OPEN and self.access.refusal(call):
+        if judged and name not in _UNAUTHENTICATED and self.access.refusal(call):
             # The requests of strangers stay out of the log; but this member may be behind.
             call.due += 1
             self.backend.sync(partial(self._reconsider, call, request, size))
@@ -118,7 +120,7 @@ class Services:
         else:
             self.start(call, partial(self._work[name], call, request))
 
-    def _reconsider(self, call: Call, request: Values, size: int, synced: object) -> None:
+    def _reconsider(self, call: RpcCall, request: Values, size: int, synced: object) -> None:
         call.due -= 1
         if type(synced) is FailedOutcomes:
             call.end(NOT_SENT)
@@ -128,36 +130,38 @@ class Services:
             call.due += 1
             asyncio.get_running_loop().call_soon(self._handle_late, call, request, size)
 
-    def _handle_late(self, call: Call, request: Values, size: int) -> None:
+    def _handle_late(self, call: RpcCall, request: Values, size: int) -> None:
         call.due -= 1
         if not call.over:
             self.handle(call, request, size)
             call.client.hand_in()
 
-    def completed(self, call: Call) -> None:
+    def completed(self, call: RpcCall) -> None:
         """The client has sent the last request of a stream; its watches go on."""
         call.complete = True
         if not call.due and call.on_request is None:
             call.end()
 
-    def _txn(self, call: Call, request: Values, size: int) -> None:
+    def _txn(self, call: RpcCall, request: Values, size: int) -> None:
         if only_reads(request):
             self.reads.transaction(call, request, size)
         else:
             call.client.submit(call, [b"TXN", call.credentials, encode(request)], size, True)
 
-    def _grant(self, call: Call, request: Values, size: int) -> None:
+    def _grant(self, call: RpcCall, request: Values, size: int) -> None:
         request["ID"] = request.get("ID") or new_lease()
         call.client.submit(call, [b"GRANT", call.credentials, encode(request)], size, True)
 
-    def _keep_alive(self, call: Call, request: Values, size: int) -> None:
+    def _keep_alive(self, call: RpcCall, request: Values, size: int) -> None:
         if call.on_end is None:
             call.last(lambda: None)
-        call.client.submit(call, [b"KEEPALIVE", call.credentials, encode(request)], size, RENEWS)
+        call.client.submit(
+            call, [b"KEEPALIVE", call.credentials, encode(request)], size, RENEWAL_BATCH
+        )
 
     # -- work that takes several turns --
 
-    def start(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+    def start(self, call: RpcCall, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         """Serve `call` in a task, which is cancelled if the call ends first."""
         task = self.spawn(self._serve(call, work))
         call.last(task.cancel)
@@ -169,7 +173,7 @@ class Services:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def _serve(self, call: Call, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+    async def _serve(self, call: RpcCall, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         try:
             response = await work()
         except EtcdError as refusal:
@@ -209,7 +213,7 @@ class Services:
             self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
         return self._header
 
-    def respond(self, call: Call, reply: Any) -> None:
+    def respond(self, call: RpcCall, reply: Any) -> None:
         """Send the response for a reply of the machine."""
         if len(reply) == 2:
             if call.method.many_requests:  # as in etcd, renewals outlive their client's token
@@ -223,7 +227,7 @@ class Services:
         elif not call.over:
             self.start(call, partial(self.reads.rest, call, *reply))
 
-    def touch(self, client: Client) -> None:
+    def touch(self, client: EtcdConnection) -> None:
         """`client` has responses to write: at the end of this turn, unless it flushes before."""
         self.unflushed[client] = None
         if not self._flushing:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from comitia.frontends.etcd import call_stats
-from comitia.frontends.etcd.call import BAD_TIMEOUT, CONGESTED, Call, timeout_s
+from comitia.frontends.etcd.call import BAD_TIMEOUT, CONGESTION_BYTES, RpcCall, timeout_s
 from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.varints import number
@@ -19,9 +19,9 @@ from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import FRAME, Http2Connection, Http2Stream
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.connection import EtcdConnection
 
-ALL_CONGESTED = 16 << 20
+CONNECTION_CONGESTION_BYTES = 16 << 20
 """The bytes that may wait in all streams that a client reads before each of them is congested."""
 CONTENT_TYPE = b"application/grpc"
 HEADERS = hpack.encode((b":status", b"200"), (b"content-type", CONTENT_TYPE))
@@ -46,10 +46,15 @@ def _undecodable(error: DecodeError) -> GrpcStatus:
 
 def congested(session: Http2Connection, stream: Http2Stream) -> bool:
     """Return whether `stream` should get no more data; streams that nobody reads stop no other."""
-    return stream.queued > CONGESTED or session.queued - session.stalled > ALL_CONGESTED
+    return (
+        stream.queued > CONGESTION_BYTES
+        or session.queued - session.stalled > CONNECTION_CONGESTION_BYTES
+    )
 
 
-def accept(client: Client, session: Http2Connection, headers: dict[bytes, bytes]) -> Http2Stream:
+def accept(
+    client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
+) -> Http2Stream:
     """Return the stream for a request of gRPC."""
     path = headers.get(b":path", b"")
     if (method := _BY_PATH.get(path)) is not None:
@@ -58,11 +63,11 @@ def accept(client: Client, session: Http2Connection, headers: dict[bytes, bytes]
         call = HealthCall()
     else:
         unknown = f"unknown method {path.decode('latin-1')}"
-        return Rejected(session, GrpcStatus(GrpcCode.UNIMPLEMENTED, unknown))
+        return RejectedStream(session, GrpcStatus(GrpcCode.UNIMPLEMENTED, unknown))
     call.session, call.client, call.method = session, client, method
     if (timeout := headers.get(b"grpc-timeout")) is not None:
         if (within_s := timeout_s(timeout)) is None:
-            return Rejected(session, BAD_TIMEOUT)
+            return RejectedStream(session, BAD_TIMEOUT)
         call.deadline_s = client.last_s + within_s
         client.check_at(call.deadline_s)
     token = headers.get(b"token") or headers.get(b"authorization", b"")
@@ -74,7 +79,7 @@ def accept(client: Client, session: Http2Connection, headers: dict[bytes, bytes]
     return call
 
 
-class Rejected(Http2Stream):
+class RejectedStream(Http2Stream):
     """A call whose headers decide that it fails."""
 
     def __init__(self, session: Http2Connection, status: GrpcStatus) -> None:
@@ -84,12 +89,12 @@ class Rejected(Http2Stream):
         self._session.end(self, HEADERS + _trailers(self._status))
 
     def check(self, now_s: float) -> float:
-        """As `Call.check`: the client has sent nothing but the headers."""
+        """As `RpcCall.check`: the client has sent nothing but the headers."""
         self.received(b"", False)
         return inf
 
 
-class GrpcCall(Http2Stream, Call):
+class GrpcCall(Http2Stream, RpcCall):
     """A call by gRPC."""
 
     session: Http2Connection

@@ -13,7 +13,7 @@ from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.dispatch import Dispatcher
 
 JSON, TEXT = "application/json", "text/plain; charset=utf-8"
 CHECKS = {
@@ -22,20 +22,20 @@ CHECKS = {
 }
 """The checks of each probe.  etcd has no `disk_space`: its process ends when the disk is full."""
 
-Answer = Callable[[int, bytes, str], None]
+SendPage = Callable[[int, bytes, str], None]
 """Sends a page: the status, the body and its type."""
 Query = dict[str, list[str]]
 
 _json = msgspec.json.encode
 
 
-class Pages:
+class HealthPages:
     """The pages of one member; they need no credentials, and show no keys."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         self._services, self._cluster = services, services.door.cluster
 
-    def serve(self, path: str, query: str, answer: Answer) -> None:
+    def serve(self, path: str, query: str, answer: SendPage) -> None:
         """Answer a request for anything but a method, at once or later."""
         options = parse_qs(query, keep_blank_values=True)
         if path == "/version":
@@ -49,7 +49,7 @@ class Pages:
         else:
             answer(404, b"404 page not found\n", TEXT)
 
-    async def _health(self, options: Query, answer: Answer) -> None:
+    async def _health(self, options: Query, answer: SendPage) -> None:
         names = [alarm_name(kind) for _, kind in alarms(self._services.door)]
         reasons = [f"ALARM {name}" for name in names if name not in options.get("exclude", ())]
         if not reasons and options.get("serializable") != ["true"]:
@@ -63,7 +63,7 @@ class Pages:
         else:
             answer(200, _json({"health": "true", "reason": ""}), JSON)
 
-    async def _probe(self, checks: tuple[str, ...], options: Query, answer: Answer) -> None:
+    async def _probe(self, checks: tuple[str, ...], options: Query, answer: SendPage) -> None:
         excluded = options.get("exclude", ())
         failures = {name: await self._failure(name) for name in checks if name not in excluded}
         lines = "".join(

@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING
 
 import h11
 
-from comitia.frontends.etcd.call import CONGESTED
-from comitia.frontends.etcd.json_gateway import Exchange
+from comitia.frontends.etcd.call import CONGESTION_BYTES
+from comitia.frontends.etcd.json_gateway import HttpExchange
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.service.connection import BUDGETED_BYTES
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.connection import EtcdConnection
 
 
-class Http1(Exchange):
+class Http1Transport(HttpExchange):
     """The `Speech` of a connection that began with a request of HTTP/1."""
 
     backlog = 0  # the next request is not read before the client has read
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: EtcdConnection) -> None:
         self.client = client
         self.http = h11.Connection(h11.SERVER)
         self.unread = 0
@@ -107,7 +107,7 @@ class Http1(Exchange):
 
     @property
     def congested(self) -> bool:
-        return self.client.choked or self.unread > CONGESTED
+        return self.client.choked or self.unread > CONGESTION_BYTES
 
     def _next(self) -> None:
         if self.http.our_state is h11.MUST_CLOSE:

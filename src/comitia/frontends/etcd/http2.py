@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.extension import USED, native
 from comitia.frontends.etcd import call_stats, grpc
-from comitia.frontends.etcd.call import NOT_SENT, Call, timeout_s
+from comitia.frontends.etcd.call import NOT_SENT, RpcCall, timeout_s
 from comitia.frontends.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
-from comitia.frontends.etcd.json_gateway import Exchange
+from comitia.frontends.etcd.json_gateway import HttpExchange
 from comitia.service.connection import BUDGETED_BYTES
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import Http2Connection, Http2Error, Http2Stream
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.connection import EtcdConnection
 
-PORTIONS = 8
+WRITES_PER_TURN = 8
 """The most writes to one client in a turn."""
 
 _FRAMING = 27 + len(HEADERS) + len(OK)  # the bytes of a response besides its data
@@ -48,7 +48,7 @@ def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
     return _WRITES.get(headers.get(b":path", b"")), within_s
 
 
-class Http2:
+class Http2Transport:
     """The `Speech` of a connection that began with the preface of HTTP/2."""
 
     __slots__ = (
@@ -56,7 +56,7 @@ class Http2:
         "session",
     )  # fmt: skip
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: EtcdConnection) -> None:
         self.client = client
         self.session = Http2Connection(self._accept)
         self._alone = 0  # the stream of a call that has arrived alone, until its reply comes
@@ -83,7 +83,7 @@ class Http2:
         is_grpc = kind == CONTENT_TYPE or kind.startswith(_ALSO_GRPC)
         if is_grpc and headers.get(b":method") == b"POST":
             return grpc.accept(self.client, self.session, headers)
-        return PlainStream(self.client, self.session, headers)
+        return HttpStream(self.client, self.session, headers)
 
     def feed(self, data: bytes) -> bool:
         client = self.client
@@ -163,7 +163,7 @@ class Http2:
                 client.write(data)
             session.choked = client.choked
             return
-        for _ in range(PORTIONS):
+        for _ in range(WRITES_PER_TURN):
             session.choked = client.choked
             if data := session.output():
                 client.write(data)
@@ -187,8 +187,8 @@ class Http2:
     def leave(self) -> None:
         self.session.leave()
         for stream in list(self.session.streams.values()):
-            call = stream.call if isinstance(stream, PlainStream) else stream
-            if isinstance(call, Call) and not call.asked:  # the rest will not be read
+            call = stream.call if isinstance(stream, HttpStream) else stream
+            if isinstance(call, RpcCall) and not call.asked:  # the rest will not be read
                 call.end(NOT_SENT)
 
     def close(self) -> None:
@@ -198,11 +198,11 @@ class Http2:
         del self.session  # they refer to each other, and a member collects no old garbage
 
 
-class PlainStream(Http2Stream, Exchange):
+class HttpStream(Http2Stream, HttpExchange):
     """A request that is no call of gRPC."""
 
     def __init__(
-        self, client: Client, session: Http2Connection, headers: dict[bytes, bytes]
+        self, client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
     ) -> None:
         self.client, self._session = client, session
         self._headers: dict[bytes, bytes] | None = headers  # until the request is routed
@@ -220,7 +220,7 @@ class PlainStream(Http2Stream, Exchange):
             self.call.received(data, last)
 
     def check(self, now_s: float) -> float:
-        """As `Call.check`."""
+        """As `RpcCall.check`."""
         self._route()
         return inf if self.call is None else self.call.check(now_s)
 

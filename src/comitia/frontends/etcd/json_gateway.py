@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from comitia.frontends.etcd import call_stats
-from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE, Call, timeout_s
+from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE_BYTES, RpcCall, timeout_s
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.wire.etcd.messages import HEALTH, METHODS, RpcMethod
 from comitia.wire.etcd.protobuf import DecodeError
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import Client
+    from comitia.frontends.etcd.connection import EtcdConnection
 
 JSON = "application/json"
 
@@ -28,7 +28,7 @@ _BY_PATH = {
     for path in method.json_paths
 }
 _GRPC_PATHS = {*HEALTH, *(method.path for method in METHODS.values())}
-_HTTP = {
+_HTTP_STATUS = {
     GrpcCode.INVALID_ARGUMENT: 400,
     GrpcCode.OUT_OF_RANGE: 400,
     GrpcCode.FAILED_PRECONDITION: 400,
@@ -42,7 +42,7 @@ _HTTP = {
     GrpcCode.UNAVAILABLE: 503,
     GrpcCode.DEADLINE_EXCEEDED: 504,
 }
-_FROM_A_PAGE = GrpcStatus(GrpcCode.PERMISSION_DENIED, "comitia: web pages may not call this port")
+_CROSS_ORIGIN = GrpcStatus(GrpcCode.PERMISSION_DENIED, "comitia: web pages may not call this port")
 _NO_GRPC = GrpcStatus(
     GrpcCode.INVALID_ARGUMENT,
     "comitia: gRPC needs HTTP/2, POST and the content type application/grpc",
@@ -52,10 +52,10 @@ _decode = json.JSONDecoder().raw_decode
 _encode = msgspec.json.Encoder().encode
 
 
-class Exchange:
+class HttpExchange:
     """A request that is no call of gRPC, and its response; each version of HTTP derives its own."""
 
-    client: Client
+    client: EtcdConnection
     call: JsonCall | None = None
     """Takes the body of the request, until the call is over."""
     _bodiless = False  # the request is a HEAD
@@ -82,7 +82,7 @@ class Exchange:
         path, _, query = target.decode("latin-1").partition("?")
         self._bodiless = verb == b"HEAD"
         if b"origin" in headers:  # any page that a browser on this machine shows could send it
-            self.refuse(_FROM_A_PAGE)
+            self.refuse(_CROSS_ORIGIN)
         elif target in _GRPC_PATHS:
             self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
         elif path not in _BY_PATH:
@@ -101,13 +101,13 @@ class Exchange:
     def refuse(self, status: GrpcStatus, code: int = 0) -> None:
         """Send an error as the whole response."""
         error = {"error": status.text, "message": status.text, "code": int(status.code)}
-        self.answer(code or _HTTP[status.code], _encode(error))
+        self.answer(code or _HTTP_STATUS[status.code], _encode(error))
 
 
-class JsonCall(Call):
+class JsonCall(RpcCall):
     """A call whose requests and responses are JSON."""
 
-    def __init__(self, exchange: Exchange, method: RpcMethod) -> None:
+    def __init__(self, exchange: HttpExchange, method: RpcMethod) -> None:
         self._exchange, self.client, self.method = exchange, exchange.client, method
         self._begun = False  # the head of the response has left
         self._amid = False  # a part of a long response has left
@@ -175,7 +175,7 @@ class JsonCall(Call):
         kind = self.method.response
         if self.method.many_responses:
             self._write(_encode({"result": kind.to_json(kind.decode(message))}) + b"\n")
-        elif len(message) > SLICE:
+        elif len(message) > SLICE_BYTES:
             self.last(self.client.services.spawn(self.send_parts([message], len(message))).cancel)
         else:
             self.ended(call_stats.OK)
@@ -186,7 +186,7 @@ class JsonCall(Call):
         text = bytearray(b'{"result":' * many)
         for piece in self.method.response.json_parts(parts):
             text += piece
-            if len(text) > SLICE:
+            if len(text) > SLICE_BYTES:
                 yield bytes(text)
                 text.clear()
         self._amid = False
@@ -209,7 +209,7 @@ class JsonCall(Call):
         elif self._amid or not self.method.many_responses:
             self._exchange.cut_off()
         else:
-            code = _HTTP[status.code]
+            code = _HTTP_STATUS[status.code]
             error = {"grpc_code": int(status.code), "http_code": code, "message": status.text}
             error["http_status"] = HTTPStatus(code).phrase
             self._write(_encode({"error": error}) + b"\n", last=True)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.etcd import status_report
 from comitia.frontends.etcd.compactor import Compactor
-from comitia.frontends.etcd.quota import Space
+from comitia.frontends.etcd.quota import QuotaEnforcer
 from comitia.machines.etcd.machine import Etcd
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
@@ -17,42 +17,42 @@ from comitia.system.service_reports import Excerpt, Summary
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-    from comitia.frontends.etcd.connection import Client
-    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.connection import EtcdConnection
+    from comitia.frontends.etcd.dispatch import Dispatcher
 
-PROTOCOLS = ["h2", "http/1.1"]
+ALPN_PROTOCOLS = ["h2", "http/1.1"]
 """For TLS, by preference: a proxy offers both, and only HTTP/2 carries every kind of request."""
 
 
-class EtcdDoor(Listener["Client"]):
+class EtcdListener(Listener["EtcdConnection"]):
     """Accepts the clients of one member."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
-        self._services: Services | None = None
+        self._services: Dispatcher | None = None
         self._compactor = Compactor(backend, machine)
         backend.quota.alarmed = lambda: machine.out_of_space
-        self.space = Space(backend, machine)
+        self.space = QuotaEnforcer(backend, machine)
         backend.when_full = self.space.write
 
     def start_maintenance(self) -> None:
         self._compactor.start()
 
     async def serve(self, listen: socket.socket) -> None:
-        self.tls = self.cluster.tls_context(PROTOCOLS) or self.tls
+        self.tls = self.cluster.tls_context(ALPN_PROTOCOLS) or self.tls
         await self.start(listen)
 
-    def connection(self) -> Client:
-        from comitia.frontends.etcd.connection import Client
-        from comitia.frontends.etcd.dispatch import Services
+    def connection(self) -> EtcdConnection:
+        from comitia.frontends.etcd.connection import EtcdConnection
+        from comitia.frontends.etcd.dispatch import Dispatcher
 
         if self._services is None:
-            self._services = Services(self)
-        return Client(self._services)
+            self._services = Dispatcher(self)
+        return EtcdConnection(self._services)
 
     def summary(self) -> Summary:
-        return status_report.complete(super().summary(), self, self._services)
+        return status_report.add_to_summary(super().summary(), self, self._services)
 
     def metrics(self) -> Iterable[Metric]:
         return status_report.metrics(self, self._services) if self.port else ()

@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any
 
-from comitia.frontends.etcd.call import Call, new_lease
+from comitia.frontends.etcd.call import RpcCall, new_lease
 from comitia.frontends.etcd.watch_events import prefix_end
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
@@ -24,7 +24,7 @@ from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services, Work
+    from comitia.frontends.etcd.dispatch import AsyncHandler, Dispatcher
 
 SESSION_S = 60
 """The time to live of the lease for a contender that brings none."""
@@ -36,12 +36,12 @@ NO_LEADER = GrpcStatus(GrpcCode.UNKNOWN, "election: no leader")
 NO_LEADER_KEY = GrpcStatus(GrpcCode.UNKNOWN, '"leader" field must be provided')
 
 
-class Locks:
+class LockService:
     """Serves both services."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         self._services = services
-        self.work: dict[str, Work] = {
+        self.work: dict[str, AsyncHandler] = {
             "Lock": self._lock,
             "Unlock": self._unlock,
             "Campaign": self._campaign,
@@ -51,20 +51,20 @@ class Locks:
             "Resign": self._resign,
         }
 
-    async def _lock(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _lock(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         revision, key, _, _ = await self._contend(call, request)
         return revision, delimited(2, key)
 
-    async def _unlock(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _unlock(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         revision, _ = await self._services.ask(b"DELETE", call.credentials, request, True)
         return revision, b""
 
-    async def _campaign(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _campaign(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         revision, key, created, lease = await self._contend(call, request)
         leader = delimited(1, request.get("name", b"")) + delimited(2, key)
         return revision, delimited(2, leader + number(3, created) + number(4, lease))
 
-    async def _contend(self, call: Call, request: Values) -> tuple[int, bytes, int, int]:
+    async def _contend(self, call: RpcCall, request: Values) -> tuple[int, bytes, int, int]:
         """Wait for the lock; return the revision, and the key with its creation and lease."""
         services, prefix = self._services, request.get("name", b"") + b"/"
         lease = request.get("lease", 0)
@@ -81,7 +81,7 @@ class Locks:
             services.spawn(self._withdraw(call, key, queueing))
             raise
 
-    async def _enqueue(self, call: Call, prefix: bytes, put: Values) -> tuple[int, int]:
+    async def _enqueue(self, call: RpcCall, prefix: bytes, put: Values) -> tuple[int, int]:
         """Put a contender's key; return its mod_revision and its create_revision.
 
         A lock that is taken again keeps its value, whereas a campaign brings a new one.
@@ -99,7 +99,9 @@ class Locks:
         before = response["response_put"].get("prev_kv")
         return revision, before["create_revision"] if before else revision
 
-    async def _withdraw(self, call: Call, key: bytes, queueing: Awaitable[tuple[int, int]]) -> None:
+    async def _withdraw(
+        self, call: RpcCall, key: bytes, queueing: Awaitable[tuple[int, int]]
+    ) -> None:
         """Delete the key of a contender that has given up, if this call has created it.
 
         A repeated call, perhaps at another member, puts the key again, and so keeps it.
@@ -110,7 +112,7 @@ class Locks:
                 unchanged = {"target": MOD, "key": key, "mod_revision": revision}
                 await self._if(call, unchanged, {"request_delete_range": {"key": key}})
 
-    async def _wait(self, call: Call, prefix: bytes, key: bytes, created: int) -> int:
+    async def _wait(self, call: RpcCall, prefix: bytes, key: bytes, created: int) -> int:
         """Return the revision of a read that has found `key` first below `prefix`."""
         earlier = {"sort_order": DESCEND, "max_create_revision": created - 1 or -1}
         while self._exists(key, created):
@@ -130,7 +132,7 @@ class Locks:
         record = self._services.machine.store.live.get(key)
         return record is not None and numbers_of(record)[0] == created
 
-    async def _first(self, call: Call, prefix: bytes, **how: int) -> tuple[int, Record | None]:
+    async def _first(self, call: RpcCall, prefix: bytes, **how: int) -> tuple[int, Record | None]:
         """Return the revision and the oldest key below `prefix`, by a linearizable read, unless
         other fields of the request say `how`.
         """
@@ -139,32 +141,32 @@ class Locks:
         revision, records, _ = await self._services.reads.select(call.credentials, read)
         return revision, records[0] if records else None
 
-    async def _if(self, call: Call, compare: Values, step: Values) -> tuple[int, bool]:
+    async def _if(self, call: RpcCall, compare: Values, step: Values) -> tuple[int, bool]:
         """Take `step` if the comparison holds; return the revision, and whether it did."""
         txn = {"compare": [compare], "success": [step]}
         revision, response = await self._services.ask(b"TXN", call.credentials, txn, True)
         return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
 
-    async def _proclaim(self, call: Call, request: Values) -> tuple[int, bytes]:
-        held, value = _held(request), request.get("value", b"")
+    async def _proclaim(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
+        held, value = _is_leader_compare(request), request.get("value", b"")
         put = {"key": held["key"], "value": value, "lease": request["leader"].get("lease", 0)}
         revision, done = await self._if(call, held, {"request_put": put})
         if not done:
             raise EtcdError(NOT_LEADER)
         return revision, b""
 
-    async def _resign(self, call: Call, request: Values) -> tuple[int, bytes]:
-        held = _held(request)
+    async def _resign(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
+        held = _is_leader_compare(request)
         revision, _ = await self._if(call, held, {"request_delete_range": {"key": held["key"]}})
         return revision, b""
 
-    async def _leader(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _leader(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         revision, first = await self._first(call, request.get("name", b"") + b"/")
         if first is None:
             raise EtcdError(NO_LEADER)
         return revision, delimited(2, first)
 
-    async def _observe(self, call: Call, request: Values) -> Any:
+    async def _observe(self, call: RpcCall, request: Values) -> Any:
         """Send every value of every leader, from the history: only a compaction drops some."""
         services, prefix = self._services, request.get("name", b"") + b"/"
         revision, leader = await self._first(call, prefix)
@@ -187,7 +189,7 @@ class Locks:
                 revision, leader = mod_of(record), None if is_deletion(record) else record
 
 
-def _held(request: Values) -> Values:
+def _is_leader_compare(request: Values) -> Values:
     """Return the comparison that holds while the client's key exists."""
     if "leader" not in request:
         raise EtcdError(NO_LEADER_KEY)

@@ -9,7 +9,7 @@ import tempfile
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from comitia.frontends.etcd.call import Call
+from comitia.frontends.etcd.call import RpcCall
 from comitia.frontends.etcd.status_report import VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
@@ -21,27 +21,27 @@ from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services, Work
+    from comitia.frontends.etcd.dispatch import AsyncHandler, Dispatcher
 
 ATTEMPTS, ATTEMPT_S = 4, 2.0
 """How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
 that time, so it is not asked without a pause.
 """
-BLOB = 32 << 10
+BLOB_BYTES = 32 << 10
 """The bytes of a snapshot in each response, as in etcd."""
 
-MEMBERS = GrpcStatus(
+MEMBERSHIP_REFUSED = GrpcStatus(
     GrpcCode.FAILED_PRECONDITION, "comitia: change the members with `comitia members`"
 )
 
 
-class Maintenance:
+class MaintenanceService:
     """Tells clients about the cluster, in the words of etcd."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         self._services, self._cluster = services, services.door.cluster
         changes = ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote")
-        self.work: dict[str, Work] = {
+        self.work: dict[str, AsyncHandler] = {
             "MemberList": self._members,
             "Status": self._status,
             "Alarm": self._alarm,
@@ -58,7 +58,7 @@ class Maintenance:
     def _response(self, name: str, values: Values) -> tuple[int, bytes]:
         return self._services.machine.store.revision, MESSAGES[name].encode(values)
 
-    async def _members(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _members(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         if request.get("linearizable"):
             await self._services.sync()
         cluster, view = self._cluster, self._cluster.view
@@ -79,7 +79,7 @@ class Maintenance:
         ]
         return self._response("MemberListResponse", {"members": members})
 
-    async def _status(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _status(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         view = self._cluster.view
         size = self._services.backend.quota.size + 1  # tools divide by it
         raised = alarms(self._services.door)
@@ -97,7 +97,7 @@ class Maintenance:
         }
         return self._response("StatusResponse", status)
 
-    async def _alarm(self, call: Call, request: Values) -> Any:
+    async def _alarm(self, call: RpcCall, request: Values) -> Any:
         if request.get("action", GET) != GET:
             return await self._services.ask(b"ALARM", call.credentials, request, True)
         await self._services.ask(b"ALARMS", call.credentials, request, False)  # judges the client
@@ -108,16 +108,16 @@ class Maintenance:
         ]
         return self._response("AlarmResponse", {"alarms": listed})
 
-    async def _as_root(self, call: Call) -> None:
+    async def _as_root(self, call: RpcCall) -> None:
         await self._services.ask(b"ISROOT", call.credentials, {}, False)
 
-    async def _defragment(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _defragment(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Free all compacted records; there is no file that could have gaps."""
         await self._as_root(call)
         await self._services.door.space.reclaim()
         return self._response("DefragmentResponse", {})
 
-    async def _hash(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _hash(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Hash the keys at a revision: the result compares members, but not with etcd's."""
         await self._as_root(call)
         steps = long_reads.checksum(self._services.machine, request.get("revision", 0))
@@ -125,7 +125,7 @@ class Maintenance:
         last = number(3, compacted or -1) if call.method.name == "HashKV" else b""
         return newest, number(2, crc) + last
 
-    async def _snapshot(self, call: Call, request: Values) -> None:
+    async def _snapshot(self, call: RpcCall, request: Values) -> None:
         """Send the current keys and the leases as a file that etcd and `comitia import` read."""
         await self._as_root(call)
         try:
@@ -134,7 +134,7 @@ class Maintenance:
                     revision = int(await computed(partial(self._save, file.name)))
                 left = file.seek(0, os.SEEK_END)
                 file.seek(0)
-                while blob := file.read(BLOB):
+                while blob := file.read(BLOB_BYTES):
                     left -= len(blob)
                     call.send(
                         self._services.header(revision) + number(2, left) + delimited(3, blob)
@@ -153,7 +153,7 @@ class Maintenance:
             snapshot_file.write(file, store.revision, store.live.values(), leases)
         return b"%d" % store.revision
 
-    async def _move_leader(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def _move_leader(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         await self._as_root(call)
         cluster, target = self._cluster, request.get("targetID", 0)
         if cluster.view.leader != cluster.id:
@@ -168,5 +168,5 @@ class Maintenance:
         raise EtcdError(errors.TIMED_OUT)
 
 
-async def _change_members(call: Call, request: Values) -> Any:
-    raise EtcdError(MEMBERS)
+async def _change_members(call: RpcCall, request: Values) -> Any:
+    raise EtcdError(MEMBERSHIP_REFUSED)

@@ -21,9 +21,9 @@ from comitia.machines.state_machine import Command
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
-PINNED_S, LOOK_S = 5.0, 0.05
+PINNED_S, POLL_S = 5.0, 0.05
 """How long a member waits for compacted records that a snapshot or a list still reads."""
-RETAINED: Final = 64 << 10
+MAX_RETAINED_BYTES: Final = 64 << 10
 """A compaction keeps the events of its own revision for watches, with the values that they have
 replaced.  After a large deletion that is the very space which the operator wants back, so events
 that take more than this are given up when space is asked for.
@@ -43,7 +43,7 @@ def needs_space(command: Command) -> bool:
         return True
 
 
-class Space:
+class QuotaEnforcer:
     """Takes the writes of one member's clients while the quota is full, and makes room."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
@@ -114,10 +114,10 @@ class Space:
     async def reclaim(self) -> None:
         """Free all memory that compactions have made needless."""
         machine, waited_s = self._machine, 0.0
-        if self._backend.usable >= 3 and machine.store.retains(RETAINED):
+        if self._backend.usable >= 3 and machine.store.retains(MAX_RETAINED_BYTES):
             await self._execute([[b"TRIM", OPERATOR, encode({})]])  # if it fails, they stay
         while machine.store.unfreed and waited_s < PINNED_S:
-            pause_s = 0 if machine.store.free() else LOOK_S
+            pause_s = 0 if machine.store.free() else POLL_S
             waited_s += pause_s
             await asyncio.sleep(pause_s)
         self._backend.quota.check()

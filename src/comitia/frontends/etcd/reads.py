@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from comitia.frontends.etcd.call import Call
+from comitia.frontends.etcd.call import RpcCall
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus
 from comitia.machines.etcd.key_value import Record, listed
@@ -21,7 +21,7 @@ from comitia.machines.sliced_work import SlicedWork
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.dispatch import Dispatcher
 
 _SCANS = (
     "revision", "sort_order", "sort_target",
@@ -32,10 +32,10 @@ _SCANS = (
 T = TypeVar("T")
 
 
-class Reads:
+class ReadService:
     """The reads of all clients of one member."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         self._services, self._machine = services, services.machine
 
     async def run(self, steps: SlicedWork[T]) -> T:
@@ -44,7 +44,7 @@ class Reads:
 
     # -- ranges --
 
-    def range(self, call: Call, request: Values, size: int) -> None:
+    def range(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a Range."""
         call.request = request
         if "range_end" in request and self._is_long(request):
@@ -60,7 +60,7 @@ class Reads:
             return False
         return self._machine.store.span(request.get("key", b""), request["range_end"]) > PAGE
 
-    def _short(self, call: Call, word: bytes, request: Values, size: int, stale: bool) -> None:
+    def _short(self, call: RpcCall, word: bytes, request: Values, size: int, stale: bool) -> None:
         command = [word, call.credentials, encode(request)]
         if not stale:
             call.client.submit(call, command, size, False)
@@ -76,12 +76,12 @@ class Reads:
         wanted = msgspec.convert(request, requests.Range)
         return await self.run(long_reads.select(self._machine, credentials, wanted))
 
-    async def _long_range(self, call: Call) -> None:
+    async def _long_range(self, call: RpcCall) -> None:
         async with call.client.lists:
             await self._send(call, *await self.select(call.credentials, call.request))
 
     async def rest(
-        self, call: Call, revision: int, last: bytes, records: list[Record], missing: int
+        self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
         """Send a range whose records the machine has not copied into its reply."""
         if missing:  # it has grown since `_is_long`
@@ -90,7 +90,7 @@ class Reads:
         async with call.client.lists:
             await self._send(call, revision, records, last)
 
-    async def _send(self, call: Call, revision: int, records: list[Record], last: bytes) -> None:
+    async def _send(self, call: RpcCall, revision: int, records: list[Record], last: bytes) -> None:
         pages = await self.run(gathered([page] for page in light_pages_of(records)))
         header = self._services.header(revision)
         if len(pages) > 1:
@@ -100,7 +100,7 @@ class Reads:
 
     # -- transactions --
 
-    def transaction(self, call: Call, request: Values, size: int) -> None:
+    def transaction(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a transaction that only reads."""
         steps = [step.get("request_range", {}) for step in _steps(request)]
         stale = bool(steps) and all(step.get("serializable") for step in steps)
@@ -109,7 +109,7 @@ class Reads:
         else:
             self._short(call, b"READINGTXN", request, size, stale)
 
-    async def _long_transaction(self, call: Call, request: Values, stale: bool) -> Any:
+    async def _long_transaction(self, call: RpcCall, request: Values, stale: bool) -> Any:
         async with call.client.lists:
             if not stale:
                 await self._services.sync()
@@ -118,21 +118,21 @@ class Reads:
 
     # -- leases --
 
-    def time_to_live(self, call: Call, request: Values, size: int) -> None:
+    def time_to_live(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a LeaseTimeToLive."""
         if request.get("keys"):
             self._services.start(call, partial(self._attached, call, request))
         else:
             self._short(call, b"TIMETOLIVE", request, size, False)
 
-    async def _attached(self, call: Call, request: Values) -> None:
+    async def _attached(self, call: RpcCall, request: Values) -> None:
         async with call.client.lists:
             await self._services.sync()
             wanted = msgspec.convert(request, requests.LeaseRequest)
             reply = await self.run(long_reads.time_to_live(self._machine, call.credentials, wanted))
         self._services.respond(call, reply)
 
-    async def leases(self, call: Call, request: Values) -> tuple[int, bytes]:
+    async def leases(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Serve a LeaseLeases."""
         async with call.client.lists:
             await self._services.sync()

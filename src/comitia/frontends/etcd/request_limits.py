@@ -17,7 +17,7 @@ OVERHEAD = 512 << 10
 _TXN, _LOAD = METHODS["Txn"], METHODS["Load"]
 
 
-class Limits:
+class RequestLimits:
     """Decodes requests within the settings of this member."""
 
     def __init__(self, backend: MachineBackend) -> None:
@@ -87,7 +87,7 @@ def _operations(txn: Values) -> int:
     return longest + nested
 
 
-def expected(store: MvccStore, name: str, request: Values) -> int:
+def estimate_response(store: MvccStore, name: str, request: Values) -> int:
     """Estimate the bytes of records that the machine will copy into the reply to `request`."""
     if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
         return LONG if "range_end" in request else min(_stored(store, request), LONG)
@@ -98,7 +98,7 @@ def expected(store: MvccStore, name: str, request: Values) -> int:
         for operation in branch:
             for kind, step in operation.items():
                 if kind == "request_txn":
-                    size += expected(store, name, step)
+                    size += estimate_response(store, name, step)
                 elif kind == "request_range" or step.get("prev_kv"):
                     size += _stored(store, step)
     return size

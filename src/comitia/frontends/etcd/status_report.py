@@ -25,8 +25,8 @@ from comitia.system.service_reports import (
 )
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services
-    from comitia.frontends.etcd.listener import EtcdDoor
+    from comitia.frontends.etcd.dispatch import Dispatcher
+    from comitia.frontends.etcd.listener import EtcdListener
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
@@ -42,7 +42,7 @@ def alarm_name(kind: int) -> str:
     return {NOSPACE: "NOSPACE", 2: "CORRUPT"}.get(kind, "UNKNOWN")
 
 
-def alarms(door: EtcdDoor) -> list[tuple[int, int]]:
+def alarms(door: EtcdListener) -> list[tuple[int, int]]:
     """Return member and kind of the stored alarms, and NOSPACE while a full disk refuses puts.
 
     That one cannot be written to the log, and ends by itself.
@@ -51,7 +51,7 @@ def alarms(door: EtcdDoor) -> list[tuple[int, int]]:
     return sorted(door.machine.alarms | (set() if member is None else {(member, NOSPACE)}))
 
 
-def complete(summary: Summary, door: EtcdDoor, services: Services | None) -> Summary:
+def add_to_summary(summary: Summary, door: EtcdListener, services: Dispatcher | None) -> Summary:
     """Add the figures of etcd to those of its port; `services` exist once a client has come."""
     machine = door.machine
     summary.local["watches"] = services.watches.count if services else 0
@@ -64,7 +64,7 @@ def complete(summary: Summary, door: EtcdDoor, services: Services | None) -> Sum
     return summary
 
 
-def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
+def metrics(door: EtcdListener, services: Dispatcher | None) -> Iterator[Metric]:
     """Yield the metrics of etcd that have a meaning here, except those that every node has."""
     cluster, store, quota = door.cluster, door.machine.store, door.backend.quota
     watches = services.watches.count if services else 0
@@ -95,7 +95,7 @@ def metrics(door: EtcdDoor, services: Services | None) -> Iterator[Metric]:
         yield from services.counts.metrics(lasting)
 
 
-def excerpt(door: EtcdDoor, prefix: bytes) -> Excerpt:
+def excerpt(door: EtcdListener, prefix: bytes) -> Excerpt:
     """Return keys and locks, unless etcd's own users protect them from a nameless operator."""
     try:
         door.machine.users.require_root(OPERATOR if door.backend.guard.protected else b"")

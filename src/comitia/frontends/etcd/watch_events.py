@@ -17,9 +17,9 @@ from comitia.machines.varints import varint
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.watches import Stream
+    from comitia.frontends.etcd.watches import WatchStream
 
-RESPONSE = 512 << 10
+MAX_RESPONSE_BYTES = 512 << 10
 """The most bytes of a response that is encoded at once, unless it has only one event."""
 NOPUT, NODELETE = 0, 1
 
@@ -63,7 +63,7 @@ def _size(record: Record, before: Record | None) -> int:
 class Watch:
     """One watch of a client."""
 
-    def __init__(self, stream: Stream, id: int, request: Values, revision: int) -> None:
+    def __init__(self, stream: WatchStream, id: int, request: Values, revision: int) -> None:
         self.stream, self.id = stream, id
         self.key: bytes = request.get("key") or b"\0"
         self.end: bytes = request.get("range_end", b"")
@@ -77,7 +77,7 @@ class Watch:
         """Whether it had no event since the last regular notice of progress."""
 
 
-class Group:
+class WatchGroup:
     """The watches that select the same events."""
 
     __slots__ = ("end", "filters", "key", "prev_kv", "watches")
@@ -87,7 +87,7 @@ class Group:
         self.watches: dict[Watch, None] = {}
 
 
-class Events:
+class EventBatch:
     """The events that were found for a group, in order."""
 
     __slots__ = ("_events", "_first", "_prev_kv", "_response", "revisions")
@@ -114,7 +114,9 @@ class Events:
             parts.append(part)
         return parts
 
-    def pages(self, first: int, end: int, most: int = RESPONSE) -> Iterator[tuple[int, bytes]]:
+    def pages(
+        self, first: int, end: int, most: int = MAX_RESPONSE_BYTES
+    ) -> Iterator[tuple[int, bytes]]:
         """Yield the end and the bytes of each page from `first` on and before `end`."""
         while first < end:
             first += len(parts := self._page(first, end, most))
@@ -127,7 +129,7 @@ class Events:
         """
         if first != self._first:
             revisions = self.revisions
-            end = first + len(parts := self._page(first, len(revisions), RESPONSE))
+            end = first + len(parts := self._page(first, len(revisions), MAX_RESPONSE_BYTES))
             if end < len(revisions):
                 end = bisect_left(revisions, revisions[end], first, end)
             self._first, self._response = first, (end, b"".join(parts[: end - first]))
@@ -139,10 +141,10 @@ class Events:
         return sum([_size(record, before if full else None) for _, record, before in events])
 
 
-Found = dict[Group, Events]
+EventsByGroup = dict[WatchGroup, EventBatch]
 
 
-class Index:
+class WatchIndex:
     """Finds the watches of a key with one look-up, and one for each length of stem in use.
 
     The *stem* of a range is a prefix of all its keys.  Ranges with the same stem overlap, unless
@@ -151,8 +153,8 @@ class Index:
 
     def __init__(self) -> None:
         self.all: dict[Watch, None] = {}
-        self._exact: dict[bytes, dict[Selection, Group]] = {}
-        self._ranges: dict[bytes, dict[Selection, Group]] = {}  # by stem
+        self._exact: dict[bytes, dict[Selection, WatchGroup]] = {}
+        self._ranges: dict[bytes, dict[Selection, WatchGroup]] = {}  # by stem
         self._lengths: Counter[int] = Counter()  # of the stems, once for each watch
 
     def add(self, watch: Watch) -> None:
@@ -161,7 +163,7 @@ class Index:
         table, stem = self._ranges if watch.end else self._exact, _stem(watch.key, watch.end)
         groups = table.setdefault(stem, {})
         if watch.selection not in groups:
-            groups[watch.selection] = Group(watch.selection)
+            groups[watch.selection] = WatchGroup(watch.selection)
         groups[watch.selection].watches[watch] = None
         if watch.end:
             self._lengths[len(stem)] += 1
@@ -182,7 +184,7 @@ class Index:
             if not self._lengths[len(stem)]:
                 del self._lengths[len(stem)]
 
-    def find(self, key: bytes) -> list[Group]:
+    def find(self, key: bytes) -> list[WatchGroup]:
         """Return the groups whose range has `key`."""
         found = [*self._exact[key].values()] if key in self._exact else []
         for length in self._lengths:
@@ -192,7 +194,7 @@ class Index:
                         found.append(group)
         return found
 
-    def collect(self, revision: int, events: Iterable[Event], found: Found) -> int:
+    def collect(self, revision: int, events: Iterable[Event], found: EventsByGroup) -> int:
         """Add `events` to those that were `found` for each group; return how often."""
         count = 0
         for event in events:
@@ -203,7 +205,7 @@ class Index:
                 ):
                     continue
                 if group not in found:
-                    found[group] = Events(group.prev_kv)
+                    found[group] = EventBatch(group.prev_kv)
                 found[group].add(revision, event)
                 count += 1
         return count

@@ -19,8 +19,8 @@ from operator import attrgetter, itemgetter
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-from comitia.frontends.etcd.call import Call
-from comitia.frontends.etcd.watch_events import Events, Found, Index, Watch
+from comitia.frontends.etcd.call import RpcCall
+from comitia.frontends.etcd.watch_events import EventBatch, EventsByGroup, Watch, WatchIndex
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import key_of
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
@@ -32,7 +32,7 @@ from comitia.service.change_stream import ChangeStream
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Services
+    from comitia.frontends.etcd.dispatch import Dispatcher
 
 PROGRESS_S = 5.0
 """How often a quiet watch with `progress_notify` is told the revision."""
@@ -40,7 +40,7 @@ SLICE_S = 0.004
 """How long current watches, and those that are behind, may each work in a turn."""
 EVENT_S, LONGEST_SLICE_S = 5e-6, 0.05
 """Each new event lengthens the next slice, so that watches keep up with busy writers."""
-WATCHES = 100_000
+MAX_WATCHES = 100_000
 """The most watches of one stream."""
 NO_WATCH = -1
 _CREATED, _CANCELED, _FRAGMENT = number(3, True), number(4, True), number(7, True)
@@ -61,10 +61,10 @@ def _advance(steps: Steps, for_s: float) -> Steps | None:
     return None
 
 
-class Stream:
+class WatchStream:
     """The watches of one call."""
 
-    def __init__(self, watches: Watches, call: Call) -> None:
+    def __init__(self, watches: WatchService, call: RpcCall) -> None:
         self.call, self._watches = call, watches
         self.watches: dict[int, Watch] = {}
         self.lagging: dict[Watch, None] = {}
@@ -113,8 +113,8 @@ class Stream:
             reason = reason or "mvcc: watcher range is empty"
         if id and id in self.watches:
             reason = reason or "mvcc: duplicate watch ID provided on the WatchStream"
-        if len(self.watches) >= WATCHES:
-            reason = reason or f"comitia: a stream has at most {WATCHES} watches"
+        if len(self.watches) >= MAX_WATCHES:
+            reason = reason or f"comitia: a stream has at most {MAX_WATCHES} watches"
         if reason:
             self.send(NO_WATCH, _CREATED + _CANCELED + delimited(6, reason.encode()))
             return
@@ -153,7 +153,7 @@ class Stream:
         """Return whether the stream takes no events now."""
         return self.sending is not None or self.call.congested
 
-    def tell(self, watch: Watch, events: Events, until: int) -> int:
+    def tell(self, watch: Watch, events: EventBatch, until: int) -> int:
         """Send `watch` its `events` up to the revision `until`, and return the cost.
 
         If the client is too slow for some, the watch falls behind.  The events of a revision share
@@ -180,7 +180,7 @@ class Stream:
             watch.next = until + 1
         return cost
 
-    async def _send_long(self, watch: Watch, events: Events, first: int, end: int) -> None:
+    async def _send_long(self, watch: Watch, events: EventBatch, first: int, end: int) -> None:
         """Send the events of one revision as the client reads them."""
         call, revision = self.call, events.revisions[first]
         head = self._head(watch.id, revision)
@@ -233,18 +233,18 @@ class Stream:
             self.sending = None
 
 
-class Watches:
+class WatchService:
     """All watches of this member."""
 
-    def __init__(self, services: Services) -> None:
+    def __init__(self, services: Dispatcher) -> None:
         self.services = services
-        self.asking: dict[Stream, None] = {}
+        self.asking: dict[WatchStream, None] = {}
         """The streams whose request for progress waits until their watches are current."""
         self.count = 0
         """The number of watches, for operators."""
-        self.current = Index()
+        self.current = WatchIndex()
         self._behind: dict[Watch, None] = {}  # wait for a pass over the history
-        self._in_pass = Index()
+        self._in_pass = WatchIndex()
         self._pass: Steps | None = None
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
@@ -258,10 +258,10 @@ class Watches:
         self._changes = ChangeStream(services.machine)
         self._changes.read(self._changed)
 
-    def handle(self, call: Call, request: Values, size: int) -> None:
+    def handle(self, call: RpcCall, request: Values, size: int) -> None:
         """Handle a request of a stream."""
         if call.on_request is None:
-            Stream(self, call)
+            WatchStream(self, call)
         assert call.on_request is not None
         call.on_request(request)
 
@@ -304,7 +304,7 @@ class Watches:
         self.tell_progress()
         self.services.flush()
 
-    def _deliver(self, found: Found, until: int) -> Steps:
+    def _deliver(self, found: EventsByGroup, until: int) -> Steps:
         for group, events in found.items():
             for watch in list(group.watches):
                 if watch in group.watches:
@@ -345,7 +345,7 @@ class Watches:
         """Tell current watches of all reported changes; those that come meanwhile go together."""
         while self._untold:
             changes, self._untold, until = self._untold, [], self._reported
-            found: Found = {}
+            found: EventsByGroup = {}
             for revision, events in changes if self.current.all else ():
                 if len(events) <= PAGE:
                     yield len(events) + self.current.collect(revision, events, found)
@@ -387,7 +387,7 @@ class Watches:
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
         """Send the events of a page of the history after `begin`; return its last revision."""
         machine, index = self.services.machine, self._in_pass
-        found: Found = {}
+        found: EventsByGroup = {}
         revision, cost = begin, 0
         while revision < until and cost < PAGE:
             revision += 1

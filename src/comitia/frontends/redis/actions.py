@@ -9,11 +9,11 @@ from comitia.machines.redis.command_spec import Command
 from comitia.machines.reply import Reply
 from comitia.service.outcome import FailedOutcomes
 
-Tell = Callable[[Reply | FailedOutcomes], None]
+ResultCallback = Callable[[Reply | FailedOutcomes], None]
 """Called with the reply to one command, or with the fact that it was given up."""
 
 
-class Submit:
+class BackendCommand:
     """A command that only the backend can answer."""
 
     __slots__ = ("args", "finish", "last", "size", "writes")
@@ -35,7 +35,7 @@ class Submit:
         """Whether later commands of the client depend on the reply."""
 
 
-class Wait(Submit):
+class BlockingCommand(BackendCommand):
     """A command that waits for its keys to be filled, for `ms`: see `blocked_clients.py`."""
 
     __slots__ = ("command", "ms")
@@ -45,12 +45,12 @@ class Wait(Submit):
         self.command, self.ms = command, ms
 
 
-class Later(Submit):
+class DeferredReply(BackendCommand):
     """A command that this member answers by itself, but not at once."""
 
     __slots__ = ("begin", "now")
 
-    def __init__(self, begin: Callable[[Tell], None], now: Reply) -> None:
+    def __init__(self, begin: Callable[[ResultCallback], None], now: Reply) -> None:
         super().__init__((), False, last=True)
         self.begin = begin
         """Starts the work; it receives the callback for the reply."""
@@ -63,4 +63,4 @@ class NoReply:
 
 
 NO_REPLY: Final = NoReply()
-Answer = Reply | Submit | NoReply
+Action = Reply | BackendCommand | NoReply

@@ -20,7 +20,7 @@ from functools import partial
 from time import monotonic
 from typing import Protocol, cast
 
-from comitia.frontends.redis.event_dispatch import Telling
+from comitia.frontends.redis.event_dispatch import DatabaseEvents
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import addressing
 from comitia.machines.redis.key_listeners import BatchEvents, Place
@@ -30,7 +30,7 @@ from comitia.service.backend import Backend
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
 
-AGAIN_S = 0.1
+RETRY_S = 0.1
 """The pause before the cluster is asked again: it had no leader, or served another client."""
 CHECK_S = 5.0
 """How often the cluster is asked for a waiting client: the node may have been removed."""
@@ -40,11 +40,11 @@ POLL_S = 0.25
 """How often all commands are tried, if the backend does not report which keys were filled."""
 
 Replies = Sequence[Reply] | FailedOutcomes
-Answered = Callable[[Replies | None], None]
+UnblockCallback = Callable[[Replies | None], None]
 """Called with the reply; None if there is none, because the client was to leave."""
 
 
-class Behind(Protocol):
+class BlockingOwner(Protocol):
     """The interface to the port whose clients wait."""
 
     @property
@@ -52,7 +52,7 @@ class Behind(Protocol):
         """Return the backend that executes their commands."""
 
     @property
-    def telling(self) -> Telling | None:
+    def telling(self) -> DatabaseEvents | None:
         """Return the source of changes, if there is one."""
 
     @property
@@ -64,7 +64,7 @@ class Behind(Protocol):
         """Return the figures about clients' commands."""
 
 
-class Waiter:
+class BlockedClient:
     """A waiting client, and its command."""
 
     __slots__ = (
@@ -72,7 +72,9 @@ class Waiter:
         "rivals", "timer", "trying", "unheard", "writes",
     )  # fmt: skip
 
-    def __init__(self, command: Command, args: Args, number: int, answered: Answered) -> None:
+    def __init__(
+        self, command: Command, args: Args, number: int, answered: UnblockCallback
+    ) -> None:
         assert command.waits is not None
         self.command, self.args = command, args
         self.number, self.answered = number, answered
@@ -93,18 +95,18 @@ class Waiter:
         self.ended = False
 
 
-class Room:
+class BlockedClients:
     """The waiting clients of a port."""
 
-    def __init__(self, door: Behind) -> None:
+    def __init__(self, door: BlockingOwner) -> None:
         self._door = door
         self._backend = door.backend
         self._telling = door.telling
         self._pause_s = POLL_S if self._telling is None else CHECK_S
-        self._everybody: dict[Waiter, None] = {}  # in order of arrival, as in all below
+        self._everybody: dict[BlockedClient, None] = {}  # in order of arrival, as in all below
         # By key: groups of clients that compete for its elements.
-        self._queues: dict[Place, dict[Hashable, dict[Waiter, None]]] = {}
-        self._new: list[Waiter] = []
+        self._queues: dict[Place, dict[Hashable, dict[BlockedClient, None]]] = {}
+        self._new: list[BlockedClient] = []
         self._marked: dict[Place, None] = {}  # the places to check
         self._looking = self._checking = False  # whether a check is scheduled
         self._unanswered_s: float | None = None  # since when the cluster has answered no question
@@ -114,14 +116,14 @@ class Room:
         return sum([waiter.known for waiter in self._everybody])
 
     def enter(
-        self, command: Command, args: Args, number: int, ms: int, answered: Answered
-    ) -> Waiter:
+        self, command: Command, args: Args, number: int, ms: int, answered: UnblockCallback
+    ) -> BlockedClient:
         """Execute a command of database `number`, or wait for `ms` until that is possible; 0: for
         ever.
 
         `answered` is not called before this returns.
         """
-        waiter = Waiter(command, args, number, answered)
+        waiter = BlockedClient(command, args, number, answered)
         waiter.unheard = self._door.level < command.level
         if not self._everybody and self._telling is not None:
             self._telling.listen(self._hear)
@@ -138,7 +140,7 @@ class Room:
         self._mark(waiter.places)
         return waiter
 
-    def end(self, waiter: Waiter, reply: Replies) -> None:
+    def end(self, waiter: BlockedClient, reply: Replies) -> None:
         """End the wait: answer `reply`, unless there is an element for the client after all."""
         waiter.end = reply
         if waiter.known and not waiter.busy:
@@ -146,13 +148,13 @@ class Room:
         else:
             self._ask(waiter)
 
-    def leave(self, waiter: Waiter) -> None:
+    def leave(self, waiter: BlockedClient) -> None:
         """The client has gone, or must go: only a command under way is still answered."""
         waiter.end = []
         if not waiter.trying:
             self._finish(waiter, [])
 
-    def _finish(self, waiter: Waiter, replies: Replies) -> None:
+    def _finish(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.ended = True
         if waiter.timer is not None:
             waiter.timer.cancel()
@@ -209,10 +211,10 @@ class Room:
         for waiter in new:
             self._ask(waiter)
 
-    def _serve(self, queue: dict[Waiter, None]) -> None:
+    def _serve(self, queue: dict[BlockedClient, None]) -> None:
         """Try as many commands as there are elements."""
         trying = 0
-        refused: list[tuple[Waiter, Failure]] = []
+        refused: list[tuple[BlockedClient, Failure]] = []
         for waiter in queue:
             if waiter.busy:
                 trying += waiter.trying
@@ -232,21 +234,21 @@ class Room:
             self._door.stats.failed(name, failure)
             self._finish(waiter, [failure])
 
-    def _served(self, waiter: Waiter) -> int | Failure:
+    def _served(self, waiter: BlockedClient) -> int | Failure:
         """Return how many clients with this question could be served, as far as is known here."""
         if self._telling is None:
             return len(self._everybody)
-        reply = self._telling.glance(_question(waiter))
+        reply = self._telling.glance(_await_command(waiter))
         return reply if isinstance(reply, Failure) else cast(list[int], reply)[0]
 
     # -- questions to the cluster, which may answer while a batch is executed --
 
-    def _try(self, waiter: Waiter) -> None:
+    def _try(self, waiter: BlockedClient) -> None:
         """Execute the client's command."""
         waiter.busy = waiter.trying = True
         self._submit(waiter, addressing(waiter.number, waiter.args), waiter.writes, self._tried)
 
-    def _tried(self, waiter: Waiter, replies: Replies) -> None:
+    def _tried(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.busy = waiter.trying = False
         reply = replies[0]
         if isinstance(reply, NotExecuted) and reply.reason.passes:
@@ -257,17 +259,17 @@ class Room:
             self._finish(waiter, replies)
             self._mark(waiter.places)  # others may have waited for this client's turn to end
 
-    def _ask(self, waiter: Waiter) -> None:
+    def _ask(self, waiter: BlockedClient) -> None:
         """Ask whether the client has to wait, unless a question is under way."""
         if not (waiter.busy or waiter.ended):
             waiter.busy = True
-            self._submit(waiter, _question(waiter), False, self._asked)
+            self._submit(waiter, _await_command(waiter), False, self._asked)
 
-    def _ask_new(self, waiter: Waiter) -> None:
+    def _ask_new(self, waiter: BlockedClient) -> None:
         if not waiter.known:
             self._ask(waiter)
 
-    def _asked(self, waiter: Waiter, replies: Replies) -> None:
+    def _asked(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.busy = False
         reply = replies[0]
         if waiter.ended:
@@ -288,21 +290,21 @@ class Room:
                 self._try(waiter)
             else:
                 self._mark(waiter.places)  # if another client takes the element, ask again
-                asyncio.get_running_loop().call_later(AGAIN_S, self._ask_new, waiter)
+                asyncio.get_running_loop().call_later(RETRY_S, self._ask_new, waiter)
         else:
             self._finish(waiter, replies)
 
     def _submit(
         self,
-        waiter: Waiter,
+        waiter: BlockedClient,
         command: Args,
         writes: bool,
-        done: Callable[[Waiter, Replies], None],
+        done: Callable[[BlockedClient, Replies], None],
     ) -> None:
         act = self._backend.write if writes or waiter.unheard else self._backend.read
         act([command], sum(map(len, command)), partial(done, waiter))
 
-    def _ask_later(self, waiter: Waiter, replies: Replies) -> None:
+    def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
         """There was no leader."""
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()
@@ -313,14 +315,14 @@ class Room:
                 if not each.ended:
                     self.leave(each)
         else:
-            asyncio.get_running_loop().call_later(AGAIN_S, self._ask, waiter)
+            asyncio.get_running_loop().call_later(RETRY_S, self._ask, waiter)
 
-    def _nothing(self, waiter: Waiter) -> None:
+    def _nothing(self, waiter: BlockedClient) -> None:
         """The cluster said that there is no element for the client."""
         waiter.known, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)
 
 
-def _question(waiter: Waiter) -> Args:
+def _await_command(waiter: BlockedClient) -> Args:
     return addressing(waiter.number, [b"AWAIT", b"%d" % waiter.known, *waiter.args])

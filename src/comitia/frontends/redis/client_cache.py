@@ -20,9 +20,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
-from comitia.frontends.redis.actions import Answer, Submit
-from comitia.frontends.redis.event_dispatch import Telling
-from comitia.frontends.redis.subscriptions import QUESTION
+from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.event_dispatch import DatabaseEvents
+from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.redis.databases import bare
 from comitia.machines.redis.key_listeners import ChangedKeys
@@ -34,16 +34,16 @@ from comitia.wire.redis.encoder import ENCODERS
 
 INVALIDATE = b"__redis__:invalidate"
 """The channel of invalidations for clients that use RESP2."""
-MOST = 1_000_000
+MAX_TRACKED = 1_000_000
 """The most copies that are recorded."""
 CHECK_S = 0.5
 """How often this member checks that the cluster still answers it."""
-BEHIND_S = 3.0
+MAX_UNCONFIRMED_S = 3.0
 """How long that may be in doubt."""
 
 
 @dataclass(eq=False, slots=True)
-class Copies:
+class TrackingOptions:
     """The invalidations that one client wants."""
 
     redirect: int = 0
@@ -65,18 +65,18 @@ class Copies:
     """The keys read by the commands under way, and whether they were changed meanwhile."""
 
 
-class Opened(Protocol):
+class TransactionFlag(Protocol):
     """A client's transaction."""
 
     open: bool
 
 
-class Keeper(Protocol):
+class TrackingClient(Protocol):
     """A client that keeps copies, or may do so."""
 
     id: int
     version: int
-    copies: Copies | None
+    copies: TrackingOptions | None
 
     @property
     def busy(self) -> bool:
@@ -87,7 +87,7 @@ class Keeper(Protocol):
         """Return the client's subscriptions."""
 
     @property
-    def transaction(self) -> Opened:
+    def transaction(self) -> TransactionFlag:
         """Return the client's transaction."""
 
     def push(self, messages: bytes) -> None:
@@ -97,7 +97,7 @@ class Keeper(Protocol):
         """Disconnect."""
 
 
-class Behind(Protocol):
+class TrackingOwner(Protocol):
     """The interface to the port whose clients keep copies."""
 
     loading: bool
@@ -111,28 +111,30 @@ class Behind(Protocol):
         """Return the backend that executes them."""
 
     @property
-    def telling(self) -> Telling | None:
+    def telling(self) -> DatabaseEvents | None:
         """Return the source of changes, if there is one."""
 
     @property
-    def connections(self) -> Mapping[int, Keeper]:
+    def connections(self) -> Mapping[int, TrackingClient]:
         """Return all clients, by number."""
 
 
-class Tracking:
+class TrackingTable:
     """Records which clients have copies of which keys."""
 
-    def __init__(self, door: Behind) -> None:
+    def __init__(self, door: TrackingOwner) -> None:
         self._door = door
         self.telling = door.telling
         """The source of changes; None if there is none."""
-        self.most: int = MOST
+        self.most: int = MAX_TRACKED
         """The most copies to record, 0 for any number."""
         self.items = 0
         """The number of copies recorded at present."""
-        self._clients: dict[int, Copies] = {}  # by the number of the connection
-        self._reading: dict[int, Copies] = {}  # the clients of these that are reading at present
-        self._broadcast: dict[int, Copies] = {}  # the clients that hear of all keys
+        self._clients: dict[int, TrackingOptions] = {}  # by the number of the connection
+        self._reading: dict[
+            int, TrackingOptions
+        ] = {}  # the clients of these that are reading at present
+        self._broadcast: dict[int, TrackingOptions] = {}  # the clients that hear of all keys
         # By key: the clients, one or several, that have read it since its last change; the oldest
         # key first.
         self._readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
@@ -143,7 +145,7 @@ class Tracking:
         """Return how many clients keep copies."""
         return len(self._clients)
 
-    def begin(self, connection: Keeper, copies: Copies) -> None:
+    def begin(self, connection: TrackingClient, copies: TrackingOptions) -> None:
         """`connection` keeps copies from this moment, or changes its way of doing so."""
         connection.copies = self._clients[connection.id] = copies
         if copies.bcast:
@@ -154,7 +156,7 @@ class Tracking:
             self._sure_s = time.monotonic()
             self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
-    def end(self, connection: Keeper) -> None:
+    def end(self, connection: TrackingClient) -> None:
         """The connection keeps no copies any more."""
         connection.copies = None
         self._reading.pop(connection.id, None)
@@ -176,11 +178,15 @@ class Tracking:
 
     # -- readers of keys --
 
-    def sent(self, connection: Keeper, args: Sequence[bytes], answer: Answer) -> None:
+    def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
         """`connection`, which keeps copies, sent a command with this `answer`."""
         copies, name = connection.copies, args[0].upper()
         assert copies is not None
-        if isinstance(answer, Submit) and not copies.bcast and copies.caching is copies.optin:
+        if (
+            isinstance(answer, BackendCommand)
+            and not copies.bcast
+            and copies.caching is copies.optin
+        ):
             for command in (unpacked(answer.args) or ()) if name == b"EXEC" else (args,):
                 copies.reading.update(dict.fromkeys(self._read_by(command), False))
             self._reading[connection.id] = copies
@@ -197,7 +203,7 @@ class Tracking:
             return command.keys_of(args)
         return ()
 
-    def answered(self, connection: Keeper) -> None:
+    def answered(self, connection: TrackingClient) -> None:
         """`connection` has the replies to all its commands."""
         copies = self._reading.pop(connection.id, None)
         if copies is None:
@@ -257,7 +263,7 @@ class Tracking:
         assert self.telling is not None
         askers = self.telling.askers
 
-        def others(client: int, copies: Copies, key: bytes) -> bool:
+        def others(client: int, copies: TrackingOptions, key: bytes) -> bool:
             """Return whether any other client changed `key`, or this one wants its changes, too."""
             return not copies.noloop or any(
                 not 0 <= by < len(askers) or getattr(askers[by], "id", 0) != client
@@ -307,10 +313,10 @@ class Tracking:
         self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
         if self._door.loading:
             self._sure_s = now_s  # no client can read yet
-        elif now_s - self._sure_s > BEHIND_S:
+        elif now_s - self._sure_s > MAX_UNCONFIRMED_S:
             self.close()
         else:
-            self._door.backend.read([QUESTION], 0, partial(self._checked, now_s))
+            self._door.backend.read([PROBE_READ], 0, partial(self._checked, now_s))
 
     def _checked(self, asked_s: float, replies: Sequence[Reply] | FailedOutcomes) -> None:
         if type(replies) is not FailedOutcomes:

@@ -9,17 +9,17 @@ from typing import Protocol
 
 from comitia.machines.redis.command_spec import Command
 
-LONGEST_S = 1e9
+MAX_PAUSE_S = 1e9
 
 
-class Paused(Protocol):
+class PausedClient(Protocol):
     """A client that waits."""
 
     def released(self) -> None:
         """Continue."""
 
 
-class Pause:
+class ClientPause:
     """The pause of one door."""
 
     def __init__(self) -> None:
@@ -27,7 +27,7 @@ class Pause:
         self._all = False  # or only writing clients
         self._until_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._held: dict[Paused, None] = {}
+        self._held: dict[PausedClient, None] = {}
 
     def __len__(self) -> int:
         """Return how many clients wait for its end."""
@@ -37,7 +37,7 @@ class Pause:
         """Pause clients for this long; a longer present pause stays."""
         now_s = time.monotonic()
         self._all = everything or (self.on and self._all)
-        self._until_s = max(self._until_s if self.on else 0, now_s + min(ms / 1000, LONGEST_S))
+        self._until_s = max(self._until_s if self.on else 0, now_s + min(ms / 1000, MAX_PAUSE_S))
         self.on = True
         if self._timer is not None:
             self._timer.cancel()
@@ -63,10 +63,10 @@ class Pause:
         executed = queued if command.name == "EXEC" else (command,)
         return self._all or any(each.writes or each.name == "PFCOUNT" for each in executed)
 
-    def hold(self, connection: Paused) -> None:
+    def hold(self, connection: PausedClient) -> None:
         """Notify `connection` when it may continue."""
         self._held[connection] = None
 
-    def leave(self, connection: Paused) -> bool:
+    def leave(self, connection: PausedClient) -> bool:
         """End the wait of `connection`; return whether it was waiting."""
         return self._held.pop(connection, False) is None

@@ -13,7 +13,7 @@ from comitia.service.command_stats import CommandNaming
 _DATABASES = frozenset(b"%d" % number for number in range(1, 16))
 
 
-class RedisVocabulary(CommandNaming):
+class RedisCommandNaming(CommandNaming):
     """A command may begin with the number of its database, and with the permissions of a script."""
 
     prefixes = _DATABASES | {b"AS", b"TIGHT"}

@@ -25,14 +25,14 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from comitia.extension import USED, native
-from comitia.frontends.redis.actions import Later, Wait
-from comitia.frontends.redis.blocked_clients import Waiter
-from comitia.frontends.redis.commands.restore import LARGE
+from comitia.frontends.redis.actions import BlockingCommand, DeferredReply
+from comitia.frontends.redis.blocked_clients import BlockedClient
+from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES
 from comitia.frontends.redis.commands.transaction import Transaction
-from comitia.frontends.redis.member_addresses import Nodes
-from comitia.frontends.redis.permissions import Plain
-from comitia.frontends.redis.pipeline import Portion
-from comitia.frontends.redis.pipeline_abort import PATIENCE_S, SILENCE_S, silence_s, told
+from comitia.frontends.redis.member_addresses import ReplicationView
+from comitia.frontends.redis.permissions import PlainCommands
+from comitia.frontends.redis.pipeline import CommandBatch
+from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
 from comitia.machines.redis.acl import AclUser
 from comitia.machines.redis.databases import addressing
 from comitia.machines.reply import OK, Failure, Reply
@@ -44,22 +44,22 @@ from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
 from comitia.wire.redis.parser import MOVING, RequestParser
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.client_cache import Copies
-    from comitia.frontends.redis.shared_state import Doorway
+    from comitia.frontends.redis.client_cache import TrackingOptions
+    from comitia.frontends.redis.shared_state import ServerState
 
-STRANGE = 64 << 10
+MAX_UNAUTHENTICATED_BYTES = 64 << 10
 """The longest command of a client that has yet to authenticate, in bytes."""
-PIECE = 32
+REPLIES_PER_CHUNK = 32
 """The number of replies encoded at a time: large ones leave before the next are made."""
-LONG = 16 << 10
+LONG_REPLY = 16 << 10
 """A reply with more bytes or elements is encoded alone."""
-WRITE = 1 << 20
+WRITE_BYTES = 1 << 20
 """The bytes of replies handed to the transport at a time."""
 
 _name, _SIZED = itemgetter(0), (bytes, list)
 
 
-class Connection(connection.ClientConnection):
+class RedisConnection(connection.ClientConnection):
     """A client's state and its place in the event loop."""
 
     __slots__ = (
@@ -69,7 +69,7 @@ class Connection(connection.ClientConnection):
         "version", "waiter",
     )  # fmt: skip
 
-    def __init__(self, door: Doorway) -> None:
+    def __init__(self, door: ServerState) -> None:
         super().__init__(door)
         self.door = door
         self.name = b""
@@ -80,20 +80,20 @@ class Connection(connection.ClientConnection):
         """The authenticated user; None as long as the client has yet to authenticate."""
         self.restricted = False
         """Whether the user lacks any permission."""
-        self.plain: Plain = {}
+        self.plain: PlainCommands = {}
         """The plain commands for this user: see `permissions.py`."""
         self.silent = self.silent_once = False
         """Set by CLIENT REPLY OFF, and SKIP."""
         self.transaction = Transaction()
         self.said = b""
         """The client's last command."""
-        self.waiter: Waiter | None = None
+        self.waiter: BlockedClient | None = None
         """The command that waits for a key to be filled: see `blocked_clients.py`."""
         self.subscribed: dict[bytes, dict[bytes, None]] = {}
         """The client's subscriptions, by kind: see `subscriptions.py`."""
         self.named = 0
         """The approximate bytes of their names."""
-        self.copies: Copies | None = None
+        self.copies: TrackingOptions | None = None
         """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
         self._requests = RequestParser()
         self._packs = door.packs  # and the next byte begins a command
@@ -103,14 +103,14 @@ class Connection(connection.ClientConnection):
         self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
         self._held = 0  # bytes of messages among them
-        self._portion = Portion()  # being answered, if its commands go one by one
+        self._portion = CommandBatch()  # being answered, if its commands go one by one
         self._refusing: RefusingBackend | None = (
             None  # replaces the backend; meanwhile replies wait
         )
         self._refused_s = 0.0  # since when
 
     @property
-    def nodes(self) -> Nodes:
+    def nodes(self) -> ReplicationView:
         """Return the members, with the addresses for clients that use this one."""
         return self.door.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
@@ -185,7 +185,7 @@ class Connection(connection.ClientConnection):
         if not (commands and ordinary and self._quick(commands, size)):
             self._commands.extend(commands)
             self.proceed()
-            if self.user is None and self._begun > STRANGE:
+            if self.user is None and self._begun > MAX_UNAUTHENTICATED_BYTES:
                 self.abort()  # an unauthenticated client may not fill the memory
             elif self.unfinished > connection.BUDGETED_BYTES:
                 door.budget.unfinished.note(self)
@@ -202,7 +202,7 @@ class Connection(connection.ClientConnection):
 
     def _quick(self, commands: list[list[bytes]], size: int) -> bool:
         """Hand plain commands to the backend together; return whether that was possible."""
-        if size > LARGE and any(args[0] in MOVING for args in commands):
+        if size > LARGE_PAYLOAD_BYTES and any(args[0] in MOVING for args in commands):
             return False
         find, writes = self.plain.get, False
         if len(commands) == 1:
@@ -235,8 +235,8 @@ class Connection(connection.ClientConnection):
         if self._transport is None:
             return
         if type(replies) is FailedOutcomes:
-            self._refuse(told(replies), replies.behind)
-        elif self._choked or len(replies) > PIECE:
+            self._refuse(replies_of(replies), replies.behind)
+        elif self._choked or len(replies) > REPLIES_PER_CHUNK:
             self._write(replies)
         elif USED and (joined := native.join(replies, self.version)) is not None:
             self._transport.write(joined)
@@ -260,14 +260,14 @@ class Connection(connection.ClientConnection):
             if self._choked:
                 self._replies.extend(replies[position:])
                 break
-            piece = replies[position : position + PIECE]
+            piece = replies[position : position + REPLIES_PER_CHUNK]
             if not USED or (joined := native.join(piece, self.version)) is None:
-                if any(isinstance(each, _SIZED) and len(each) > LONG for each in piece):
+                if any(isinstance(each, _SIZED) and len(each) > LONG_REPLY for each in piece):
                     piece = piece[:1]
                 joined = join(piece, self.version)
             pieces.append(joined)
             size, position = size + len(joined), position + len(piece)
-            if size > WRITE and self._transport is not None:
+            if size > WRITE_BYTES and self._transport is not None:
                 self._transport.write(b"".join(pieces))  # may set `_choked`
                 pieces, size = [], 0
                 if position < len(replies):
@@ -286,7 +286,7 @@ class Connection(connection.ClientConnection):
 
     def _steps(self) -> None:
         """Handle commands one by one, as many as may be answered together, and submit them."""
-        portion = self._portion = Portion()
+        portion = self._portion = CommandBatch()
         portion.take(self, self._commands)
         if portion.paused:
             self.busy = True
@@ -298,11 +298,11 @@ class Connection(connection.ClientConnection):
             return
         self.busy = True
         first = submitted[0]
-        if isinstance(first, Wait) and self._refusing is None:
+        if isinstance(first, BlockingCommand) and self._refusing is None:
             room, ms = self.door.room, first.ms
             self.waiter = room.enter(first.command, first.args, self.database, ms, self._waited)
             return
-        if isinstance(first, Later):
+        if isinstance(first, DeferredReply):
             first.begin(
                 lambda reply: self._stepped(reply if type(reply) is FailedOutcomes else [reply])
             )
@@ -316,7 +316,7 @@ class Connection(connection.ClientConnection):
     def _stepped(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         behind: NotExecuted | None = None
         if type(replies) is FailedOutcomes:
-            behind, replies = replies.behind, told(replies)
+            behind, replies = replies.behind, replies_of(replies)
         heard = self._portion.replies(replies)
         self.busy = not self._portion.answered
         if behind is None:
@@ -366,7 +366,7 @@ class Connection(connection.ClientConnection):
             self.flush()
             if not self.busy:
                 self.proceed()
-        elif now_s - self._refused_s < PATIENCE_S:
+        elif now_s - self._refused_s < ABORT_TIMEOUT_S:
             asyncio.get_running_loop().call_later(SILENCE_S / 5, self._tell)
         else:
             self._cut = True  # more is on its way

@@ -15,7 +15,7 @@ from comitia.service.peer_queries import PeerQueries
 from comitia.service.replicated import ReplicatedService
 
 
-class Telling:
+class DatabaseEvents:
     """Passes on the events of the databases of `service` after each batch; None ends that."""
 
     def __init__(self, service: ReplicatedService, databases: Redis) -> None:
@@ -68,10 +68,12 @@ class Telling:
         return self._service.glance(command)
 
 
-def telling(backend: Backend) -> Telling | None:
+def events_of(backend: Backend) -> DatabaseEvents | None:
     """Return the events of `backend` besides replies; None if it has no copy of the databases."""
     return (
-        Telling(backend, databases_of(backend)) if isinstance(backend, ReplicatedService) else None
+        DatabaseEvents(backend, databases_of(backend))
+        if isinstance(backend, ReplicatedService)
+        else None
     )
 
 

@@ -7,8 +7,8 @@ from typing import Literal
 
 from comitia.frontends.redis.event_dispatch import databases_of
 from comitia.frontends.redis.listener import RedisListener
-from comitia.frontends.redis.maxmemory import Bounds
-from comitia.frontends.redis.permissions import Access
+from comitia.frontends.redis.maxmemory import MemoryLimiter
+from comitia.frontends.redis.permissions import AccessControl
 from comitia.machines.redis import Redis, lazy_free
 from comitia.machines.redis.acl import Users
 from comitia.machines.redis.databases import COUNT
@@ -35,14 +35,14 @@ def redis_listener(
             auth.users_changed()
 
         databases_of(service).admit(users_changed)
-        listener.bounds = Bounds(service, listener.refuse_more, quotas)
+        listener.bounds = MemoryLimiter(service, listener.refuse_more, quotas)
     return listener
 
 
 class AclUsers:
     """The users of ACL as a `UserSource`.  A user with all permissions is an operator."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: AccessControl) -> None:
         self._access = access
 
     def set_passwords(self, passwords: Sequence[str]) -> None:

@@ -16,15 +16,15 @@ from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
 from comitia.system.memory import peak_bytes
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
-    from comitia.frontends.redis.shared_state import Doorway
+    from comitia.frontends.redis.connection import RedisConnection
+    from comitia.frontends.redis.shared_state import ServerState
 
 ON_REQUEST: Final = ("Commandstats", "Latencystats")
 """Sections that a client only gets if it asks for them, or for all."""
 
 
 def sections(
-    connection: Connection, wanted: Collection[str] = ()
+    connection: RedisConnection, wanted: Collection[str] = ()
 ) -> Mapping[str, Mapping[str, object]]:
     """Return all facts by section, in the order of Redis; `wanted` names some sections."""
     door = connection.door
@@ -63,7 +63,7 @@ def sections(
     }
 
 
-def _server(door: Doorway) -> dict[str, object]:
+def _server(door: ServerState) -> dict[str, object]:
     up_s = int(time.monotonic() - door.since_s)
     return {
         "redis_version": REDIS_VERSION,
@@ -81,7 +81,7 @@ def _server(door: Doorway) -> dict[str, object]:
     }
 
 
-def _memory(door: Doorway) -> dict[str, object]:
+def _memory(door: ServerState) -> dict[str, object]:
     most, policy = (0, "noeviction") if door.bounds is None else door.bounds.limit
     used, peak = used_bytes(), peak_bytes()
     peak = max(used, peak)
@@ -106,7 +106,7 @@ def _memory(door: Doorway) -> dict[str, object]:
     }
 
 
-def _stats(door: Doorway) -> dict[str, object]:
+def _stats(door: ServerState) -> dict[str, object]:
     measures = door.stats
     return {
         "total_connections_received": door.accepted,
@@ -133,7 +133,7 @@ def _cpu() -> dict[str, object]:
     }
 
 
-def _commands(door: Doorway) -> dict[str, object]:
+def _commands(door: ServerState) -> dict[str, object]:
     """Return the figures of each command: calls by scripts count as well, but not their time."""
     found = {name: (each.calls, each.seconds, each.failed) for name, each in door.stats.by_name()}
     for name, calls in door.telling.calls.counts.items() if door.telling is not None else ():
@@ -150,7 +150,7 @@ def _commands(door: Doorway) -> dict[str, object]:
     }
 
 
-def _latencies(door: Doorway) -> dict[str, object]:
+def _latencies(door: ServerState) -> dict[str, object]:
     return {
         f"latency_percentiles_usec_{name}": ",".join(
             f"p{percent:g}={figures.below_us(percent):.3f}" for percent in (50, 99, 99.9)

@@ -9,20 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from comitia.frontends.redis.actions import Tell
+from comitia.frontends.redis.actions import ResultCallback
 from comitia.machines.redis.transactions import REMOVED, packed
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
-TOGETHER: Final = 8
+MAX_IN_FLIGHT: Final = 8
 """The number of parts under way at a time."""
-NOBODY: Final = b"0"
+NO_CLIENT: Final = b"0"
 """The number of a client that watches no keys."""
 
 
-class Parts:
+class MultipartWrite:
     """The parts of one command."""
 
     def __init__(
@@ -30,7 +30,7 @@ class Parts:
         backend: Backend,
         parts: Iterator[Sequence[Command]],
         last: Command,
-        tell: Tell,
+        tell: ResultCallback,
         check: tuple[Command, Reply] | None = None,
     ) -> None:
         """Each of `parts` is executed as a transaction; `tell` receives the reply to `last`, or the
@@ -43,13 +43,13 @@ class Parts:
 
     def begin(self) -> None:
         """Send the first parts."""
-        for _ in range(TOGETHER):
+        for _ in range(MAX_IN_FLIGHT):
             self._go_on()
 
     def _go_on(self) -> None:
         if (part := next(self._parts, None)) is not None:
             self._waiting += 1
-            self._send(packed(NOBODY, part), self._sent)
+            self._send(packed(NO_CLIENT, part), self._sent)
         elif not self._waiting:
             if self._check is None:
                 self._send(self._last, self._ended)

@@ -14,7 +14,7 @@ from zlib import crc32
 
 import msgspec
 
-from comitia.frontends.redis.leaderless_scripts import SCRIPTS, KnownScripts, OneKey
+from comitia.frontends.redis.leaderless_scripts import SCRIPTS, LocalScriptCache, SingleKeyEngine
 from comitia.kernel import Node, Request, Table
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import DATA
@@ -44,7 +44,7 @@ class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The type of a container, whose pieces are the value; empty for a string."""
 
 
-class Call(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class TimedCommand(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """A command, with the cluster time of the member that received it."""
 
     time_ms: int
@@ -54,7 +54,7 @@ class Call(msgspec.Struct, array_like=True, frozen=True, gc=False):
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _cell = msgspec.msgpack.Decoder(Cell).decode
-_call = msgspec.msgpack.Decoder(Call).decode
+_call = msgspec.msgpack.Decoder(TimedCommand).decode
 _database = Databases(LEVEL)[0]  # empty between two calls: making one takes longer than a command
 
 _TOO_LARGE = Failure(
@@ -63,15 +63,15 @@ _TOO_LARGE = Failure(
 )
 
 
-def _lua() -> OneKey:
+def _lua() -> SingleKeyEngine:
     """Return the interpreter for scripts on a register."""
     databases = _database.databases
-    if not isinstance(databases.engine, OneKey):
-        databases.engine = OneKey()
+    if not isinstance(databases.engine, SingleKeyEngine):
+        databases.engine = SingleKeyEngine()
     return databases.engine
 
 
-def _held(cell: Cell) -> Value:
+def _value_of(cell: Cell) -> Value:
     """Return the value of a key."""
     if not cell.kind:
         return cell.value
@@ -82,13 +82,14 @@ def _held(cell: Cell) -> Value:
 
 
 def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
-    """The change function: return the `Cell` of a key after `command`, a `Call`, and the reply."""
+    """The change function: return the `Cell` of a key after `command`, a `TimedCommand`, and the
+    reply."""
     call, db = _call(command), _database
     cell = Cell(b"") if value is None else _cell(value)
     (key,) = keys_of(call.args)
     db.time_ms = db.now_ms = max(call.time_ms, cell.time_ms)
     if value is not None and not 0 < cell.deadline_ms <= db.time_ms:
-        db.put(key, _held(cell))
+        db.put(key, _value_of(cell))
         if cell.deadline_ms:
             db.expire(key, cell.deadline_ms)
     if call.args[0].upper() in SCRIPTS:
@@ -127,7 +128,7 @@ class CasPaxosRegisters:
     def __init__(self) -> None:
         self._seen: Table[bytes, Register] = Table()
         self._deadlines: list[tuple[int, int, bytes]] = []  # a heap: when to check, deadline, key
-        self._scripts = KnownScripts()
+        self._scripts = LocalScriptCache()
         self.level = 0
         """The level of features that registers may need: see
         `comitia.machines.redis.command_spec`."""
@@ -181,7 +182,7 @@ class CasPaxosRegisters:
             self.level = max(self.level, command.level)
         if not key:
             return Failure("ERR the empty key is reserved: caspaxos keeps its membership there")
-        return Change(token, key, _encode(Call(now_ms, list(args))))
+        return Change(token, key, _encode(TimedCommand(now_ms, list(args))))
 
     def reply(self, request: Request, result: Any) -> Reply:
         """Return the reply for the client."""

@@ -20,13 +20,15 @@ from comitia.machines.redis.scripts.script_cache import name_of
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command as Args
 
-ELSEWHERE = Failure("ERR each key is a register of its own: a script may use only the key it names")
+UNDECLARED_KEY = Failure(
+    "ERR each key is a register of its own: a script may use only the key it names"
+)
 _BY_NAME = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
 """The commands for scripts that registers execute."""
 
 
-class OneKey(LuaEngine):
+class SingleKeyEngine(LuaEngine):
     """Runs scripts that may use one key."""
 
     def __init__(self) -> None:
@@ -35,7 +37,7 @@ class OneKey(LuaEngine):
 
     def _check(self, command: Command, args: Sequence[bytes]) -> None:
         if set(command.keys_of(args)) != {self.key}:
-            raise CommandError(ELSEWHERE)
+            raise CommandError(UNDECLARED_KEY)
 
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
         def function(db: Keyspace, args: Sequence[bytes]) -> Reply:
@@ -53,7 +55,7 @@ class OneKey(LuaEngine):
         return run(db, args)
 
 
-class KnownScripts:
+class LocalScriptCache:
     """The scripts that the clients of one member have sent."""
 
     def __init__(self) -> None:

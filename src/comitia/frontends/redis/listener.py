@@ -6,20 +6,20 @@ from collections.abc import Sequence
 
 from comitia.frontends.redis.commands.diagnostics import show
 from comitia.frontends.redis.commands.table import TABLE
-from comitia.frontends.redis.connection import Connection
-from comitia.frontends.redis.shared_state import Doorway
+from comitia.frontends.redis.connection import RedisConnection
+from comitia.frontends.redis.shared_state import ServerState
 from comitia.machines.state_machine import Command
 
 
-class RedisListener(Doorway):
+class RedisListener(ServerState):
     """Accepts Redis clients and passes their commands to its backend."""
 
     table = TABLE
     own = frozenset(command.name for command in TABLE.everything() if command.local)
     """The names of the commands that this member answers by itself."""
 
-    def connection(self) -> Connection:
-        return Connection(self)
+    def connection(self) -> RedisConnection:
+        return RedisConnection(self)
 
     def show(self, asked: Sequence[tuple[Command, object]]) -> None:
         """Show commands, with their senders, to the clients that monitor."""

@@ -27,23 +27,23 @@ from comitia.system.logging import Journal
 from comitia.system.memory import capacity
 from comitia.system.periodic import Regularly
 
-LOOK_S: Final = 0.1
-REST_S: Final = 0.5
-"""The pause between two checks while there is no limit, and `PLENTY` of memory."""
-PLENTY: Final = 512 << 20
-BUSY_S: Final = 0.002
+CHECK_S: Final = 0.1
+IDLE_CHECK_S: Final = 0.5
+"""The pause between two checks while there is no limit, and `AMPLE_BYTES` of memory."""
+AMPLE_BYTES: Final = 512 << 20
+SLICE_S: Final = 0.002
 """How long one check may weigh data."""
-FIRST_S: Final = 0.05
+FIRST_SLICE_S: Final = 0.05
 """How long the first check under a new limit may take."""
-MOST: Final = 5000
+MAX_EVICTIONS: Final = 5000
 """The most keys removed at a time."""
-SLACK: Final = 16 << 20
+SLACK_BYTES: Final = 16 << 20
 """While keys are being removed, the data may exceed the limit by this many bytes, and a quarter."""
 
 log = Journal("comitia")
 
 
-class Bounds:
+class MemoryLimiter:
     """The limits of one member."""
 
     def __init__(
@@ -85,7 +85,7 @@ class Bounds:
         return self._databases.most_elements
 
     def _pause_s(self) -> float:
-        return LOOK_S if self.limit[0] or self._spare < PLENTY else REST_S
+        return CHECK_S if self.limit[0] or self._spare < AMPLE_BYTES else IDLE_CHECK_S
 
     def _weigh(self, group: int) -> tuple[int, str, int, int, int]:
         answer = self._service.glance([b"WEIGH", b"%d" % group])
@@ -93,9 +93,9 @@ class Bounds:
 
     def look_soon(self) -> None:
         """The limit has changed: check it before the next client is served."""
-        asyncio.get_running_loop().call_soon(self.look, FIRST_S)
+        asyncio.get_running_loop().call_soon(self.look, FIRST_SLICE_S)
 
-    def look(self, busy_s: float = BUSY_S) -> None:
+    def look(self, busy_s: float = SLICE_S) -> None:
         """Weigh some groups of shards, for this long, and react to the result."""
         most, policy = self.limit
         if not most:
@@ -107,7 +107,7 @@ class Bounds:
             self._service.write(read, sum(sum(map(len, each)) for each in read), ignore_replies)
         over = self.stored - most
         removes = policy != "noeviction" and over > 0 and self._remove(over * count // self.stored)
-        late = 0 < before < self.stored and self.stored > 1.25 * most + SLACK
+        late = 0 < before < self.stored and self.stored > 1.25 * most + SLACK_BYTES
         self._refuse_more(over > 0 and (late or not removes))
 
     def _guard(self, busy_s: float) -> None:
@@ -145,7 +145,7 @@ class Bounds:
     def _remove(self, count: int) -> bool:
         """Remove about `count` keys; return whether there are any that may be removed."""
         shard = random.randrange(SHARDS)
-        asked = [b"VICTIMS", b"%d" % min(count + 1, MOST), b"%d" % shard]
+        asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]
         commands = cast(list[list[bytes]], self._service.glance(asked))
         facts = self._service.facts()
         if commands and not self._removing and facts["leader"] == facts["member"]:

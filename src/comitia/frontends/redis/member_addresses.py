@@ -18,7 +18,7 @@ ALIAS = "mymaster"
 """The usual name of the master in applications, besides the cluster's name."""
 
 
-class Nodes:
+class ReplicationView:
     """The members as one of them knows them, for a client that reached it by address `here`."""
 
     def __init__(self, cluster: ClusterInfo | None, here: Address) -> None:

@@ -16,8 +16,8 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from hmac import compare_digest
 from typing import NamedTuple, Protocol
 
-from comitia.frontends.redis.blocked_clients import Room, Waiter
-from comitia.frontends.redis.client_cache import Opened
+from comitia.frontends.redis.blocked_clients import BlockedClient, BlockedClients
+from comitia.frontends.redis.client_cache import TransactionFlag
 from comitia.frontends.redis.subscriptions import PATTERN
 from comitia.machines.redis import DATA
 from comitia.machines.redis.acl import (
@@ -36,13 +36,13 @@ from comitia.machines.reply import Failure
 from comitia.system.login_throttle import LoginThrottle
 from comitia.wire.zookeeper.sasl import keys_of
 
-REFUSALS = 128
+ACL_LOG_LENGTH = 128
 """The number of refusals kept for ACL LOG."""
 NO_AUTH = Failure("NOAUTH Authentication required.")
-Plain = Mapping[bytes, tuple[bool, int, int]]
+PlainCommands = Mapping[bytes, tuple[bool, int, int]]
 
 
-class Refused(NamedTuple):
+class AclLogEntry(NamedTuple):
     """A client that was not admitted, or not allowed a command."""
 
     reason: str
@@ -53,17 +53,17 @@ class Refused(NamedTuple):
     client: str
 
 
-class Visitor(Protocol):
+class AclClient(Protocol):
     """A client, as far as its identity matters."""
 
     id: int
     user: AclUser | None
     restricted: bool
-    plain: Plain
+    plain: PlainCommands
     address: str
 
     @property
-    def waiter(self) -> Waiter | None:
+    def waiter(self) -> BlockedClient | None:
         """Return the command that waits for a key, if any."""
 
     @property
@@ -71,18 +71,18 @@ class Visitor(Protocol):
         """Return the client's subscriptions, by kind."""
 
     @property
-    def transaction(self) -> Opened:
+    def transaction(self) -> TransactionFlag:
         """Return the client's transaction."""
 
     def finish(self) -> None:
         """Take no more commands, and close once those under way are answered."""
 
 
-class Behind(Protocol):
+class AccessOwner(Protocol):
     """The interface to the port whose users these are."""
 
     @property
-    def plain(self) -> Plain:
+    def plain(self) -> PlainCommands:
         """Return the plain commands, which need no further check."""
 
     @property
@@ -90,7 +90,7 @@ class Behind(Protocol):
         """Return every command that clients may send."""
 
     @property
-    def connections(self) -> Mapping[int, Visitor]:
+    def connections(self) -> Mapping[int, AclClient]:
         """Return all clients, by number."""
 
     @property
@@ -98,17 +98,17 @@ class Behind(Protocol):
         """Return the numbers of the clients that monitor all commands."""
 
     @property
-    def room(self) -> Room:
+    def room(self) -> BlockedClients:
         """Return the room where clients wait for keys to be filled."""
 
     def note_stranger(self, id: int, strange: bool) -> None:
         """Note whether this client still has to authenticate."""
 
 
-class Access:
+class AccessControl:
     """The users, as one door knows them."""
 
-    def __init__(self, door: Behind) -> None:
+    def __init__(self, door: AccessOwner) -> None:
         self._door = door
         self._default = EVERYBODY
         self._keys: list[
@@ -116,7 +116,7 @@ class Access:
         ] = []  # as `AclUser.sasl`, for the configured passwords
         self.users: Users = {}
         """The users that ACL has changed."""
-        self.refused: deque[Refused] = deque(maxlen=REFUSALS)
+        self.refused: deque[AclLogEntry] = deque(maxlen=ACL_LOG_LENGTH)
         """The latest refusals, the newest first."""
         self.protected = False
         """Whether a client that gives no password may do less than everything."""
@@ -163,12 +163,12 @@ class Access:
             return None
         return user
 
-    def welcome(self, connection: Visitor) -> None:
+    def welcome(self, connection: AclClient) -> None:
         """Make an unauthenticated client the user default, if that needs no password."""
         default = self.everybody[DEFAULT]
         self.admit(connection, default if default.on and default.nopass else None)
 
-    def admit(self, connection: Visitor, user: AclUser | None) -> None:
+    def admit(self, connection: AclClient, user: AclUser | None) -> None:
         """`connection` becomes `user` from this moment."""
         connection.user = user
         self._door.note_stranger(connection.id, user is None)
@@ -187,7 +187,7 @@ class Access:
             if user is None or not self._hears(connection, user):
                 connection.finish()
 
-    def _hears(self, connection: Visitor, user: AclUser) -> bool:
+    def _hears(self, connection: AclClient, user: AclUser) -> bool:
         """Return whether the client may still receive its channels, and the commands of others."""
         monitor = self._door.table.get(b"MONITOR")
         shown = connection.id in self._door.monitors
@@ -198,7 +198,7 @@ class Access:
             for kind, names in connection.subscribed.items()
         )
 
-    def _rouse(self, connection: Visitor) -> None:
+    def _rouse(self, connection: AclClient) -> None:
         """End the client's wait for keys that its user may no longer read."""
         waiter = connection.waiter
         if waiter is None or not connection.restricted:
@@ -212,7 +212,7 @@ class Access:
         self._note_protection()
         self.refresh()
 
-    def _plain(self, user: AclUser | None) -> Plain:
+    def _plain(self, user: AclUser | None) -> PlainCommands:
         """Return the commands of `user` that need a check of their name and length only."""
         table = self._door.plain
         if user is None or user.keys != (b"*",) or user.channels != (b"*",):
@@ -224,7 +224,7 @@ class Access:
         return {name: bounds for name, bounds in table.items() if name in allowed}
 
     def forbids(
-        self, connection: Visitor, command: Command, args: Sequence[bytes]
+        self, connection: AclClient, command: Command, args: Sequence[bytes]
     ) -> Failure | None:
         """Return why a restricted client may not send this command; None if it may."""
         user = connection.user
@@ -236,16 +236,16 @@ class Access:
         self.note(connection, why, user.name)
         return why.failure
 
-    def note(self, connection: Visitor, why: AclDenial, user: bytes) -> None:
+    def note(self, connection: AclClient, why: AclDenial, user: bytes) -> None:
         """Record a refusal for ACL LOG."""
         context = "multi" if connection.transaction.open else "toplevel"
         address = connection.address
         self.refused.appendleft(
-            Refused(why.reason, context, why.object, user, time.monotonic(), address)
+            AclLogEntry(why.reason, context, why.object, user, time.monotonic(), address)
         )
 
 
-def plain(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:
+def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:
     """Return the commands that go to the backend unchanged, if all members know the features of
     `level`.
 

@@ -8,8 +8,14 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import NO_REPLY, Answer, NoReply, Submit, Wait
-from comitia.frontends.redis.commands.restore import LARGE, restored
+from comitia.frontends.redis.actions import (
+    NO_REPLY,
+    Action,
+    BackendCommand,
+    BlockingCommand,
+    NoReply,
+)
+from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restore_in_parts
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command
 from comitia.machines.redis.databases import addressing
@@ -17,23 +23,25 @@ from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 
 HTTP = frozenset({b"POST", b"HOST:"})
 """HTTP requests begin so: a browser was tricked into connecting, and its body could be commands."""
 
 
-class Portion:
+class CommandBatch:
     """The commands that are answered together."""
 
     def __init__(self) -> None:
-        self._slots: deque[tuple[bool, Reply | Submit]] = deque()  # whether it is answered, and how
-        self.submitted: list[Submit] = []
+        self._slots: deque[tuple[bool, Reply | BackendCommand]] = (
+            deque()
+        )  # whether it is answered, and how
+        self.submitted: list[BackendCommand] = []
         self.paused = False
         """Whether the next command waits, because of CLIENT PAUSE."""
 
-    def take(self, connection: Connection, commands: deque[list[bytes]]) -> None:
+    def take(self, connection: RedisConnection, commands: deque[list[bytes]]) -> None:
         """Take commands from the left of `commands` until one must wait for earlier replies."""
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
@@ -45,15 +53,15 @@ class Portion:
             if isinstance(answer[0], NoReply):
                 continue
             reply = answer[0]
-            if isinstance(reply, Submit):
+            if isinstance(reply, BackendCommand):
                 self.submitted.append(reply)
             heard = not (connection.silent or connection.silent_once)
             connection.silent_once = False
             self._slots.append((heard, reply))
-            if isinstance(reply, Submit) and reply.last:
+            if isinstance(reply, BackendCommand) and reply.last:
                 return
 
-    def _answer(self, connection: Connection, args: list[bytes]) -> tuple[Answer] | None:
+    def _answer(self, connection: RedisConnection, args: list[bytes]) -> tuple[Action] | None:
         """Return the answer to one command, or None if it must be the first of a portion."""
         transaction = connection.transaction
         if type(args) is OversizedCommand:
@@ -74,12 +82,12 @@ class Portion:
             if denial is not None:
                 transaction.spoil()
                 return (denial,)
-        if connection.subscribed and (failure := refusal(connection, command)) is not None:
+        if connection.subscribed and (failure := subscriber_error(connection, command)) is not None:
             transaction.spoil()
             return (failure,)
         if connection.door.loading and "loading" not in command.flags:
             transaction.spoil()
-            return (Submit(args, False),)  # so that it is refused
+            return (BackendCommand(args, False),)  # so that it is refused
         elsewhere = connection.database and not command.local
         level = max(command.level, 1 if elsewhere else 0)
         if not connection.door.allows(level):
@@ -96,23 +104,23 @@ class Portion:
         if transaction.open and not command.at_once:
             in_parts = connection.door.telling is not None and connection.door.allows(2)
             return (transaction.queue(command, args, in_parts),)
-        if command.waits is not None and (ms := _patience(command, args)) is not None:
-            return None if self._slots else (Wait(command, args, ms),)
+        if command.waits is not None and (ms := _timeout_ms(command, args)) is not None:
+            return None if self._slots else (BlockingCommand(command, args, ms),)
         if command.name == "RESTORE" and sum(map(len, args)) - len(args[3]) > MAX_BULK:
             return (Failure(OversizedCommand.text),)  # only its payload may exceed the limit
-        if command.name == "RESTORE" and len(args[3]) > LARGE:
+        if command.name == "RESTORE" and len(args[3]) > LARGE_PAYLOAD_BYTES:
             if connection.door.telling is not None:  # its log may take it in parts
-                return None if self._slots else (restored(connection, args),)
+                return None if self._slots else (restore_in_parts(connection, args),)
             if len(args[3]) > MAX_BULK:
                 return (Failure(OversizedCommand.text),)
         if not command.local:
             # After the next write, the log says that all members know it.
             writes = command.writes or level > connection.door.level
-            finish = partial(counted, connection, args) if command.group == "pubsub" else None
-            return (Submit(for_log(connection, command, args), writes, finish),)
+            finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
+            return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:
             return None
-        return (own(connection, command, args),)
+        return (execute_locally(connection, command, args),)
 
     def replies(self, replies: Sequence[Reply]) -> list[Reply]:
         """Return the replies for the client, given the next replies to `submitted`."""
@@ -120,7 +128,7 @@ class Portion:
         heard: list[Reply] = []
         while self._slots:
             answered, reply = self._slots[0]
-            if isinstance(reply, Submit):
+            if isinstance(reply, BackendCommand):
                 if not rest:
                     break
                 finish, reply = reply.finish, rest.popleft()
@@ -137,7 +145,7 @@ class Portion:
         return not self._slots
 
 
-def _patience(command: Command, args: Sequence[bytes]) -> int | None:
+def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
     """Return for how many ms a command waits; None if it does not, or is invalid."""
     assert command.waits is not None
     try:
@@ -146,7 +154,7 @@ def _patience(command: Command, args: Sequence[bytes]) -> int | None:
         return None
 
 
-def for_log(connection: Connection, command: Command, args: Sequence[bytes]) -> list[bytes]:
+def for_log(connection: RedisConnection, command: Command, args: Sequence[bytes]) -> list[bytes]:
     """Return the command in the form of the log: with its database and a script's permissions."""
     addressed = addressing(connection.database, args)
     if command.group != "scripting":
@@ -156,12 +164,12 @@ def for_log(connection: Connection, command: Command, args: Sequence[bytes]) -> 
     return [b"TIGHT", *addressed] if connection.door.tight and command.writes else addressed
 
 
-def counted(connection: Connection, args: Sequence[bytes], reply: Reply) -> Reply:
+def publish_reply(connection: RedisConnection, args: Sequence[bytes], reply: Reply) -> Reply:
     """Return the reply to PUBLISH with this member's subscribers, which the log cannot know."""
     return reply if isinstance(reply, Failure) else connection.door.subscriptions.heard(args)
 
 
-def refusal(connection: Connection, command: Command) -> Failure | None:
+def subscriber_error(connection: RedisConnection, command: Command) -> Failure | None:
     """Return why a subscribed client may not send `command`, if RESP2 forbids it."""
     allowed = command.group == "pubsub" and command.name.endswith("SUBSCRIBE")
     if connection.version > 2 or allowed or command.name in ("PING", "QUIT", "RESET"):
@@ -172,14 +180,16 @@ def refusal(connection: Connection, command: Command) -> Failure | None:
     )
 
 
-def own(connection: Connection, command: Command, args: Sequence[bytes]) -> Answer:
+def execute_locally(connection: RedisConnection, command: Command, args: Sequence[bytes]) -> Action:
     """Return the answer to one of this member's own commands."""
     begun_s = perf_counter()
     try:
-        answer: Answer = command.function(connection, args)
+        answer: Action = command.function(connection, args)
     except CommandError as refusal:
         answer = refusal.failure
-    if not isinstance(answer, Submit):  # otherwise the backend counts the commands it executes
+    if not isinstance(
+        answer, BackendCommand
+    ):  # otherwise the backend counts the commands it executes
         measures, name = connection.door.stats, command.name.lower().encode()
         measures.count(name, 1, perf_counter() - begun_s)
         if isinstance(answer, Failure):

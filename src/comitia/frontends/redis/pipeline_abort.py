@@ -31,7 +31,7 @@ from comitia.wire.redis import outcomes
 
 SILENCE_S = 0.25
 """If the other side is near, a lost packet is sent again after 0.2 s."""
-PATIENCE_S = 2.0
+ABORT_TIMEOUT_S = 2.0
 """A client that has kept sending for this long gets its replies, and is disconnected: before the
 callers that share the connection lose their patience, and after most pipelines have ended.
 """
@@ -76,7 +76,7 @@ def error_of(outcome: NotExecuted | Unknown) -> Failure:
     return Failure(outcomes.not_executed(CODES[outcome.reason], outcome.text))
 
 
-def told(given_up: Sequence[Outcome]) -> list[Reply]:
+def replies_of(given_up: Sequence[Outcome]) -> list[Reply]:
     """Return the Redis replies for commands of which some were given up."""
     return [
         error_of(each) if isinstance(each, NotExecuted | Unknown) else each for each in given_up

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 from comitia import extension
 from comitia.frontends.redis import status_report
-from comitia.frontends.redis.blocked_clients import Room
-from comitia.frontends.redis.client_cache import Tracking
-from comitia.frontends.redis.client_pause import Pause
-from comitia.frontends.redis.command_parsing import RedisVocabulary
-from comitia.frontends.redis.event_dispatch import databases_of, telling
-from comitia.frontends.redis.maxmemory import Bounds
-from comitia.frontends.redis.member_addresses import Nodes
+from comitia.frontends.redis.blocked_clients import BlockedClients
+from comitia.frontends.redis.client_cache import TrackingTable
+from comitia.frontends.redis.client_pause import ClientPause
+from comitia.frontends.redis.command_parsing import RedisCommandNaming
+from comitia.frontends.redis.event_dispatch import databases_of, events_of
+from comitia.frontends.redis.maxmemory import MemoryLimiter
+from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.frontends.redis.memory_usage import used_bytes
-from comitia.frontends.redis.permissions import Access, plain
+from comitia.frontends.redis.permissions import AccessControl, plain_commands
 from comitia.frontends.redis.pipeline_abort import NOT_LOADED
 from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import CommandTable
@@ -30,16 +30,17 @@ from comitia.system.addresses import Address
 from comitia.system.service_reports import Reporter, Summary
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 
-class Doorway(Listener["Connection"]):
+class ServerState(Listener["RedisConnection"]):
     """Accepts Redis clients and passes their commands to `backend`."""
 
     table: CommandTable
     """Every command that clients may send."""
-    plain = plain(0)
-    """The commands that need no further check: see `comitia.frontends.redis.permissions.plain`."""
+    plain = plain_commands(0)
+    """The commands that need no further check: see
+    `comitia.frontends.redis.permissions.plain_commands`."""
     full = b"-ERR max number of clients reached\r\n"
 
     def __init__(self, backend: Backend, max_clients: int = 10_000, databases: int = COUNT) -> None:
@@ -53,30 +54,30 @@ class Doorway(Listener["Connection"]):
         self._restored = backend
         self.tight = False
         """Whether the stored data exceed the limit."""
-        self.bounds: Bounds | None = None
+        self.bounds: MemoryLimiter | None = None
         """Watches the limit."""
         self.level = 0
         """The feature level that the backend has been seen to execute."""
-        self.telling = telling(backend)
+        self.telling = events_of(backend)
         """The source of changes; None behind a backend without a copy of the state."""
-        self.room = Room(self)
+        self.room = BlockedClients(self)
         """The room where clients wait for keys to be filled."""
         self.subscriptions = Subscriptions(self)
         """The subscribers of messages."""
-        self.tracking: Tracking = Tracking(self)
+        self.tracking: TrackingTable = TrackingTable(self)
         """The clients that keep copies."""
-        self.pause = Pause()
+        self.pause = ClientPause()
         """The pause of clients, if somebody ordered one."""
         self.stats: CommandStats = (
             backend.stats if isinstance(backend, BaseService) else CommandStats()
         )
         """Counts the clients' commands, and their durations."""
-        self.stats.naming = RedisVocabulary()
-        self.monitors: dict[int, Connection] = {}
+        self.stats.naming = RedisCommandNaming()
+        self.monitors: dict[int, RedisConnection] = {}
         """The clients that monitor all commands."""
         self.begun_bytes = used_bytes()
         """The memory of this process before there were clients."""
-        self.access = Access(self)
+        self.access = AccessControl(self)
         """The users and their permissions."""
 
     async def wait(self, listen: socket.socket) -> None:
@@ -101,23 +102,23 @@ class Doorway(Listener["Connection"]):
         await super().close()
 
     def summary(self) -> Summary:
-        return status_report.complete(super().summary(), self)
+        return status_report.add_to_summary(super().summary(), self)
 
     def other_services(self) -> Mapping[str, Reporter]:
         service = self._restored
         if isinstance(service, ReplicatedService) and databases_of(service).coordination.timed:
-            return {"locks": status_report.Locks(databases_of(service), service.stats)}
+            return {"locks": status_report.LockReporter(databases_of(service), service.stats)}
         return {}
 
-    def nodes(self, here: Address) -> Nodes:
+    def nodes(self, here: Address) -> ReplicationView:
         """Return the members, for a client that has reached this one at `here`."""
-        return Nodes(self._cluster, here)
+        return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
         """Begin or stop refusing the commands that need memory."""
         if tight != self.tight:
             self.tight = tight
-            self.plain = plain(self.level, tight)
+            self.plain = plain_commands(self.level, tight)
             self.access.refresh()
 
     def allows(self, level: int) -> bool:
@@ -127,7 +128,7 @@ class Doorway(Listener["Connection"]):
         backend = self._restored
         if level > self.level < backend.level:
             self.level = backend.level
-            self.plain = plain(self.level, self.tight)
+            self.plain = plain_commands(self.level, self.tight)
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
 
@@ -136,13 +137,13 @@ class Doorway(Listener["Connection"]):
         self.loading = loading
         self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
-    def welcome(self, connection: Connection, transport: asyncio.Transport) -> None:
+    def welcome(self, connection: RedisConnection, transport: asyncio.Transport) -> None:
         """A client has connected."""
         super().welcome(connection, transport)
         if connection.id:
             self.access.welcome(connection)
 
-    def goodbye(self, connection: Connection) -> None:
+    def goodbye(self, connection: RedisConnection) -> None:
         """A client has gone."""
         self.subscriptions.leave(connection)
         self.tracking.end(connection)
@@ -150,7 +151,7 @@ class Doorway(Listener["Connection"]):
         self.hide(connection)
         super().goodbye(connection)
 
-    def kill(self, connections: Iterable[Connection], by: Connection) -> None:
+    def kill(self, connections: Iterable[RedisConnection], by: RedisConnection) -> None:
         """Close connections; the client that asks for it gets its answer first."""
         for connection in connections:
             if connection is by:
@@ -158,7 +159,7 @@ class Doorway(Listener["Connection"]):
             else:
                 connection.close()
 
-    def hide(self, connection: Connection) -> None:
+    def hide(self, connection: RedisConnection) -> None:
         """Stop showing commands to this client."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
             self.stats.monitor = None

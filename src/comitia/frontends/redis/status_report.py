@@ -9,15 +9,15 @@ from comitia.service.command_stats import CommandStats
 from comitia.system.service_reports import Reporter, Summary
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.shared_state import Doorway
+    from comitia.frontends.redis.shared_state import ServerState
 
 OOM = (
     "the data exceed maxmemory, and commands that store more are refused: delete keys, or raise it"
 )
-SHORT = "memory runs out, and commands that store more are refused: delete keys, or add memory"
+LOW_MEMORY = "memory runs out, and commands that store more are refused: delete keys, or add memory"
 
 
-def complete(summary: Summary, door: Doorway) -> Summary:
+def add_to_summary(summary: Summary, door: ServerState) -> Summary:
     """Add the figures of Redis to those of its port."""
     summary.local["blocked_clients"] = len(door.room) + len(door.pause)
     summary.totals = _requests(door.stats, of_locks=False) | summary.totals
@@ -30,11 +30,11 @@ def complete(summary: Summary, door: Doorway) -> Summary:
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
     if door.tight:
-        summary.alarms["OOM"] = SHORT if door.bounds is not None and door.bounds.short else OOM
+        summary.alarms["OOM"] = LOW_MEMORY if door.bounds is not None and door.bounds.short else OOM
     return summary
 
 
-class Locks(Reporter):
+class LockReporter(Reporter):
     """The service behind `comitia.connect`; elections, semaphores and barriers count as locks."""
 
     def __init__(self, databases: Redis, measures: CommandStats) -> None:

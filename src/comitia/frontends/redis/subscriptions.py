@@ -17,8 +17,8 @@ from typing import Protocol
 
 import msgspec
 
-from comitia.frontends.redis.event_dispatch import Telling
-from comitia.frontends.redis.member_addresses import Nodes
+from comitia.frontends.redis.event_dispatch import DatabaseEvents
+from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.key_listeners import Publication
 from comitia.machines.reply import Push, Reply
@@ -27,18 +27,18 @@ from comitia.service.outcome import FailedOutcomes, Reason
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS
 
-TOGETHER = 200
+WRITES_PER_TURN = 200
 """The subscribers that are written to at a time, so that others get their turn, too."""
 CHECK_S = 5.0
 """How often this member checks that the cluster still answers it."""
-SWITCH_S = 0.1
+LEADER_POLL_S = 0.1
 """How often this member checks which member leads."""
-SWITCHED = b"+switch-master"
+SWITCH_MASTER = b"+switch-master"
 """The channel on which sentinels announce a new leader."""
-QUESTION = [b"EXISTS", b""]
+PROBE_READ = [b"EXISTS", b""]
 """A command that only reads; a sufficiently recent state answers it."""
 
-KEPT = 64
+NAME_OVERHEAD = 64
 """The approximate bytes that a name takes here, besides its own."""
 
 CHANNEL, PATTERN, SHARD = b"", b"p", b"s"
@@ -65,7 +65,7 @@ class Subscriber(Protocol):
 Subscribers = dict[Subscriber, None]
 
 
-class Behind(Protocol):
+class SubscriptionOwner(Protocol):
     """The interface to the port whose clients subscribe."""
 
     port: int
@@ -75,14 +75,14 @@ class Behind(Protocol):
         """Return the backend that executes commands."""
 
     @property
-    def telling(self) -> Telling | None:
+    def telling(self) -> DatabaseEvents | None:
         """Return the source of messages, if there is one."""
 
-    def nodes(self, here: Address) -> Nodes:
+    def nodes(self, here: Address) -> ReplicationView:
         """Return the members, for a client that has reached this one at `here`."""
 
 
-class Question(msgspec.Struct, array_like=True):
+class SubscriberQuery(msgspec.Struct, array_like=True):
     """Another member's question about subscribers to `names`, or to all that fit `pattern`."""
 
     kind: bytes
@@ -90,14 +90,14 @@ class Question(msgspec.Struct, array_like=True):
     pattern: bytes | None = None
 
 
-_decode = msgspec.msgpack.Decoder(Question).decode
+_decode = msgspec.msgpack.Decoder(SubscriberQuery).decode
 _decode_counts = msgspec.msgpack.Decoder(dict[bytes, int]).decode
 
 
 class Subscriptions:
     """The subscriptions, by kind and name."""
 
-    def __init__(self, door: Behind) -> None:
+    def __init__(self, door: SubscriptionOwner) -> None:
         self._door, self._backend = door, door.backend
         self.telling = door.telling
         """The source of messages; None if there is none."""
@@ -118,7 +118,7 @@ class Subscriptions:
         known = connection.subscribed.setdefault(kind, {})
         if name not in known:
             known[name] = None
-            connection.named += len(name) + KEPT
+            connection.named += len(name) + NAME_OVERHEAD
         if not self._timers:
             self._begin()
 
@@ -129,7 +129,7 @@ class Subscriptions:
         loop = asyncio.get_running_loop()
         self._timers = [
             loop.call_later(CHECK_S, self._check),
-            loop.call_later(SWITCH_S, self._look),
+            loop.call_later(LEADER_POLL_S, self._look),
         ]
 
     def _end(self) -> None:
@@ -143,7 +143,7 @@ class Subscriptions:
         """The client gets no later messages; send it at once those that are still due."""
         self._write(connection)
         if connection.subscribed.get(kind, {}).pop(name, False) is None:
-            connection.named -= len(name) + KEPT
+            connection.named -= len(name) + NAME_OVERHEAD
             subscribers = self._all[kind][name]
             del subscribers[connection]
             if not subscribers:
@@ -184,7 +184,7 @@ class Subscriptions:
             self._due.setdefault(connection, []).append(encoded[connection.version])
 
     def _flush(self) -> None:
-        for connection in list(self._due)[:TOGETHER]:
+        for connection in list(self._due)[:WRITES_PER_TURN]:
             self._write(connection)
         if self._due:
             asyncio.get_running_loop().call_soon(self._flush)
@@ -221,7 +221,7 @@ class Subscriptions:
 
     def _check(self) -> None:
         self._timers[0] = asyncio.get_running_loop().call_later(CHECK_S, self._check)
-        self._backend.read([QUESTION], 0, self._checked)
+        self._backend.read([PROBE_READ], 0, self._checked)
 
     def _checked(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         if type(replies) is not FailedOutcomes:
@@ -233,12 +233,12 @@ class Subscriptions:
 
     # -- the leader --
 
-    def _nodes(self) -> Nodes:
+    def _nodes(self) -> ReplicationView:
         return self._door.nodes(Address("127.0.0.1", self._door.port))
 
     def _look(self) -> None:
         """Notify subscribers when another member leads."""
-        self._timers[1] = asyncio.get_running_loop().call_later(SWITCH_S, self._look)
+        self._timers[1] = asyncio.get_running_loop().call_later(LEADER_POLL_S, self._look)
         nodes = self._nodes()
         before, now = self._master, nodes.master
         if now is None or now == before:
@@ -247,11 +247,11 @@ class Subscriptions:
         if before is not None:
             for name in nodes.names:
                 text = f"{name} {before.host} {before.port} {now.host} {now.port}"
-                self._deliver([Publication(SWITCHED, text.encode())])
+                self._deliver([Publication(SWITCH_MASTER, text.encode())])
 
     # -- counts, also of other members --
 
-    def _counts(self, question: Question) -> dict[bytes, int]:
+    def _counts(self, question: SubscriberQuery) -> dict[bytes, int]:
         names = self._all[question.kind]
         if question.pattern is None:
             return {name: len(names.get(name, ())) for name in question.names}
@@ -261,11 +261,11 @@ class Subscriptions:
     def _answer(self, question: bytes) -> bytes:
         return msgspec.msgpack.encode(self._counts(_decode(question)))
 
-    def count(self, question: Question) -> Counter[bytes]:
+    def count(self, question: SubscriberQuery) -> Counter[bytes]:
         """Return how many clients subscribe on this member."""
         return Counter(self._counts(question))
 
-    def count_all(self, question: Question, done: Callable[[Counter[bytes]], None]) -> None:
+    def count_all(self, question: SubscriberQuery, done: Callable[[Counter[bytes]], None]) -> None:
         """Call `done` with the number of subscribers on all members together."""
 
         def told(answers: list[bytes]) -> None:

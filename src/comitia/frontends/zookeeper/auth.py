@@ -19,23 +19,25 @@ from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.zookeeper.sasl import DigestHandshake
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import Client
-    from comitia.frontends.zookeeper.listener import Door
+    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
+    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 SERVICE: Final = "zookeeper"
 
 
-def _source(client: Client) -> str:
+def _source(client: ZooKeeperConnection) -> str:
     return client.address.rpartition(":")[0].strip("[]")
 
 
-class Logins:
+class ClientAuthenticator:
     """Checks the credentials of one member's clients."""
 
-    def __init__(self, door: Door) -> None:
+    def __init__(self, door: ZooKeeperListener) -> None:
         self._door, self._guard = door, door.backend.guard
-        self._exchanges: dict[Client, DigestHandshake] = {}
-        self._old: dict[Client, list[Identity]] = {}  # in place of logins, until the upgrade
+        self._exchanges: dict[ZooKeeperConnection, DigestHandshake] = {}
+        self._old: dict[
+            ZooKeeperConnection, list[Identity]
+        ] = {}  # in place of logins, until the upgrade
         # Every wrong response differs, even for one old password: it must hinder only its user.
         self._guesses: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
         self._guard.follow_users(self._review)
@@ -45,12 +47,12 @@ class Logins:
             return AccessLevel.NONE  # it takes any password, and so proves nothing
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
-    def is_operator(self, client: Client) -> bool:
+    def is_operator(self, client: ZooKeeperConnection) -> bool:
         """Return whether `client` may operate the cluster: without a password, everybody may."""
         users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
         return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
-    def prove(self, client: Client, *identities: Identity) -> None:
+    def prove(self, client: ZooKeeperConnection, *identities: Identity) -> None:
         """`client` has these identities from now on."""
         client.identities = [*dict.fromkeys((*client.identities, *identities))]
         shown = client.identities
@@ -65,17 +67,17 @@ class Logins:
         for client in self._door.connections.values():
             self.prove(client)
 
-    def forget(self, client: Client) -> None:
+    def forget(self, client: ZooKeeperConnection) -> None:
         """`client` has gone."""
         self._exchanges.pop(client, None)
         self._old.pop(client, None)
 
-    def _admit(self, client: Client, *identities: Identity) -> None:
+    def _admit(self, client: ZooKeeperConnection, *identities: Identity) -> None:
         client.admitted = True
         self._door.note_stranger(client.id, False)
         self.prove(client, *identities)
 
-    def digest(self, client: Client, secret: bytes) -> None:
+    def digest(self, client: ZooKeeperConnection, secret: bytes) -> None:
         """`client` has sent `user:password`."""
         name, _, password = secret.partition(b":")
         user = DEFAULT if name == b"super" else name
@@ -95,7 +97,7 @@ class Logins:
         supreme = name == b"super" and right is AccessLevel.OPERATOR
         self._admit(client, (LOGIN, user), *[SUPER] * supreme)
 
-    def sasl(self, client: Client, token: bytes) -> bytes:
+    def sasl(self, client: ZooKeeperConnection, token: bytes) -> bytes:
         """Return the answer to a message of SASL; raises Refused."""
         exchange = self._exchanges.pop(client, None)
         if exchange is None:
@@ -119,7 +121,7 @@ class Logins:
         self._admit(client, (LOGIN if user == DEFAULT else SASL, user))
         return confirmation
 
-    def _refusal(self, client: Client, reason: str) -> KeeperError:
+    def _refusal(self, client: ZooKeeperConnection, reason: str) -> KeeperError:
         self._door.complain(f"SASL from {client.address}: {reason}")
         return KeeperError(AUTH_FAILED)
 

@@ -27,7 +27,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from comitia.frontends.zookeeper import four_letter_words, import_requests, watches
 from comitia.frontends.zookeeper.local_requests import LOCAL, unknown
-from comitia.frontends.zookeeper.session_renewal import PATIENCE, renew_after_s, speak_for_s
+from comitia.frontends.zookeeper.session_renewal import (
+    TIMEOUT_FRACTION,
+    may_send_for_s,
+    renew_after_s,
+)
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.state_machine import Command
@@ -58,19 +62,19 @@ from comitia.wire.zookeeper import jute
 from comitia.wire.zookeeper.jute import BEFORE_RESULT, REPLY
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.listener import Door
+    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 LEADERLESS_S: Final = 2.0
 """A member without a leader holds a new client this long, so that the client does not spin."""
-STRANGER_S: Final = 10.0
+HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time in which a client must ask for a session and, if there is a password, give it."""
-PIECE: Final = 256 << 10
+FLUSH_BYTES: Final = 256 << 10
 """Replies are sent when they reach this many bytes; no more are made unless the client reads."""
-BETWEEN: Final = 32
+MAX_INTERLEAVED_READS: Final = 32
 """The most reads between the writes that go to the log together: their replies cannot wait.  There
 are fewer if such replies could exceed `UNREAD` bytes.
 """
-LINGERING_S: Final = 0.05
+CLEANUP_POLL_S: Final = 0.05
 """How often a client's ended session is checked for nodes that are left."""
 NO_SESSION: Final = bytes(8)
 
@@ -81,15 +85,15 @@ _WATCHING: Final = {
     records.GET_CHILDREN: watches.CHILDREN,
     records.GET_CHILDREN2: watches.CHILDREN,
 }
-_FOR_ALL: Final = frozenset((PING, AUTH, SASL, CLOSE))
+_UNAUTHENTICATED: Final = frozenset((PING, AUTH, SASL, CLOSE))
 """A client may send these before it is admitted."""
-_LAST: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
+_FATAL_ERRORS: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 """The connection ends with these errors."""
 
 log = Journal("comitia")
 
 
-class Client(ClientConnection):
+class ZooKeeperConnection(ClientConnection):
     """A connection to a ZooKeeper client."""
 
     # With all these in its dictionary, each object would need a table of their names.
@@ -100,7 +104,7 @@ class Client(ClientConnection):
         "received", "sent", "session", "timeout_s", "told",
     )  # fmt: skip
 
-    def __init__(self, door: Door) -> None:
+    def __init__(self, door: ZooKeeperListener) -> None:
         super().__init__(door)
         self.door = door
         self.session = b""
@@ -225,7 +229,7 @@ class Client(ClientConnection):
     async def _long_word(self, steps: SlicedWork[bytes]) -> None:
         async with self.door.long_replies:
             text = await self.door.budget.sliced_reads.run(steps)
-        if len(text) > PIECE and self._timer is not None:  # it may take as long as it reads
+        if len(text) > FLUSH_BYTES and self._timer is not None:  # it may take as long as it reads
             self._timer.cancel()
             self.door.note_stranger(self.id, False)
         self._say_last(text)
@@ -235,7 +239,9 @@ class Client(ClientConnection):
         self._awaited = int(self.door.machine.lingers(session))
         if self._awaited:
             if self._transport is not None:
-                asyncio.get_running_loop().call_later(LINGERING_S, self._end_with, session, frame)
+                asyncio.get_running_loop().call_later(
+                    CLEANUP_POLL_S, self._end_with, session, frame
+                )
         elif self.session:
             self.closing, self._speaks_until_s = True, math.inf
             self._go_on(frame)
@@ -248,7 +254,7 @@ class Client(ClientConnection):
             self._timer = None
         elif self._awaited and not self.door.backend.facts()["leader"]:
             self.close()
-        elif not self._awaited and monotonic() > self.since_s + STRANGER_S:
+        elif not self._awaited and monotonic() > self.since_s + HANDSHAKE_TIMEOUT_S:
             self.abort()
         else:
             self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
@@ -256,7 +262,7 @@ class Client(ClientConnection):
     def renewed(self, asked_s: float) -> None:
         """The cluster has decided a renewal for which this member asked at `asked_s`."""
         self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
-        self._speaks_until_s = max(self._speaks_until_s, asked_s + speak_for_s(self.timeout_s))
+        self._speaks_until_s = max(self._speaks_until_s, asked_s + may_send_for_s(self.timeout_s))
         if self._out:
             self._settle()
             self.proceed()
@@ -325,14 +331,14 @@ class Client(ClientConnection):
     def _advance(self) -> None:
         """Answer requests until one has to wait for the cluster, or a piece of replies is full."""
         requests = self._requests
-        while requests and self._size < PIECE and not self.closing:
+        while requests and self._size < FLUSH_BYTES and not self.closing:
             operation = requests[0][1]
-            if not self.admitted and operation not in _FOR_ALL:
+            if not self.admitted and operation not in _UNAUTHENTICATED:
                 self._reply(self._answer(refusal=records.AUTH_REQUIRED))
             elif operation in _LOGGED:
                 self._submit()
                 break
-            elif self._confirmed or operation in _FOR_ALL:
+            elif self._confirmed or operation in _UNAUTHENTICATED:
                 if not (frame := self._answer()):
                     break
                 self._reply(frame)
@@ -385,7 +391,7 @@ class Client(ClientConnection):
 
     def _is_patient(self) -> bool:
         """Return whether the client had better wait for an election than lose its connection."""
-        return not self.closing and monotonic() < self._asked_s + self.timeout_s * PATIENCE
+        return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
 
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""
@@ -402,7 +408,7 @@ class Client(ClientConnection):
                 continue
             reads += 1
             largest = self.door.backend.settings.zookeeper_max_request_bytes
-            if reads > min(BETWEEN, UNREAD // largest) or operation not in _SHORT:
+            if reads > min(MAX_INTERLEAVED_READS, UNREAD // largest) or operation not in _SHORT:
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
@@ -468,7 +474,7 @@ class Client(ClientConnection):
             # Java's client reads a token from every reply to SASL, and fails if it is a null one.
             error, body = code_of(fault), INT.pack(-1) * (operation == SASL)
             self.door.errors += 1
-            if error in _LAST or operation not in _ANSWERED:
+            if error in _FATAL_ERRORS or operation not in _SUPPORTED:
                 self.closing = True
         if not isinstance(body, bytes):
             self._wait_for(self._long_read(xid, operation, body))
@@ -558,7 +564,7 @@ class Client(ClientConnection):
         self.door.budget.unread.note(self)
 
 
-_ANSWERED: Final = frozenset((*READS, *LOCAL))
+_SUPPORTED: Final = frozenset((*READS, *LOCAL))
 """After any other operation that is no write, ZooKeeper disconnects the client."""
 _SHORT: Final = frozenset(
     (EXISTS, GET_DATA, PING, records.GET_ACL, records.SYNC, records.ADD_WATCH)

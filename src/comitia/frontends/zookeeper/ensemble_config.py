@@ -23,15 +23,15 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes
 from comitia.system.periodic import Regularly
 
-LOOK_S: Final = 1.0
+CHECK_S: Final = 1.0
 
 
-class Ensemble:
+class EnsembleConfig:
     """Compares the node with the members that this one knows of."""
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._looking = Regularly(lambda: CHECK_S, self._look)
         self._compared = False
 
     def start(self, cluster: ClusterInfo) -> None:

@@ -18,8 +18,8 @@ from comitia.machines.zookeeper.reads import PAGE, Answer
 from comitia.service.cluster_info import ClusterInfo
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import Client
-    from comitia.frontends.zookeeper.listener import Door
+    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
+    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
 """Clients choose their requests by the number, and some insist on a date."""
@@ -29,7 +29,7 @@ Lines = Iterator[str | None]
 """None stands for a step of work without a line."""
 
 
-class Latency:
+class LatencyStats:
     """The times from the arrival of requests to their replies."""
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ def _text(path: bytes) -> str:
     return path.decode("utf-8", "replace")
 
 
-def _mode(door: Door) -> str:
+def _mode(door: ZooKeeperListener) -> str:
     view = door.cluster.view
     if door.cluster.id not in view.voters:
         return "observer"
@@ -64,7 +64,7 @@ def _mode(door: Door) -> str:
     return "leader" if door.backend.leads else "follower"
 
 
-def figures(door: Door) -> dict[str, object]:
+def mntr_values(door: ZooKeeperListener) -> dict[str, object]:
     """Return the figures of `mntr`, without the prefix of their names."""
     tree, clients = door.machine.tree, door.connections.values()
     least_ms, mean_ms, most_ms = door.latency.in_ms()
@@ -106,12 +106,12 @@ def _followers(cluster: ClusterInfo) -> dict[str, int]:
     }
 
 
-def _mntr(door: Door) -> Iterator[str]:
-    return (f"zk_{name}\t{value}" for name, value in figures(door).items())
+def _mntr(door: ZooKeeperListener) -> Iterator[str]:
+    return (f"zk_{name}\t{value}" for name, value in mntr_values(door).items())
 
 
-def _srvr(door: Door, clients: Iterable[str] = ()) -> Iterator[str]:
-    found = figures(door)
+def _srvr(door: ZooKeeperListener, clients: Iterable[str] = ()) -> Iterator[str]:
+    found = mntr_values(door)
     yield f"Zookeeper version: {VERSION}"
     yield from clients
     yield "Latency min/avg/max: {}/{}/{}".format(*door.latency.in_ms())
@@ -124,22 +124,22 @@ def _srvr(door: Door, clients: Iterable[str] = ()) -> Iterator[str]:
     yield f"Node count: {found['znode_count']}"
 
 
-def _client(client: Client, brief: bool) -> str:
+def _client(client: ZooKeeperConnection, brief: bool) -> str:
     facts = f"queued={client.outstanding},recved={client.received},sent={client.sent}"
     if client.session and not brief:
         facts += f",sid={int.from_bytes(client.session):#x},to={client.timeout_s * 1000:.0f}"
     return f" /{client.address}[{int(bool(client.session))}]({facts})"
 
 
-def _cons(door: Door, brief: bool = False) -> list[str]:
+def _cons(door: ZooKeeperListener, brief: bool = False) -> list[str]:
     return [*(_client(each, brief) for each in door.connections.values()), ""]
 
 
-def _stat(door: Door) -> Iterator[str]:
+def _stat(door: ZooKeeperListener) -> Iterator[str]:
     return _srvr(door, ["Clients:", *_cons(door, brief=True)])
 
 
-def _conf(door: Door) -> Iterator[str]:
+def _conf(door: ZooKeeperListener) -> Iterator[str]:
     yield f"{'secureClientPort' if door.tls else 'clientPort'}={door.port}"
     yield f"maxClientCnxns={door.max_clients}"
     yield f"minSessionTimeout={door.backend.settings.zookeeper_min_session_timeout_ms}"
@@ -148,7 +148,7 @@ def _conf(door: Door) -> Iterator[str]:
     yield f"serverId={door.backend.facts()['member']}"
 
 
-def _envi(door: Door) -> Iterator[str]:
+def _envi(door: ZooKeeperListener) -> Iterator[str]:
     yield "Environment:"
     yield f"zookeeper.version={VERSION}"
     yield f"host.name={platform.node()}"
@@ -158,7 +158,7 @@ def _envi(door: Door) -> Iterator[str]:
     yield f"os.version={platform.release()}"
 
 
-def _dump(door: Door) -> Lines:
+def _dump(door: ZooKeeperListener) -> Lines:
     sessions, ephemerals = {**door.machine.sessions}, {**door.machine.tree.ephemerals}
     yield "SessionTracker dump:"
     yield f"Global Sessions({len(sessions)}):"
@@ -171,7 +171,7 @@ def _dump(door: Door) -> Lines:
         yield from (f"\t{_text(path)}" for path in [*paths])
 
 
-def _wchs(door: Door) -> Lines:
+def _wchs(door: ZooKeeperListener) -> Lines:
     paths = 0
     for _ in door.watches.paths():
         paths += 1
@@ -180,7 +180,7 @@ def _wchs(door: Door) -> Lines:
     yield f"Total watches:{len(door.watches)}"
 
 
-def _wchc(door: Door) -> Lines:
+def _wchc(door: ZooKeeperListener) -> Lines:
     for client, held in [*door.watches.held.items()]:
         yield f"{int.from_bytes(client.session):#x}"
         for mode, path in [*held]:
@@ -188,20 +188,20 @@ def _wchc(door: Door) -> Lines:
             yield None if listed else f"\t{_text(path)}"
 
 
-def _wchp(door: Door) -> Lines:
+def _wchp(door: ZooKeeperListener) -> Lines:
     for path in door.watches.paths():
         yield _text(path)
         yield from (f"\t{int.from_bytes(each.session):#x}" for each in door.watches.watchers(path))
 
 
-_PUBLIC: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
+_PUBLIC: Final[dict[bytes, Callable[[ZooKeeperListener], Iterable[str | None]]]] = {
     b"mntr": _mntr,
     b"srvr": _srvr,
     b"conf": _conf,
     b"wchs": _wchs,
     b"isro": lambda door: ["rw" if door.cluster.full_disk is None else "ro"],
 }
-_PRIVATE: Final[dict[bytes, Callable[[Door], Iterable[str | None]]]] = {
+_PRIVATE: Final[dict[bytes, Callable[[ZooKeeperListener], Iterable[str | None]]]] = {
     b"stat": _stat,
     b"cons": _cons,
     b"envi": _envi,
@@ -214,7 +214,7 @@ _LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
 """The cost of these words grows with the data, which may change while they are answered."""
 
 
-def answer(door: Door, word: bytes) -> Answer | None:
+def answer(door: ZooKeeperListener, word: bytes) -> Answer | None:
     """Return the answer to `word`; None if it is no such word."""
     if word == b"ruok":
         return b"imok"

@@ -11,13 +11,13 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from comitia.frontends.zookeeper import status_report
-from comitia.frontends.zookeeper.auth import Logins
-from comitia.frontends.zookeeper.ensemble_config import Ensemble
-from comitia.frontends.zookeeper.four_letter_words import Latency
-from comitia.frontends.zookeeper.missed_events import History
+from comitia.frontends.zookeeper.auth import ClientAuthenticator
+from comitia.frontends.zookeeper.ensemble_config import EnsembleConfig
+from comitia.frontends.zookeeper.four_letter_words import LatencyStats
+from comitia.frontends.zookeeper.missed_events import ChangeHistory
 from comitia.frontends.zookeeper.quota import write_when_full
-from comitia.frontends.zookeeper.session_renewal import Renewals
-from comitia.frontends.zookeeper.watches import Watches
+from comitia.frontends.zookeeper.session_renewal import SessionRenewer
+from comitia.frontends.zookeeper.watches import WatchTable
 from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.zookeeper.acl import OPEN, READ, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
@@ -34,17 +34,17 @@ from comitia.wire.zookeeper import jute
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-    from comitia.frontends.zookeeper.connection import Client
+    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
-COMPLAIN_S: Final = 10.0
+WARNING_INTERVAL_S: Final = 10.0
 """The least time between two lines of the log about a lasting refusal."""
-LONG_REPLIES: Final = 4
+MAX_LONG_REPLIES: Final = 4
 """The most long replies that are made at the same time: each needs a copy of what it lists."""
 
 log = Journal("comitia")
 
 
-class Door(Listener["Client"]):
+class ZooKeeperListener(Listener["ZooKeeperConnection"]):
     """All ZooKeeper clients of one member."""
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
@@ -53,24 +53,26 @@ class Door(Listener["Client"]):
         backend.when_full = partial(write_when_full, backend, machine)
         self.mark = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""
-        self.watches: Watches[Client] = Watches()
-        self.history = History(machine.tree.zxid)
-        self.renewals = Renewals(backend)
-        self.ensemble = Ensemble(backend, machine)
-        self.logins = Logins(self)
-        self.long_replies = asyncio.Semaphore(LONG_REPLIES)
-        self.latency = Latency()
+        self.watches: WatchTable[ZooKeeperConnection] = WatchTable()
+        self.history = ChangeHistory(machine.tree.zxid)
+        self.renewals = SessionRenewer(backend)
+        self.ensemble = EnsembleConfig(backend, machine)
+        self.logins = ClientAuthenticator(self)
+        self.long_replies = asyncio.Semaphore(MAX_LONG_REPLIES)
+        self.latency = LatencyStats()
         self.received = self.sent = 0
         """The frames of the clients that have gone."""
         self.errors = 0
         """The number of replies with an error code."""
-        self._attached: dict[bytes, Client] = {}
-        self._left: dict[bytes, int] = {}  # by session without a connection: see `Client.told`
+        self._attached: dict[bytes, ZooKeeperConnection] = {}
+        self._left: dict[
+            bytes, int
+        ] = {}  # by session without a connection: see `ZooKeeperConnection.told`
         self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
-        self._unflushed: list[Client] = []
+        self._unflushed: list[ZooKeeperConnection] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._follows = False
-        self._complained_s = -COMPLAIN_S
+        self._complained_s = -WARNING_INTERVAL_S
 
     async def wait(self, listen: socket.socket) -> None:
         """Follow the tree while the log is replayed: returning clients may have missed that."""
@@ -91,23 +93,25 @@ class Door(Listener["Client"]):
         for task in self._tasks:
             task.cancel()
 
-    def connection(self) -> Client:
-        from comitia.frontends.zookeeper.connection import Client  # most nodes never need it
+    def connection(self) -> ZooKeeperConnection:
+        from comitia.frontends.zookeeper.connection import (
+            ZooKeeperConnection,  # most nodes never need it
+        )
 
-        return Client(self)
+        return ZooKeeperConnection(self)
 
-    def welcome(self, connection: Client, transport: asyncio.Transport) -> None:
+    def welcome(self, connection: ZooKeeperConnection, transport: asyncio.Transport) -> None:
         super().welcome(connection, transport)
         connection.admitted = not self.backend.guard.protected
         self.note_stranger(connection.id, True)
 
-    def attach(self, client: Client, attachment: int) -> None:
+    def attach(self, client: ZooKeeperConnection, attachment: int) -> None:
         """`client` has taken its session, at the zxid `attachment`."""
         client.told = self._taken_over[1] if self._taken_over[0] == attachment else attachment
         self._attached[client.session] = client
         self.note_stranger(client.id, not client.admitted)
 
-    def goodbye(self, connection: Client) -> None:
+    def goodbye(self, connection: ZooKeeperConnection) -> None:
         if connection.id in self.connections:
             self.received += connection.received
             self.sent += connection.sent
@@ -117,7 +121,7 @@ class Door(Listener["Client"]):
         if self._attached.get(connection.session) is connection:
             del self._attached[connection.session]
 
-    def _unwatch(self, client: Client) -> None:
+    def _unwatch(self, client: ZooKeeperConnection) -> None:
         steps = self.watches.forget(client)
         if len(self.watches.held.get(client, ())) > PAGE:
             next(steps)
@@ -145,14 +149,14 @@ class Door(Listener["Client"]):
 
     def complain(self, reason: str) -> None:
         """Log why clients are refused, but not too often."""
-        if monotonic() > self._complained_s + COMPLAIN_S:
+        if monotonic() > self._complained_s + WARNING_INTERVAL_S:
             self._complained_s = monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
 
     # -- for operators --
 
     def summary(self) -> Summary:
-        return status_report.complete(super().summary(), self)
+        return status_report.add_to_summary(super().summary(), self)
 
     def metrics(self) -> Iterable[Metric]:
         return status_report.metrics(self) if self.port else ()
@@ -164,12 +168,12 @@ class Door(Listener["Client"]):
 
     def _follow(self) -> None:
         if not self._follows:
-            self._follows, self.history = True, History(self.machine.tree.zxid)
+            self._follows, self.history = True, ChangeHistory(self.machine.tree.zxid)
             self.machine.follow(self._changed)
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
         if changes is None:  # clients come back with their watches, and learn what they missed
-            self.history = History(self.machine.tree.zxid)
+            self.history = ChangeHistory(self.machine.tree.zxid)
             self._left.clear()
             for client in [*self.connections.values()]:
                 client.close()
@@ -194,7 +198,7 @@ class Door(Listener["Client"]):
                     if acl == OPEN or permissions(acl, client.credentials) & READ:
                         client.notify(event)
 
-    def flush_soon(self, client: Client) -> None:
+    def flush_soon(self, client: ZooKeeperConnection) -> None:
         """Send the events of `client` when the present batch has been executed."""
         if not self._unflushed:
             asyncio.get_running_loop().call_soon(self._flush)

@@ -12,8 +12,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from comitia.frontends.zookeeper import import_requests
-from comitia.frontends.zookeeper.missed_events import Return
-from comitia.frontends.zookeeper.watches import NAMED, PERSISTENT, RECURSIVE
+from comitia.frontends.zookeeper.missed_events import WatchRecovery
+from comitia.frontends.zookeeper.watches import MODES_BY_TYPE, PERSISTENT, RECURSIVE
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper import acl, bulk_import, records
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
@@ -21,17 +21,17 @@ from comitia.machines.zookeeper.records import INT, LONG, KeeperError, read_stri
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import Client
+    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
 MAX_IDENTITIES: Final = 32
 MAX_SECRET: Final = 1024
 
 
-def _ping(client: Client, request: bytes) -> bytes:
+def _ping(client: ZooKeeperConnection, request: bytes) -> bytes:
     return b""
 
 
-def _auth(client: Client, request: bytes) -> bytes:
+def _auth(client: ZooKeeperConnection, request: bytes) -> bytes:
     scheme, at = read_string(request, 4)
     secret, _ = read_string(request, at)
     if scheme == b"ip":
@@ -42,13 +42,13 @@ def _auth(client: Client, request: bytes) -> bytes:
     return b""
 
 
-def _sasl(client: Client, request: bytes) -> bytes:
+def _sasl(client: ZooKeeperConnection, request: bytes) -> bytes:
     if len(client.identities) >= MAX_IDENTITIES:
         raise KeeperError(records.AUTH_FAILED)
     return string(client.door.logins.sasl(client, read_string(request, 0)[0]))
 
 
-def _who_am_i(client: Client, request: bytes) -> bytes:
+def _who_am_i(client: ZooKeeperConnection, request: bytes) -> bytes:
     users = [
         (b"digest", name.partition(b":")[0]) if scheme in (b"digest", acl.LOGIN) else (scheme, name)
         for scheme, name in client.identities
@@ -56,11 +56,11 @@ def _who_am_i(client: Client, request: bytes) -> bytes:
     return INT.pack(len(users)) + acl.joined(users)
 
 
-def _multi_read(client: Client, request: bytes) -> Answer:
+def _multi_read(client: ZooKeeperConnection, request: bytes) -> Answer:
     return multi_read(client.door.machine.tree, request, client.credentials)
 
 
-def _ephemerals(client: Client, request: bytes) -> SlicedWork[bytes]:
+def _ephemerals(client: ZooKeeperConnection, request: bytes) -> SlicedWork[bytes]:
     prefix = read_string(request, 0)[0].strip()
     paths, found = [*client.door.machine.tree.ephemerals.get(client.session, ())], []
     for at in range(0, len(paths), PAGE):
@@ -69,7 +69,7 @@ def _ephemerals(client: Client, request: bytes) -> SlicedWork[bytes]:
     return b"".join((yield from encoded(found)))
 
 
-def _add_watch(client: Client, request: bytes) -> bytes:
+def _add_watch(client: ZooKeeperConnection, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     (mode,) = INT.unpack_from(request, at)
     if mode not in (0, 1):
@@ -78,10 +78,10 @@ def _add_watch(client: Client, request: bytes) -> bytes:
     return INT.pack(0)
 
 
-def _check_watches(remove: bool, client: Client, request: bytes) -> bytes:
+def _check_watches(remove: bool, client: ZooKeeperConnection, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     watches = client.door.watches
-    if (modes := NAMED.get(INT.unpack_from(request, at)[0])) is None:
+    if (modes := MODES_BY_TYPE.get(INT.unpack_from(request, at)[0])) is None:
         raise KeeperError(records.MALFORMED)
     found = [mode for mode in modes if watches.has(client, mode, path)]
     if not found:
@@ -101,9 +101,9 @@ def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
             yield index, path
 
 
-def _set_watches(vectors: int, client: Client, request: bytes) -> SlicedWork[bytes]:
+def _set_watches(vectors: int, client: ZooKeeperConnection, request: bytes) -> SlicedWork[bytes]:
     """Set a page of watches in each step, as if the client had sent several requests."""
-    back, watched = Return(client, *LONG.unpack_from(request)), _watched(vectors, request)
+    back, watched = WatchRecovery(client, *LONG.unpack_from(request)), _watched(vectors, request)
     while page := [*islice(watched, PAGE)]:
         paths = [[path for index, path in page if index == each] for each in range(5)]
         for zxid, kind, path, _ in back.events(paths):
@@ -112,13 +112,13 @@ def _set_watches(vectors: int, client: Client, request: bytes) -> SlicedWork[byt
     return b""
 
 
-def _refuse(code: int, client: Client, request: bytes) -> bytes:
+def _refuse(code: int, client: ZooKeeperConnection, request: bytes) -> bytes:
     raise KeeperError(code)
 
 
 unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
 
-LOCAL: Final[dict[int, Callable[[Client, bytes], Answer]]] = {
+LOCAL: Final[dict[int, Callable[[ZooKeeperConnection, bytes], Answer]]] = {
     records.PING: _ping,
     records.AUTH: _auth,
     records.SASL: _sasl,

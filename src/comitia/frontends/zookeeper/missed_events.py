@@ -30,36 +30,38 @@ from comitia.machines.zookeeper.tree import (
 )
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import Client
+    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
-KEPT: Final = 65_536
+HISTORY_LENGTH: Final = 65_536
 """The number of changes that a member keeps."""
-FEW: Final = 64
+FEW_WATCHES: Final = 64
 """Up to this many watches, a change is first compared with each of their paths."""
 
 
-class History:
+class ChangeHistory:
     """The latest changes of the tree."""
 
     def __init__(self, zxid: int) -> None:
         """No change above `zxid` has happened yet."""
         self._begins = zxid
-        self._changes: deque[Change] = deque(maxlen=KEPT)
+        self._changes: deque[Change] = deque(maxlen=HISTORY_LENGTH)
         self.extend = self._changes.extend
 
     def reaches(self, zxid: int) -> bool:
         """Return whether all changes above `zxid` are kept."""
-        return zxid >= (self._changes[0][0] if len(self._changes) == KEPT else self._begins)
+        return zxid >= (
+            self._changes[0][0] if len(self._changes) == HISTORY_LENGTH else self._begins
+        )
 
     def since(self, zxid: int) -> list[Change]:
         """Return the kept changes above `zxid`, the oldest first."""
         return [*takewhile(lambda each: each[0] > zxid, reversed(self._changes))][::-1]
 
 
-class Return:
+class WatchRecovery:
     """A client that has seen the zxid `seen` sets its watches again."""
 
-    def __init__(self, client: Client, seen: int) -> None:
+    def __init__(self, client: ZooKeeperConnection, seen: int) -> None:
         self._client, self._seen = client, seen
         door = client.door
         self._tree, self._history, self._watches = door.machine.tree, door.history, door.watches
@@ -122,7 +124,7 @@ class Return:
         client, watches = self._client, self._watches
         told = max(self._seen, client.told)
         changes = self._history.since(told) if self._history.reaches(told) else []
-        if len(roots := (*persistent, *recursive)) <= FEW:  # much quicker than `covers`
+        if len(roots := (*persistent, *recursive)) <= FEW_WATCHES:  # much quicker than `covers`
             changes = [each for each in changes if each[2].startswith(roots)]
         # A client may spread its watches over several requests, and needs each event once.
         changes = [

@@ -25,9 +25,9 @@ from comitia.service.backend import Backend
 from comitia.service.lease_deadlines import spare_ms
 from comitia.service.outcome import FailedOutcomes
 
-GATHER: Final = 1 / 4
+BATCH_FRACTION: Final = 1 / 4
 """A renewal that nothing waits for may wait for others, for this part of the spare time."""
-PATIENCE, LEAST_PATIENCE_S = 1 / 4, 2.0
+TIMEOUT_FRACTION, MIN_TIMEOUT_S = 1 / 4, 2.0
 """If a renewal takes longer, the member disconnects the client, which can still try another."""
 
 
@@ -36,12 +36,12 @@ def renew_after_s(timeout_s: float) -> float:
     return spare_ms(round(1000 * timeout_s)) / 1000
 
 
-def speak_for_s(timeout_s: float) -> float:
+def may_send_for_s(timeout_s: float) -> float:
     """Return how long a member may send a client anything after it has asked for a renewal."""
     return (timeout_s + renew_after_s(timeout_s)) / 3
 
 
-class Renewed(Protocol):
+class SessionConnection(Protocol):
     """A connection with a session."""
 
     session: bytes
@@ -54,22 +54,22 @@ class Renewed(Protocol):
         """Disconnect the client."""
 
 
-class Renewals:
+class SessionRenewer:
     """The renewals that this member is about to ask for, and those under way."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._wanted: dict[Renewed, None] = {}
-        self._under_way: set[Renewed] = set()
+        self._wanted: dict[SessionConnection, None] = {}
+        self._under_way: set[SessionConnection] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = 0.0
 
-    def want(self, connection: Renewed, urgent: bool) -> None:
+    def want(self, connection: SessionConnection, urgent: bool) -> None:
         """Renew a session soon, or at once if it is `urgent`, unless that is under way."""
         if connection in self._under_way:
             return
         self._wanted[connection] = None
-        wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * GATHER
+        wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * BATCH_FRACTION
         due_s = monotonic() + wait_s
         if self._timer is None or due_s < self._due_s:
             self.stop()
@@ -86,14 +86,17 @@ class Renewals:
         asked, self._wanted, self._timer = self._wanted, {}, None
         self._under_way.update(asked)
         self._send(asked, asked_s := monotonic())
-        asyncio.get_running_loop().call_later(LEAST_PATIENCE_S, self._look, asked, asked_s)
+        asyncio.get_running_loop().call_later(MIN_TIMEOUT_S, self._look, asked, asked_s)
 
-    def _send(self, asked: dict[Renewed, None], asked_s: float) -> None:
+    def _send(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
         names = b"".join([each.session for each in asked])
         self._backend.write([[b"ALIVE", names]], len(names), partial(self._done, asked, asked_s))
 
     def _done(
-        self, asked: dict[Renewed, None], asked_s: float, replies: Sequence[Reply] | FailedOutcomes
+        self,
+        asked: dict[SessionConnection, None],
+        asked_s: float,
+        replies: Sequence[Reply] | FailedOutcomes,
     ) -> None:
         if type(replies) is FailedOutcomes and replies.behind.reason.passes and asked:
             self._send(asked, asked_s)
@@ -107,9 +110,9 @@ class Renewals:
             else:
                 connection.renewed(asked_s)
 
-    def _look(self, asked: dict[Renewed, None], asked_s: float) -> None:
+    def _look(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
         waited_s = monotonic() - asked_s
-        for connection in [each for each in asked if waited_s > each.timeout_s * PATIENCE]:
+        for connection in [each for each in asked if waited_s > each.timeout_s * TIMEOUT_FRACTION]:
             del asked[connection]
             self._under_way.remove(connection)
             connection.close()

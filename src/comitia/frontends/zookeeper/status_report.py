@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from comitia.frontends.zookeeper.four_letter_words import figures
+from comitia.frontends.zookeeper.four_letter_words import mntr_values
 from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
 from comitia.system.service_reports import (
@@ -26,7 +26,7 @@ from comitia.system.service_reports import (
 )
 
 if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.listener import Door
+    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 FULL = "writes that need memory are refused: delete nodes, or raise zookeeper_quota_bytes"
 
@@ -34,7 +34,7 @@ _CONTENDER = re.compile(rb"[-_/](?:lock|latch)[-_]+(\d{10})\Z")
 """The end of a node's name in the exclusive locks and elections of Curator and kazoo."""
 
 
-def complete(summary: Summary, door: Door) -> Summary:
+def add_to_summary(summary: Summary, door: ZooKeeperListener) -> Summary:
     """Add the figures of ZooKeeper to those of its port."""
     received = door.received + sum(each.received for each in door.connections.values())
     summary.local["watches"] = len(door.watches)
@@ -46,9 +46,9 @@ def complete(summary: Summary, door: Door) -> Summary:
     return summary
 
 
-def metrics(door: Door) -> Iterator[Metric]:
+def metrics(door: ZooKeeperListener) -> Iterator[Metric]:
     """Yield the numbers of `mntr`, which ZooKeeper exports to Prometheus without their prefix."""
-    for name, value in figures(door).items():
+    for name, value in mntr_values(door).items():
         if isinstance(value, int | float):
             yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
 

@@ -17,11 +17,11 @@ W = TypeVar("W")
 
 DATA, CHILDREN, PERSISTENT, RECURSIVE = MODES = range(4)
 """The first two modes end with their first event."""
-NAMED: Final = {1: (CHILDREN,), 2: (DATA,), 3: MODES, 4: (PERSISTENT,), 5: (RECURSIVE,)}
+MODES_BY_TYPE: Final = {1: (CHILDREN,), 2: (DATA,), 3: MODES, 4: (PERSISTENT,), 5: (RECURSIVE,)}
 """The modes that checkWatches and removeWatches mean by each number."""
 
 
-class Watches(Generic[W]):
+class WatchTable(Generic[W]):
     """The watchers of each path, and the paths of each watcher."""
 
     def __init__(self) -> None:

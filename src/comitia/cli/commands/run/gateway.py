@@ -81,7 +81,7 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
     replicas have given the same one.  Each running gateway needs its own client key.
 
     """
-    from comitia.bft.gateway_process import Settings
+    from comitia.bft.gateway_process import GatewaySettings
     from comitia.bft.gateway_process import run as serve
     from comitia.node.listen_addresses import PortTaken
     from comitia.node.tls.keyring import Keyring, KeysError, number_of
@@ -97,7 +97,7 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
         ring = Keyring(Path(keys), number_of(client))
         if ring.id > 0:
             raise ConfigError(f"client: {client} is a replica; want c1, c2, ...")
-        told = Settings(
+        told = GatewaySettings(
             ring, replicas, config.cluster, config.timeout_ms, password, config.tls,
             config.password_file,
         )  # fmt: skip

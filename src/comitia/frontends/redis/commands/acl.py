@@ -7,8 +7,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer, Submit
-from comitia.frontends.redis.permissions import Access
+from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.permissions import AccessControl
 from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import (
     CATEGORIES,
@@ -28,7 +28,7 @@ from comitia.service.replicated import ReplicatedService
 from comitia.wire.zookeeper.sasl import keys_of
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -49,7 +49,7 @@ commands.container("ACL", since="6.0.0", group="server", summary="About users")
 commands.help("ACL", since="6.0.0")
 
 
-def _changing(connection: Connection, submit: Submit) -> Answer:
+def _submit_change(connection: RedisConnection, submit: BackendCommand) -> Action:
     """Send a change of users to the log, if possible."""
     if connection.transaction.open:
         connection.transaction.spoil()
@@ -65,12 +65,12 @@ def _changing(connection: Connection, submit: Submit) -> Answer:
     "ACL|SETUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Makes or changes a user, at all members", at_once=True,
 )  # fmt: skip
-def setuser(connection: Connection, args: Args) -> Answer:
+def setuser(connection: RedisConnection, args: Args) -> Action:
     """ACL SETUSER username [rule ...]"""
     name, access = args[2], connection.door.access
     if b" " in name or b"\\0" in name or not name:
         return Failure("ERR Usernames can't contain spaces or null characters")
-    rules = [_hidden(rule) for rule in joined(args[3:])]
+    rules = [_with_hashed_password(rule) for rule in joined(args[3:])]
     for rule in rules:
         for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
             _check(connection.door.table, each, rule)
@@ -87,10 +87,10 @@ def setuser(connection: Connection, args: Args) -> Answer:
     if (user.everything or user.uses("zookeeper")) and connection.door.allows(3):
         for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
             given += [b"$%b:%b" % (hashed(password), key) for key in keys_of(name, password)]
-    return _changing(connection, Submit([b"USER", name, *given], True, last=True))
+    return _submit_change(connection, BackendCommand([b"USER", name, *given], True, last=True))
 
 
-def _hidden(rule: bytes) -> bytes:
+def _with_hashed_password(rule: bytes) -> bytes:
     """Return a rule with the hash of a password in its place: passwords are never stored."""
     if rule[:1] in (b">", b"<"):
         return (b"#" if rule[:1] == b">" else b"!") + hashed(rule[1:])
@@ -124,18 +124,18 @@ def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
     "ACL|DELUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Removes users, and closes their connections", at_once=True,
 )  # fmt: skip
-def deluser(connection: Connection, args: Args) -> Answer:
+def deluser(connection: RedisConnection, args: Args) -> Action:
     """ACL DELUSER username [username ...]"""
     if DEFAULT in args[2:]:
         return Failure("ERR The 'default' user cannot be removed")
-    return _changing(connection, Submit([b"NOUSER", *args[2:]], True, last=True))
+    return _submit_change(connection, BackendCommand([b"NOUSER", *args[2:]], True, last=True))
 
 
 @commands.command(
     "ACL|GETUSER", 3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells what a user may do",
 )  # fmt: skip
-def getuser(connection: Connection, args: Args) -> Answer:
+def getuser(connection: RedisConnection, args: Args) -> Action:
     """ACL GETUSER username"""
     user = connection.door.access.everybody.get(args[2])
     if user is None:
@@ -167,7 +167,7 @@ def _commands(user: AclUser) -> list[bytes]:
     "ACL|LIST", 2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells all users by the rules that make them",
 )  # fmt: skip
-def list_(connection: Connection, args: Args) -> Answer:
+def list_(connection: RedisConnection, args: Args) -> Action:
     """ACL LIST"""
     users = connection.door.access.everybody.values()
     return [b" ".join([b"user", user.name, *user.words()]) for user in users]
@@ -177,7 +177,7 @@ def list_(connection: Connection, args: Args) -> Answer:
     "ACL|USERS", 2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Names all users",
 )  # fmt: skip
-def users(connection: Connection, args: Args) -> Answer:
+def users(connection: RedisConnection, args: Args) -> Action:
     """ACL USERS"""
     return list(connection.door.access.everybody)
 
@@ -186,7 +186,7 @@ def users(connection: Connection, args: Args) -> Answer:
     "ACL|WHOAMI", 2, "noscript loading stale", since="6.0.0", group="server",
     summary="Names the user of this connection",
 )  # fmt: skip
-def whoami(connection: Connection, args: Args) -> Answer:
+def whoami(connection: RedisConnection, args: Args) -> Action:
     """ACL WHOAMI"""
     return DEFAULT if connection.user is None else connection.user.name
 
@@ -195,7 +195,7 @@ def whoami(connection: Connection, args: Args) -> Answer:
     "ACL|CAT", -2, "noscript loading stale", since="6.0.0", group="server",
     summary="Names the categories, or the commands of one",
 )  # fmt: skip
-def cat(connection: Connection, args: Args) -> Answer:
+def cat(connection: RedisConnection, args: Args) -> Action:
     """ACL CAT [category]"""
     if len(args) == 2:
         return [each.encode() for each in CATEGORIES]
@@ -213,7 +213,7 @@ def cat(connection: Connection, args: Args) -> Answer:
     "ACL|GENPASS", -2, "noscript loading stale", since="6.0.0", group="server",
     summary="Returns a password that nobody guesses",
 )  # fmt: skip
-def genpass(connection: Connection, args: Args) -> Answer:
+def genpass(connection: RedisConnection, args: Args) -> Action:
     """ACL GENPASS [bits]"""
     bits = integer(args[2], _BITS) if len(args) > 2 else 256
     if not 0 < bits <= 4096 or len(args) > 3:
@@ -226,7 +226,7 @@ def genpass(connection: Connection, args: Args) -> Answer:
     "ACL|DRYRUN", -4, "admin noscript loading stale", since="7.0.0", group="server",
     summary="Tells whether a user might execute a command",
 )  # fmt: skip
-def dryrun(connection: Connection, args: Args) -> Answer:
+def dryrun(connection: RedisConnection, args: Args) -> Action:
     """ACL DRYRUN username command [arg ...]"""
     user = connection.door.access.everybody.get(args[2])
     if user is None:
@@ -249,9 +249,9 @@ def dryrun(connection: Connection, args: Args) -> Answer:
     "ACL|LOG", -2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells whom this member has refused something lately",
 )  # fmt: skip
-def log(connection: Connection, args: Args) -> Answer:
+def log(connection: RedisConnection, args: Args) -> Action:
     """ACL LOG [count | RESET]"""
-    access: Access = connection.door.access
+    access: AccessControl = connection.door.access
     if len(args) > 2 and args[2].upper() == b"RESET":
         access.refused.clear()
         return OK

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import NO_REPLY, Answer
+from comitia.frontends.redis.actions import NO_REPLY, Action
 from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import DEFAULT, AclDenial
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, database, integer
@@ -15,11 +15,11 @@ from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system.login_throttle import TooManyAttempts
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 REDIS_VERSION = "7.0.15"
 """The version whose behaviour this port shows; clients choose their commands by it."""
-GREETING_VERSION = "7.4.0"
+HELLO_VERSION = "7.4.0"
 """The version in the reply to HELLO: redis-py, Jedis and others only use client-side caching from
 this version on, and look at nothing else.
 """
@@ -40,7 +40,7 @@ _NO_PASSWORD = Failure(
 )
 
 
-def _authenticate(connection: Connection, name: bytes, password: bytes) -> None:
+def _authenticate(connection: RedisConnection, name: bytes, password: bytes) -> None:
     """Authenticate the client, or refuse it."""
     door = connection.door
     try:
@@ -56,7 +56,7 @@ def _authenticate(connection: Connection, name: bytes, password: bytes) -> None:
     door.access.admit(connection, user)
 
 
-def _name(connection: Connection, name: bytes) -> None:
+def _name(connection: RedisConnection, name: bytes) -> None:
     if not all(33 <= byte <= 126 for byte in name):
         raise CommandError(_BAD_NAME)
     connection.name = name
@@ -66,7 +66,7 @@ def _name(connection: Connection, name: bytes) -> None:
     "AUTH", -2, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
     group="connection", summary="Says who the client is: a user, by its password",
 )  # fmt: skip
-def auth(connection: Connection, args: Args) -> Answer:
+def auth(connection: RedisConnection, args: Args) -> Action:
     """AUTH [username] password"""
     if len(args) > 3:
         return SYNTAX_ERROR
@@ -80,7 +80,7 @@ def auth(connection: Connection, args: Args) -> Answer:
     "HELLO", -1, "noscript loading stale fast no_auth allow_busy", since="6.0.0",
     group="connection", summary="Chooses the version of RESP and tells about the server",
 )  # fmt: skip
-def hello(connection: Connection, args: Args) -> Answer:
+def hello(connection: RedisConnection, args: Args) -> Action:
     """HELLO [version [AUTH username password] [SETNAME name]]"""
     version = connection.version
     if len(args) > 1:
@@ -109,7 +109,7 @@ def hello(connection: Connection, args: Args) -> Answer:
     connection.version = version
     return {
         b"server": b"redis",
-        b"version": GREETING_VERSION.encode(),
+        b"version": HELLO_VERSION.encode(),
         b"proto": version,
         b"id": connection.id,
         b"mode": b"standalone",
@@ -122,7 +122,7 @@ def hello(connection: Connection, args: Args) -> Answer:
     "PING", -1, "fast", since="1.0.0", group="connection",
     summary="Answers, if nothing else", free=True,
 )  # fmt: skip
-def ping(connection: Connection, args: Args) -> Answer:
+def ping(connection: RedisConnection, args: Args) -> Action:
     """PING [message]"""
     if len(args) > 2:
         return wrong_arity("ping")
@@ -135,7 +135,7 @@ def ping(connection: Connection, args: Args) -> Answer:
     "ECHO", 2, "loading stale fast", since="1.0.0", group="connection",
     summary="Returns its argument", free=True,
 )  # fmt: skip
-def echo(connection: Connection, args: Args) -> Answer:
+def echo(connection: RedisConnection, args: Args) -> Action:
     """ECHO message"""
     return args[1]
 
@@ -144,7 +144,7 @@ def echo(connection: Connection, args: Args) -> Answer:
     "TIME", 1, "loading stale fast", since="2.6.0", group="server",
     summary="Returns this member's clock, in seconds and microseconds", free=True,
 )  # fmt: skip
-def time_(connection: Connection, args: Args) -> Answer:
+def time_(connection: RedisConnection, args: Args) -> Action:
     """TIME"""
     seconds, micros = divmod(time.time_ns() // 1000, 1_000_000)
     return [b"%d" % seconds, b"%d" % micros]
@@ -154,7 +154,7 @@ def time_(connection: Connection, args: Args) -> Answer:
     "SELECT", 2, "loading stale fast", since="1.0.0", group="connection",
     summary="Chooses the database, by its number", free=True,
 )  # fmt: skip
-def select(connection: Connection, args: Args) -> Answer:
+def select(connection: RedisConnection, args: Args) -> Action:
     """SELECT index"""
     number = database(args[1], connection.door.databases)
     if number and not connection.door.allows(1):
@@ -167,7 +167,7 @@ def select(connection: Connection, args: Args) -> Answer:
     "QUIT", -1, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
     group="connection", summary="Closes the connection", at_once=True,
 )  # fmt: skip
-def quit_(connection: Connection, args: Args) -> Answer:
+def quit_(connection: RedisConnection, args: Args) -> Action:
     """QUIT"""
     connection.closing = True
     return OK
@@ -177,7 +177,7 @@ def quit_(connection: Connection, args: Args) -> Answer:
     "RESET", 1, "noscript loading stale fast no_auth allow_busy", since="6.2.0",
     group="connection", summary="Makes the connection as new", at_once=True,
 )  # fmt: skip
-def reset(connection: Connection, args: Args) -> Answer:
+def reset(connection: RedisConnection, args: Args) -> Action:
     """RESET"""
     connection.transaction.abandon(connection)
     connection.door.subscriptions.leave(connection)
@@ -197,7 +197,7 @@ commands.help("CLIENT", since="5.0.0")
     "CLIENT|ID", 2, "noscript loading stale", since="5.0.0", group="connection",
     summary="Returns the number of this connection",
 )  # fmt: skip
-def client_id(connection: Connection, args: Args) -> Answer:
+def client_id(connection: RedisConnection, args: Args) -> Action:
     """CLIENT ID"""
     return connection.id
 
@@ -206,7 +206,7 @@ def client_id(connection: Connection, args: Args) -> Answer:
     "CLIENT|GETNAME", 2, "noscript loading stale", since="2.6.9", group="connection",
     summary="Returns the name of this connection",
 )  # fmt: skip
-def client_getname(connection: Connection, args: Args) -> Answer:
+def client_getname(connection: RedisConnection, args: Args) -> Action:
     """CLIENT GETNAME"""
     return connection.name or None
 
@@ -215,7 +215,7 @@ def client_getname(connection: Connection, args: Args) -> Answer:
     "CLIENT|SETNAME", 3, "noscript loading stale", since="2.6.9", group="connection",
     summary="Names this connection",
 )  # fmt: skip
-def client_setname(connection: Connection, args: Args) -> Answer:
+def client_setname(connection: RedisConnection, args: Args) -> Action:
     """CLIENT SETNAME name"""
     _name(connection, args[2])
     return OK
@@ -225,7 +225,7 @@ def client_setname(connection: Connection, args: Args) -> Answer:
     "CLIENT|SETINFO", 4, "noscript loading stale", since="7.2.0", group="connection",
     summary="Accepted and ignored; client libraries send it on connect",
 )  # fmt: skip
-def client_setinfo(connection: Connection, args: Args) -> Answer:
+def client_setinfo(connection: RedisConnection, args: Args) -> Action:
     """CLIENT SETINFO attribute value"""
     return OK
 
@@ -234,16 +234,16 @@ def client_setinfo(connection: Connection, args: Args) -> Answer:
     "CLIENT|INFO", 2, "noscript loading stale", since="6.2.0", group="connection",
     summary="Describes this connection",
 )  # fmt: skip
-def client_info(connection: Connection, args: Args) -> Answer:
+def client_info(connection: RedisConnection, args: Args) -> Action:
     """CLIENT INFO"""
-    return Verbatim((b"txt", _described(connection)))
+    return Verbatim((b"txt", _describe(connection)))
 
 
 @commands.command(
     "CLIENT|LIST", -2, "admin noscript loading stale", since="2.4.0", group="connection",
     summary="Describes all connections of this member",
 )  # fmt: skip
-def client_list(connection: Connection, args: Args) -> Answer:
+def client_list(connection: RedisConnection, args: Args) -> Action:
     """CLIENT LIST [TYPE normal | pubsub] [ID id ...]"""
     everybody = connection.door.connections
     chosen = list(everybody.values())
@@ -256,10 +256,10 @@ def client_list(connection: Connection, args: Args) -> Answer:
                 chosen = [everybody[number] for number in ids if number in everybody]
             case _:
                 return SYNTAX_ERROR
-    return Verbatim((b"txt", b"".join(map(_described, chosen))))
+    return Verbatim((b"txt", b"".join(map(_describe, chosen))))
 
 
-def _of_type(connections: list[Connection], kind: bytes) -> list[Connection]:
+def _of_type(connections: list[RedisConnection], kind: bytes) -> list[RedisConnection]:
     """Return the clients that Redis would count as this type; refuse other words."""
     kind = kind.lower()
     if kind not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
@@ -269,11 +269,11 @@ def _of_type(connections: list[Connection], kind: bytes) -> list[Connection]:
     return [each for each in connections if bool(each.subscribed) is (kind == b"pubsub")]
 
 
-def _user(connection: Connection) -> bytes:
+def _user(connection: RedisConnection) -> bytes:
     return DEFAULT if connection.user is None else connection.user.name
 
 
-def _flags(connection: Connection) -> str:
+def _flags(connection: RedisConnection) -> str:
     flags = "P" if connection.subscribed else ""
     flags += "x" if connection.transaction.open else ""
     flags += "b" if connection.waiter else ""
@@ -282,7 +282,7 @@ def _flags(connection: Connection) -> str:
     return flags or "N"
 
 
-def _described(connection: Connection) -> bytes:
+def _describe(connection: RedisConnection) -> bytes:
     now_s = time.monotonic()
     multi = len(connection.transaction) if connection.transaction.open else -1
     counts = [len(connection.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
@@ -304,7 +304,7 @@ def _described(connection: Connection) -> bytes:
     "CLIENT|REPLY", 3, "noscript loading stale", since="3.2.0", group="connection",
     summary="Turns replies on or off, or skips the next",
 )  # fmt: skip
-def client_reply(connection: Connection, args: Args) -> Answer:
+def client_reply(connection: RedisConnection, args: Args) -> Action:
     """CLIENT REPLY ON | OFF | SKIP"""
     match args[2].upper():
         case b"ON":
@@ -323,7 +323,7 @@ def client_reply(connection: Connection, args: Args) -> Answer:
     "CLIENT|KILL", -3, "admin noscript loading stale", since="2.4.0", group="connection",
     summary="Closes connections by number, address or type",
 )  # fmt: skip
-def client_kill(connection: Connection, args: Args) -> Answer:
+def client_kill(connection: RedisConnection, args: Args) -> Action:
     """CLIENT KILL address | [ID id] [ADDR address] [LADDR address] [TYPE type] [USER name]"""
     everybody = list(connection.door.connections.values())
     if len(args) == 3:
@@ -366,7 +366,7 @@ def client_kill(connection: Connection, args: Args) -> Answer:
     "CLIENT|UNBLOCK", -3, "admin noscript loading stale", since="5.0.0", group="connection",
     summary="Ends the wait of another connection, as if its time were up or with an error",
 )  # fmt: skip
-def client_unblock(connection: Connection, args: Args) -> Answer:
+def client_unblock(connection: RedisConnection, args: Args) -> Action:
     """CLIENT UNBLOCK id [TIMEOUT | ERROR]"""
     reply: Reply = NULL_ARRAY
     if len(args) > 3:
@@ -385,7 +385,7 @@ def client_unblock(connection: Connection, args: Args) -> Answer:
     "CLIENT|NO-EVICT", 3, "admin noscript loading stale", since="7.0.0", group="connection",
     summary="Changes nothing: no connection is ever evicted",
 )  # fmt: skip
-def client_no_evict(connection: Connection, args: Args) -> Reply:
+def client_no_evict(connection: RedisConnection, args: Args) -> Reply:
     """CLIENT NO-EVICT ON | OFF"""
     return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR
 
@@ -394,6 +394,6 @@ def client_no_evict(connection: Connection, args: Args) -> Reply:
     "CLIENT|NO-TOUCH", 3, "noscript loading stale", since="7.2.0", group="connection",
     summary="Changes nothing: for `maxmemory`, what this client reads is used, too",
 )  # fmt: skip
-def client_no_touch(connection: Connection, args: Args) -> Reply:
+def client_no_touch(connection: RedisConnection, args: Args) -> Reply:
     """CLIENT NO-TOUCH ON | OFF"""
     return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR

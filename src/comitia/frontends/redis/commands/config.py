@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from comitia.frontends.redis.actions import Answer, Submit
+from comitia.frontends.redis.actions import Action, BackendCommand
 from comitia.machines.redis.acl import DEFAULT, hashed
 from comitia.machines.redis.arguments import INT64_MAX, CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
@@ -21,8 +21,8 @@ from comitia.service.listener import KEEP_ALIVE_S
 from comitia.wire.redis.parser import MAX_BULK
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
-    from comitia.frontends.redis.shared_state import Doorway
+    from comitia.frontends.redis.connection import RedisConnection
+    from comitia.frontends.redis.shared_state import ServerState
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -31,7 +31,7 @@ EVENTS = b"notify-keyspace-events"
 """Applies to all members, which store it."""
 
 
-MOST, POLICY = b"maxmemory", b"maxmemory-policy"
+MAXMEMORY, POLICY = b"maxmemory", b"maxmemory-policy"
 """So do these two..."""
 PASSWORD = b"requirepass"
 """The password of the user default, as ACL SETUSER would set it..."""
@@ -62,33 +62,33 @@ _UNITS = {b"": 1, b"b": 1} | {
 }
 
 
-class Own(NamedTuple):
+class LocalSetting(NamedTuple):
     """A number of this member alone, until it restarts."""
 
-    get: Callable[[Doorway], int | None]
-    set: Callable[[Doorway, int], None]
+    get: Callable[[ServerState], int | None]
+    set: Callable[[ServerState, int], None]
     least: int = 0
     most: int = INT64_MAX
 
 
-def _keep_slow(door: Doorway, count: int) -> None:
+def _set_slowlog_length(door: ServerState, count: int) -> None:
     door.stats.slow_log = deque(islice(door.stats.slow_log, count), maxlen=count)
 
 
-def _spike(door: Doorway, ms: int) -> None:
+def _set_latency_threshold(door: ServerState, ms: int) -> None:
     door.stats.spike_ms = ms
 
 
-def _slow(door: Doorway, us: int) -> None:
+def _set_slowlog_threshold(door: ServerState, us: int) -> None:
     door.stats.slow_us = us
 
 
-def _keep_copies(door: Doorway, count: int) -> None:
+def _set_max_tracked(door: ServerState, count: int) -> None:
     door.tracking.most = count
     door.tracking.limit()
 
 
-def _clients(door: Doorway, count: int) -> None:
+def _set_max_clients(door: ServerState, count: int) -> None:
     if (possible := door.possible(count)) < count:
         raise CommandError(
             Failure(
@@ -100,16 +100,20 @@ def _clients(door: Doorway, count: int) -> None:
     door.max_clients = count
 
 
-OWN: Final = {
-    b"latency-monitor-threshold": Own(lambda door: door.stats.spike_ms, _spike),
-    b"maxclients": Own(lambda door: door.max_clients, _clients, 1, (1 << 32) - 1),
-    b"slowlog-log-slower-than": Own(lambda door: door.stats.slow_us, _slow, -1),
-    b"slowlog-max-len": Own(lambda door: door.stats.slow_log.maxlen, _keep_slow),
-    b"tracking-table-max-keys": Own(lambda door: door.tracking.most, _keep_copies),
+LOCAL_SETTINGS: Final = {
+    b"latency-monitor-threshold": LocalSetting(
+        lambda door: door.stats.spike_ms, _set_latency_threshold
+    ),
+    b"maxclients": LocalSetting(lambda door: door.max_clients, _set_max_clients, 1, (1 << 32) - 1),
+    b"slowlog-log-slower-than": LocalSetting(
+        lambda door: door.stats.slow_us, _set_slowlog_threshold, -1
+    ),
+    b"slowlog-max-len": LocalSetting(lambda door: door.stats.slow_log.maxlen, _set_slowlog_length),
+    b"tracking-table-max-keys": LocalSetting(lambda door: door.tracking.most, _set_max_tracked),
 }
 
 
-PACKING: Final = {
+IGNORED_SETTINGS: Final = {
     **{
         b"%b-max-%b-%b" % (kind, form, what): size
         for kind, entries in ((b"hash", b"512"), (b"zset", b"128"))
@@ -140,7 +144,7 @@ def _between(name: bytes, value: bytes, least: int, most: int) -> int:
     return number
 
 
-def _settings(door: Doorway) -> dict[bytes, bytes]:
+def _settings(door: ServerState) -> dict[bytes, bytes]:
     telling = door.subscriptions.telling
     most, policy = (0, "noeviction") if door.bounds is None else door.bounds.limit
     return {
@@ -149,11 +153,11 @@ def _settings(door: Doorway) -> dict[bytes, bytes]:
         b"client-output-buffer-limit": b"normal 0 0 0 slave 0 0 0 pubsub %d 0 0" % UNREAD,
         b"cluster-enabled": b"no",
         b"databases": b"%d" % door.databases,
-        **{name: b"%d" % (own.get(door) or 0) for name, own in OWN.items()},
-        MOST: b"%d" % most,
+        **{name: b"%d" % (own.get(door) or 0) for name, own in LOCAL_SETTINGS.items()},
+        MAXMEMORY: b"%d" % most,
         POLICY: policy.encode(),
         ELEMENTS: b"%d" % (0 if door.bounds is None else door.bounds.most_elements),
-        **PACKING,
+        **IGNORED_SETTINGS,
         EVENTS: b"" if telling is None else telling.events.encode(),
         b"port": b"%d" % door.port,
         b"proto-max-bulk-len": b"%d" % MAX_BULK,
@@ -174,7 +178,7 @@ commands.help("CONFIG", since="5.0.0")
     "CONFIG|GET", -3, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Returns settings by pattern, in the words of Redis",
 )  # fmt: skip
-def config_get(connection: Connection, args: Args) -> Answer:
+def config_get(connection: RedisConnection, args: Args) -> Action:
     """CONFIG GET pattern [pattern ...]"""
     fits = [matcher(pattern.lower()) for pattern in args[2:]]
     settings = _settings(connection.door)
@@ -185,7 +189,7 @@ def config_get(connection: Connection, args: Args) -> Answer:
     "CONFIG|SET", -4, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Changes settings: some for all members, others for this one",
 )  # fmt: skip
-def config_set(connection: Connection, args: Args) -> Answer:
+def config_set(connection: RedisConnection, args: Args) -> Action:
     """CONFIG SET name value [name value ...]"""
     settings = _settings(connection.door)
     if len(args) % 2:
@@ -209,7 +213,7 @@ def config_set(connection: Connection, args: Args) -> Answer:
             return Failure(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
         if name.lower() == EVENTS and connection.door.subscriptions.telling is not None:
             for_all = [b"NOTIFY", flags_of(value).encode()]
-        elif name.lower() in (MOST, POLICY) and connection.door.bounds is not None:
+        elif name.lower() in (MAXMEMORY, POLICY) and connection.door.bounds is not None:
             limit = _limit(name.lower(), value, limit or connection.door.bounds.limit)
             for_all = [b"LIMIT", b"%d" % limit[0], limit[1].encode()]
         elif name.lower() == ELEMENTS and connection.door.bounds is not None:
@@ -217,16 +221,16 @@ def config_set(connection: Connection, args: Args) -> Answer:
         elif name.lower() == PASSWORD and connection.door.bounds is not None:
             rules = [b"resetpass", b"#" + hashed(value)] if value else [b"nopass"]
             for_all = [b"USER", DEFAULT, *rules]
-        elif name.lower() in OWN:
-            own = OWN[name.lower()]
+        elif name.lower() in LOCAL_SETTINGS:
+            own = LOCAL_SETTINGS[name.lower()]
             numbers[name.lower()] = _between(name.lower(), value, own.least, own.most)
-        elif name.lower() not in PACKING and value != settings[name.lower()]:
+        elif name.lower() not in IGNORED_SETTINGS and value != settings[name.lower()]:
             return Failure(
                 f"ERR CONFIG SET failed (possibly related to argument '{shown}') - "
                 "can't set immutable config"
             )
     for name in sorted(numbers):  # first the setting that the system may refuse
-        OWN[name].set(connection.door, numbers[name])
+        LOCAL_SETTINGS[name].set(connection.door, numbers[name])
     if not for_all:
         return OK
     if not connection.door.allows(1):
@@ -237,14 +241,14 @@ def config_set(connection: Connection, args: Args) -> Answer:
             connection.door.bounds.look_soon()
         return reply
 
-    return Submit(for_all, True, finish, last=True)
+    return BackendCommand(for_all, True, finish, last=True)
 
 
 @commands.command(
     "CONFIG|RESETSTAT", 2, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Sets the statistics of INFO to zero",
 )  # fmt: skip
-def config_resetstat(connection: Connection, args: Args) -> Answer:
+def config_resetstat(connection: RedisConnection, args: Args) -> Action:
     """CONFIG RESETSTAT"""
     connection.door.accepted = connection.door.rejected = 0
     connection.door.stats.reset()

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.actions import Action
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
-from comitia.frontends.redis.subscriptions import QUESTION
+from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.transactions import limited, unpacked
@@ -18,13 +18,13 @@ from comitia.machines.state_machine import Command
 from comitia.system.memory import peak_bytes
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
-    from comitia.frontends.redis.shared_state import Doorway
+    from comitia.frontends.redis.connection import RedisConnection
+    from comitia.frontends.redis.shared_state import ServerState
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
 
-GIVEN: Final = 10
+SLOWLOG_DEFAULT_COUNT: Final = 10
 """The number of slow commands that SLOWLOG GET returns by default."""
 
 commands.container("SLOWLOG", since="2.2.12", group="server", summary="About slow commands")
@@ -35,7 +35,7 @@ commands.help("SLOWLOG", since="6.2.0")
     "SLOWLOG|GET", -2, "admin loading stale", since="2.2.12", group="server",
     summary="Returns the newest commands that took long to execute here, 10 or so many",
 )  # fmt: skip
-def slowlog_get(connection: Connection, args: Args) -> Answer:
+def slowlog_get(connection: RedisConnection, args: Args) -> Action:
     """SLOWLOG GET [count]"""
     if len(args) > 3:
         name = text_of(args[1])
@@ -43,17 +43,17 @@ def slowlog_get(connection: Connection, args: Args) -> Answer:
             f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."
         )
     wrong = Failure("ERR count should be greater than or equal to -1")
-    count = integer(args[2], wrong) if len(args) == 3 else GIVEN
+    count = integer(args[2], wrong) if len(args) == 3 else SLOWLOG_DEFAULT_COUNT
     if count < -1:
         return wrong
     found = [*connection.door.stats.slow_log]
     return [
-        [each.id, int(each.at_s), each.took_us, list(each.args), *_who(each.sender)]
+        [each.id, int(each.at_s), each.took_us, list(each.args), *_client_identity(each.sender)]
         for each in (found if count == -1 else found[:count])
     ]
 
 
-def _who(asker: object) -> tuple[bytes, bytes]:
+def _client_identity(asker: object) -> tuple[bytes, bytes]:
     """Return address and name of a client; nothing for a command of the member itself."""
     address, name = getattr(asker, "address", ""), getattr(asker, "name", b"")
     return str(address).encode(), name if isinstance(name, bytes) else b""
@@ -63,7 +63,7 @@ def _who(asker: object) -> tuple[bytes, bytes]:
     "SLOWLOG|LEN", 2, "admin loading stale", since="2.2.12", group="server",
     summary="Counts the slow commands that are kept",
 )  # fmt: skip
-def slowlog_len(connection: Connection, args: Args) -> Answer:
+def slowlog_len(connection: RedisConnection, args: Args) -> Action:
     """SLOWLOG LEN"""
     return len(connection.door.stats.slow_log)
 
@@ -72,7 +72,7 @@ def slowlog_len(connection: Connection, args: Args) -> Answer:
     "SLOWLOG|RESET", 2, "admin loading stale", since="2.2.12", group="server",
     summary="Forgets the slow commands",
 )  # fmt: skip
-def slowlog_reset(connection: Connection, args: Args) -> Answer:
+def slowlog_reset(connection: RedisConnection, args: Args) -> Action:
     """SLOWLOG RESET"""
     connection.door.stats.slow_log.clear()
     return OK
@@ -86,7 +86,7 @@ commands.help("LATENCY", since="2.8.13")
     "LATENCY|LATEST", 2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Returns of each event when it last took long, how long, and the longest ever",
 )  # fmt: skip
-def latency_latest(connection: Connection, args: Args) -> Answer:
+def latency_latest(connection: RedisConnection, args: Args) -> Action:
     """LATENCY LATEST"""
     measures = connection.door.stats
     return [
@@ -99,7 +99,7 @@ def latency_latest(connection: Connection, args: Args) -> Answer:
     "LATENCY|HISTORY", 3, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Returns when an event took long, and how many ms",
 )  # fmt: skip
-def latency_history(connection: Connection, args: Args) -> Answer:
+def latency_history(connection: RedisConnection, args: Args) -> Action:
     """LATENCY HISTORY event"""
     return [list(each) for each in connection.door.stats.spikes.get(text_of(args[2]), ())]
 
@@ -108,7 +108,7 @@ def latency_history(connection: Connection, args: Args) -> Answer:
     "LATENCY|RESET", -2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Forgets what took long, of some events or of all; returns of how many",
 )  # fmt: skip
-def latency_reset(connection: Connection, args: Args) -> Answer:
+def latency_reset(connection: RedisConnection, args: Args) -> Action:
     """LATENCY RESET [event ...]"""
     measures = connection.door.stats
     wanted = [text_of(arg) for arg in args[2:]] or [*measures.spikes]
@@ -122,7 +122,7 @@ def latency_reset(connection: Connection, args: Args) -> Answer:
     "LATENCY|HISTOGRAM", -2, "admin noscript loading stale", since="7.0.0", group="server",
     summary="Returns of commands how many calls took up to 1, 2, 4, ... microseconds",
 )  # fmt: skip
-def latency_histogram(connection: Connection, args: Args) -> Answer:
+def latency_histogram(connection: RedisConnection, args: Args) -> Action:
     """LATENCY HISTOGRAM [command ...]"""
     wanted = {text_of(arg.lower()) for arg in args[2:]}
     table, told = connection.door.table, dict[bytes, Reply]()
@@ -141,7 +141,7 @@ def latency_histogram(connection: Connection, args: Args) -> Answer:
     "LATENCY|DOCTOR", 2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Says what took long, and what to do",
 )  # fmt: skip
-def latency_doctor(connection: Connection, args: Args) -> Answer:
+def latency_doctor(connection: RedisConnection, args: Args) -> Action:
     """LATENCY DOCTOR"""
     measures = connection.door.stats
     lines = []
@@ -170,7 +170,7 @@ def latency_doctor(connection: Connection, args: Args) -> Answer:
     "MONITOR", 1, "admin noscript loading stale", since="1.0.0", group="server",
     summary="Shows every command that this member's clients send, until the client leaves",
 )  # fmt: skip
-def monitor(connection: Connection, args: Args) -> Answer:
+def monitor(connection: RedisConnection, args: Args) -> Action:
     """MONITOR"""
     connection.door.monitors[connection.id] = connection
     connection.door.stats.monitor = partial(show, connection.door)
@@ -183,14 +183,14 @@ HIDDEN: Final = frozenset({"AUTH", "HELLO", "AWAIT", "LEVEL"})
 """Commands that could show a password, and internal ones."""
 
 
-def show(door: Doorway, asked: Sequence[tuple[Command, object]]) -> None:
+def show(door: ServerState, asked: Sequence[tuple[Command, object]]) -> None:
     """Show commands, each with its sender, to the clients that monitor."""
-    if shown := lines(door, asked):
+    if shown := monitor_lines(door, asked):
         for connection in [*door.monitors.values()]:
             connection.push(shown)
 
 
-def lines(door: Doorway, asked: Sequence[tuple[Command, object]]) -> bytes:
+def monitor_lines(door: ServerState, asked: Sequence[tuple[Command, object]]) -> bytes:
     """Return commands in the format for monitoring clients, as status replies."""
     now = f"{time.time():.6f}"
     shown = []
@@ -201,7 +201,7 @@ def lines(door: Doorway, asked: Sequence[tuple[Command, object]]) -> bytes:
             database, *command = command
         if command[0] == b"EXEC":
             inner = unpacked(command) or ()
-            shown.append(lines(door, [(each, asker) for each in inner]))
+            shown.append(monitor_lines(door, [(each, asker) for each in inner]))
             continue
         if command[0] in (b"WATCH", b"UNWATCH"):
             command = [command[0], *command[2:]]  # without the number of the client
@@ -209,8 +209,8 @@ def lines(door: Doorway, asked: Sequence[tuple[Command, object]]) -> bytes:
         name = text_of(command[0]).upper()
         if name in HIDDEN or isinstance(known, Failure) or "admin" in known.flags:
             continue
-        address = _who(asker)[0].decode() or "member"
-        if address == "member" and command == QUESTION:
+        address = _client_identity(asker)[0].decode() or "member"
+        if address == "member" and command == PROBE_READ:
             continue  # it is sent several times a second
         words = " ".join(map(quoted, command))
         shown.append(f"+{now} [{database.decode()} {address}] {words}\r\n".encode())
@@ -241,7 +241,7 @@ commands.help("MEMORY", since="4.0.0")
     "MEMORY|STATS", 2, since="4.0.0", group="server",
     summary="Tells how much memory this member takes, and for how many keys",
 )  # fmt: skip
-def memory_stats(connection: Connection, args: Args) -> Answer:
+def memory_stats(connection: RedisConnection, args: Args) -> Action:
     """MEMORY STATS"""
     door = connection.door
     used = used_bytes()
@@ -263,7 +263,7 @@ def memory_stats(connection: Connection, args: Args) -> Answer:
     "MEMORY|DOCTOR", 2, since="4.0.0", group="server",
     summary="Says whether this member takes too much memory, and what to do",
 )  # fmt: skip
-def memory_doctor(connection: Connection, args: Args) -> Answer:
+def memory_doctor(connection: RedisConnection, args: Args) -> Action:
     """MEMORY DOCTOR"""
     used, total = used_bytes(), total_bytes()
     text = f"This member takes {human(used)} of the {human(total)} of its machine"
@@ -282,6 +282,6 @@ def memory_doctor(connection: Connection, args: Args) -> Answer:
     "MEMORY|PURGE", 2, since="4.0.0", group="server",
     summary="Changes nothing: memory that is not used is given back by itself",
 )  # fmt: skip
-def memory_purge(connection: Connection, args: Args) -> Answer:
+def memory_purge(connection: RedisConnection, args: Args) -> Action:
     """MEMORY PURGE"""
     return OK

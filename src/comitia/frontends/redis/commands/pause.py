@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.actions import Action
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, misused
 from comitia.machines.reply import OK, Failure
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -28,7 +28,7 @@ commands.help("CLIENT", since="5.0.0")
     "CLIENT|PAUSE", -3, "admin noscript loading stale", since="3.0.0", group="connection",
     summary="Lets this member's clients wait, all of them or those that write",
 )  # fmt: skip
-def client_pause(connection: Connection, args: Args) -> Answer:
+def client_pause(connection: RedisConnection, args: Args) -> Action:
     """CLIENT PAUSE ms [WRITE | ALL]"""
     if len(args) > 4:
         return misused(args)
@@ -46,7 +46,7 @@ def client_pause(connection: Connection, args: Args) -> Answer:
     "CLIENT|UNPAUSE", 2, "admin noscript loading stale", since="6.2.0", group="connection",
     summary="Lets the clients of this member go on",
 )  # fmt: skip
-def client_unpause(connection: Connection, args: Args) -> Answer:
+def client_unpause(connection: RedisConnection, args: Args) -> Action:
     """CLIENT UNPAUSE"""
     connection.door.pause.end()
     return OK

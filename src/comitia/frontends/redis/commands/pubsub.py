@@ -6,21 +6,21 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer, Later, Submit
+from comitia.frontends.redis.actions import Action, BackendCommand, DeferredReply
 from comitia.frontends.redis.subscriptions import (
     CHANNEL,
-    KEPT,
+    NAME_OVERHEAD,
     PATTERN,
-    QUESTION,
+    PROBE_READ,
     SHARD,
-    SWITCHED,
-    Question,
+    SWITCH_MASTER,
+    SubscriberQuery,
 )
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import Failure, MultiReply, Push, Reply
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -31,22 +31,29 @@ _NO_LOG = Failure(
 _TOO_MANY = Failure(
     "ERR unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP."
 )
-NAMED = 32 << 20
+MAX_SUBSCRIPTION_BYTES = 32 << 20
 """The most bytes of names to which one client may subscribe."""
-_TOO_MUCH = Failure(f"ERR not executed: subscriptions with names of more than {NAMED} bytes")
+_TOO_MUCH = Failure(
+    f"ERR not executed: subscriptions with names of more than {MAX_SUBSCRIPTION_BYTES} bytes"
+)
 _KINDS = {CHANNEL: "channels", PATTERN: "patterns", SHARD: "channels of SPUBLISH"}
 
 
-def _told(connection: Connection, kind: bytes, verb: bytes, name: bytes | None) -> Push:
+def _confirmation(
+    connection: RedisConnection, kind: bytes, verb: bytes, name: bytes | None
+) -> Push:
     kinds = (SHARD,) if kind == SHARD else (CHANNEL, PATTERN)
     count = sum(len(connection.subscribed.get(each, ())) for each in kinds)
     return Push([kind + verb, name, count])
 
 
-def _subscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
-    def subscribe(connection: Connection, args: Args) -> Answer:
+def _subscribe_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
+    def subscribe(connection: RedisConnection, args: Args) -> Action:
         subscriptions = connection.door.subscriptions
-        if connection.named + sum(map(len, args[1:])) + KEPT * (len(args) - 1) > NAMED:
+        if (
+            connection.named + sum(map(len, args[1:])) + NAME_OVERHEAD * (len(args) - 1)
+            > MAX_SUBSCRIPTION_BYTES
+        ):
             return _TOO_MUCH
 
         def finish(reply: Reply) -> Reply:
@@ -58,27 +65,27 @@ def _subscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
             told: list[Reply] = []
             for name in args[1:]:
                 subscriptions.add(connection, kind, name)
-                told.append(_told(connection, kind, b"subscribe", name))
+                told.append(_confirmation(connection, kind, b"subscribe", name))
             return MultiReply(told)
 
-        if kind == CHANNEL and all(name == SWITCHED for name in args[1:]):
+        if kind == CHANNEL and all(name == SWITCH_MASTER for name in args[1:]):
             return finish(None)  # this needs no leader
         if subscriptions.telling is None:
             return _NO_LOG
         # Earlier messages are not for them, even if this member has not received these yet.
-        return Submit(QUESTION, False, finish, last=True)
+        return BackendCommand(PROBE_READ, False, finish, last=True)
 
     subscribe.__doc__ = f"{kind.decode().upper()}SUBSCRIBE name [name ...]"
     return subscribe
 
 
-def _unsubscribing(kind: bytes) -> Callable[[Connection, Args], Answer]:
-    def unsubscribe(connection: Connection, args: Args) -> Answer:
+def _unsubscribe_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
+    def unsubscribe(connection: RedisConnection, args: Args) -> Action:
         told: list[Reply] = []
         for name in args[1:] or list(connection.subscribed.get(kind, ())):
             connection.door.subscriptions.remove(connection, kind, name)
-            told.append(_told(connection, kind, b"unsubscribe", name))
-        return MultiReply(told or [_told(connection, kind, b"unsubscribe", None)])
+            told.append(_confirmation(connection, kind, b"unsubscribe", name))
+        return MultiReply(told or [_confirmation(connection, kind, b"unsubscribe", None)])
 
     unsubscribe.__doc__ = f"{kind.decode().upper()}UNSUBSCRIBE [name ...]"
     return unsubscribe
@@ -91,12 +98,12 @@ for _kind, _what in _KINDS.items():
         f"{_prefix}SUBSCRIBE", -2, "pubsub noscript loading stale", since=_since, group="pubsub",
         keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0), level=1,
         summary=f"Subscribes to {_what}, whichever member messages are sent to",
-    )(_subscribing(_kind))  # fmt: skip
+    )(_subscribe_command(_kind))  # fmt: skip
     commands.command(
         f"{_prefix}UNSUBSCRIBE", -1, "pubsub noscript loading stale", since=_since, group="pubsub",
         keys=(1, -1, 1) if _kind == SHARD else (0, 0, 0),
         summary=f"Ends subscriptions to {_what}: to some, or to all",
-    )(_unsubscribing(_kind))  # fmt: skip
+    )(_unsubscribe_command(_kind))  # fmt: skip
 
 
 commands.container(
@@ -105,34 +112,34 @@ commands.container(
 commands.help("PUBSUB", since="6.2.0")
 
 
-def _counted(
-    connection: Connection, question: Question, tell: Callable[[Counter[bytes]], Reply]
-) -> Answer:
+def _count_subscribers(
+    connection: RedisConnection, question: SubscriberQuery, tell: Callable[[Counter[bytes]], Reply]
+) -> Action:
     """Answer with the result of `tell` for the subscribers at all members."""
     subscriptions = connection.door.subscriptions
 
     def begin(done: Callable[[Reply], None]) -> None:
         subscriptions.count_all(question, lambda counts: done(tell(counts)))
 
-    return Later(begin, tell(subscriptions.count(question)))
+    return DeferredReply(begin, tell(subscriptions.count(question)))
 
 
-def _listing(kind: bytes) -> Callable[[Connection, Args], Answer]:
-    def channels(connection: Connection, args: Args) -> Answer:
+def _channels_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
+    def channels(connection: RedisConnection, args: Args) -> Action:
         if len(args) > 3:
             return _TOO_MANY
         pattern = args[2] if len(args) > 2 else b"*"
-        return _counted(connection, Question(kind, [], pattern), list)
+        return _count_subscribers(connection, SubscriberQuery(kind, [], pattern), list)
 
     return channels
 
 
-def _numbering(kind: bytes) -> Callable[[Connection, Args], Answer]:
-    def numsub(connection: Connection, args: Args) -> Answer:
+def _numsub_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
+    def numsub(connection: RedisConnection, args: Args) -> Action:
         names = list(args[2:])
-        return _counted(
+        return _count_subscribers(
             connection,
-            Question(kind, names),
+            SubscriberQuery(kind, names),
             lambda counts: [each for name in names for each in (name, counts[name])],
         )
 
@@ -141,7 +148,7 @@ def _numbering(kind: bytes) -> Callable[[Connection, Args], Answer]:
 
 for _kind, _name, _since in ((CHANNEL, "", "2.8.0"), (SHARD, "SHARD", "7.0.0")):
     _by = f"by {_name[:1]}SUBSCRIBE"
-    _list, _count = _listing(_kind), _numbering(_kind)
+    _list, _count = _channels_command(_kind), _numsub_command(_kind)
     _list.__doc__ = f"PUBSUB {_name}CHANNELS [pattern]"
     _count.__doc__ = f"PUBSUB {_name}NUMSUB [channel ...]"
     commands.command(
@@ -158,6 +165,6 @@ for _kind, _name, _since in ((CHANNEL, "", "2.8.0"), (SHARD, "SHARD", "7.0.0")):
     "PUBSUB|NUMPAT", 2, "pubsub loading stale", since="2.8.0", group="pubsub",
     summary="Counts the patterns that anybody subscribes to",
 )  # fmt: skip
-def numpat(connection: Connection, args: Args) -> Answer:
+def numpat(connection: RedisConnection, args: Args) -> Action:
     """PUBSUB NUMPAT"""
-    return _counted(connection, Question(PATTERN, [], b"*"), len)
+    return _count_subscribers(connection, SubscriberQuery(PATTERN, [], b"*"), len)

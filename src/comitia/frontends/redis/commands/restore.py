@@ -12,8 +12,8 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from comitia.frontends.redis.actions import Answer, Later, Tell
-from comitia.frontends.redis.large_commands import NOBODY, Parts, failure_in
+from comitia.frontends.redis.actions import Action, DeferredReply, ResultCallback
+from comitia.frontends.redis.large_commands import NO_CLIENT, MultipartWrite, failure_in
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
@@ -27,15 +27,15 @@ from comitia.machines.state_machine import Command
 from comitia.service.outcome import FailedOutcomes
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
-LARGE: Final = 1 << 20
+LARGE_PAYLOAD_BYTES: Final = 1 << 20
 """A payload with more bytes is sent in parts."""
-MOST: Final = 1 << 30
+MAX_VALUE_BYTES: Final = 1 << 30
 """The most bytes that its value may have."""
 
 
-def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
+def restore_in_parts(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """Return the answer to a RESTORE with a large payload."""
     try:
         replace, absolute = options_of(args)
@@ -45,10 +45,10 @@ def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
 
     backend, database = connection.backend, connection.database
 
-    def begin(tell: Tell) -> None:
+    def begin(tell: ResultCallback) -> None:
         def read() -> Value | Failure:
             try:
-                return value_in(opened(args[3]), LEVEL, MOST)
+                return value_in(opened(args[3]), LEVEL, MAX_VALUE_BYTES)
             except CommandError as refusal:
                 return refusal.failure
 
@@ -69,18 +69,18 @@ def restored(connection: Connection, args: Sequence[bytes]) -> Answer:
                 return [addressing(database, each) for each in step]
 
             def ended(reply: Reply | FailedOutcomes) -> None:
-                tell(reply if type(reply) is FailedOutcomes else _said(reply, past))
+                tell(reply if type(reply) is FailedOutcomes else _final_reply(reply, past))
 
             past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
-            done = packed(NOBODY, addressed(last))
-            Parts(backend, map(addressed, parts), done, ended, check).begin()
+            done = packed(NO_CLIENT, addressed(last))
+            MultipartWrite(backend, map(addressed, parts), done, ended, check).begin()
 
         asyncio.get_running_loop().run_in_executor(None, read).add_done_callback(build)
 
-    return Later(begin, Failure("ERR not executed: too long for a transaction"))
+    return DeferredReply(begin, Failure("ERR not executed: too long for a transaction"))
 
 
-def _said(reply: Reply, past: bool) -> Reply:
+def _final_reply(reply: Reply, past: bool) -> Reply:
     """Return the reply for the client, given the replies to the last step."""
     failure = failure_in(reply)
     if failure is not None:  # if its deadline is `past`, the key is removed before it gets its name

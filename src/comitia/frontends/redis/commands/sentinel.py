@@ -11,22 +11,22 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer, Later
-from comitia.frontends.redis.member_addresses import Nodes
+from comitia.frontends.redis.actions import Action, DeferredReply
+from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.kernel import NodeId
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
 
 ELECTION_S = 2.0
 """How long a client that asks for the master waits for an election."""
-LOOK_S = 0.02
+POLL_S = 0.02
 _NO_SUCH = Failure("ERR No such master with that name")
 _NO_TIME = Failure("ERR timeout is not an integer or out of range")
 _NEGATIVE = Failure("ERR timeout is negative")
@@ -37,7 +37,7 @@ _NO_LEADER = Failure("ERR no leader is known: try again")
     "ROLE", 1, "noscript loading stale fast", since="2.8.12", group="server",
     summary="Tells whether this member leads, and who else is there", categories="admin dangerous",
 )  # fmt: skip
-def role(connection: Connection, args: Args) -> Answer:
+def role(connection: RedisConnection, args: Args) -> Action:
     """ROLE"""
     nodes = connection.nodes
     if nodes.leads:
@@ -51,7 +51,7 @@ def role(connection: Connection, args: Args) -> Answer:
     return [b"slave", nodes.master.host.encode(), nodes.master.port, b"connected", nodes.slot]
 
 
-def _patience(arg: bytes) -> None:
+def _check_timeout(arg: bytes) -> None:
     """Refuse an invalid waiting time."""
     if integer(arg, _NO_TIME) < 0:
         raise CommandError(_NEGATIVE)
@@ -61,9 +61,9 @@ def _patience(arg: bytes) -> None:
     "WAIT", 3, "noscript", since="3.0.0", group="generic", categories="connection",
     summary="Tells on how many other members the writes of this connection are: always a majority",
 )  # fmt: skip
-def wait(connection: Connection, args: Args) -> Answer:
+def wait(connection: RedisConnection, args: Args) -> Action:
     """WAIT numreplicas timeout"""
-    _patience(args[2])
+    _check_timeout(args[2])
     integer(args[1])
     return connection.nodes.copies
 
@@ -72,9 +72,9 @@ def wait(connection: Connection, args: Args) -> Answer:
     "WAITAOF", 4, "noscript", since="7.2.0", group="generic", categories="connection",
     summary="Tells on how many disks the writes of this connection are: here, and elsewhere",
 )  # fmt: skip
-def waitaof(connection: Connection, args: Args) -> Answer:
+def waitaof(connection: RedisConnection, args: Args) -> Action:
     """WAITAOF numlocal numreplicas timeout"""
-    _patience(args[3])
+    _check_timeout(args[3])
     integer(args[1])
     integer(args[2])
     return [1, connection.nodes.copies]
@@ -87,7 +87,9 @@ commands.container(
 commands.help("SENTINEL", since="6.2.0")
 
 
-def _once_led(connection: Connection, tell: Callable[[Nodes], Reply]) -> Answer:
+def _after_election(
+    connection: RedisConnection, tell: Callable[[ReplicationView], Reply]
+) -> Action:
     """Answer with the result of `tell` for the members, as soon as one of them leads."""
     nodes = connection.nodes
     if nodes.leader is not None:
@@ -97,18 +99,20 @@ def _once_led(connection: Connection, tell: Callable[[Nodes], Reply]) -> Answer:
     def begin(done: Callable[[Reply], None]) -> None:
         nodes = connection.nodes
         if nodes.leader is None and time.monotonic() < end_s and not connection.closing:
-            asyncio.get_running_loop().call_later(LOOK_S, begin, done)
+            asyncio.get_running_loop().call_later(POLL_S, begin, done)
         else:
             done(tell(nodes))
 
-    return Later(begin, tell(nodes))
+    return DeferredReply(begin, tell(nodes))
 
 
-def _written(facts: dict[str, object]) -> dict[bytes, Reply]:
+def _encode_fields(facts: dict[str, object]) -> dict[bytes, Reply]:
     return {name.encode(): str(value).encode() for name, value in facts.items()}
 
 
-def _link(nodes: Nodes, id: NodeId, name: str, flags: str) -> dict[str, object]:
+def _instance_fields(
+    nodes: ReplicationView, id: NodeId, name: str, flags: str
+) -> dict[str, object]:
     """Return the facts given for every member, whatever its role."""
     at = nodes.doors[id]
     return {
@@ -126,11 +130,11 @@ def _link(nodes: Nodes, id: NodeId, name: str, flags: str) -> dict[str, object]:
     }
 
 
-def _master(nodes: Nodes, name: str) -> Reply:
+def _master(nodes: ReplicationView, name: str) -> Reply:
     if nodes.leader is None:
         return _NO_LEADER
-    return _written(
-        _link(nodes, nodes.leader, name, "master")
+    return _encode_fields(
+        _instance_fields(nodes, nodes.leader, name, "master")
         | {
             "info-refresh": 0,
             "role-reported": "master",
@@ -145,7 +149,7 @@ def _master(nodes: Nodes, name: str) -> Reply:
     )
 
 
-def _replicas(nodes: Nodes) -> Reply:
+def _replicas(nodes: ReplicationView) -> Reply:
     if nodes.master is None:
         return _NO_LEADER
     facts = {
@@ -161,7 +165,8 @@ def _replicas(nodes: Nodes) -> Reply:
         "replica-announced": 1,
     }
     return [
-        _written(_link(nodes, id, str(at), "slave") | facts) for id, at in nodes.replicas.items()
+        _encode_fields(_instance_fields(nodes, id, str(at), "slave") | facts)
+        for id, at in nodes.replicas.items()
     ]
 
 
@@ -169,49 +174,49 @@ def _replicas(nodes: Nodes) -> Reply:
     "SENTINEL|MASTERS", 2, since="2.8.4", group="sentinel",
     summary="Describes the leader, by the name of the cluster and as mymaster",
 )  # fmt: skip
-def masters(connection: Connection, args: Args) -> Answer:
+def masters(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL MASTERS"""
 
-    def tell(nodes: Nodes) -> Reply:
+    def tell(nodes: ReplicationView) -> Reply:
         if nodes.leader is None:
             return _NO_LEADER
         return [_master(nodes, name) for name in nodes.names]
 
-    return _once_led(connection, tell)
+    return _after_election(connection, tell)
 
 
 @commands.command(
     "SENTINEL|MASTER", 3, since="2.8.4", group="sentinel",
     summary="Describes the leader: of the cluster of this name, or of mymaster",
 )  # fmt: skip
-def master(connection: Connection, args: Args) -> Answer:
+def master(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL MASTER name"""
     if not connection.nodes.known_as(args[2]):
         return _NO_SUCH
-    return _once_led(connection, lambda nodes: _master(nodes, args[2].decode()))
+    return _after_election(connection, lambda nodes: _master(nodes, args[2].decode()))
 
 
 @commands.command(
     "SENTINEL|GET-MASTER-ADDR-BY-NAME", 3, since="2.8.4", group="sentinel",
     summary="Returns host and port of the leader",
 )  # fmt: skip
-def address(connection: Connection, args: Args) -> Answer:
+def address(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL GET-MASTER-ADDR-BY-NAME name"""
     if not connection.nodes.known_as(args[2]):
         return NULL_ARRAY
 
-    def tell(nodes: Nodes) -> Reply:
+    def tell(nodes: ReplicationView) -> Reply:
         at = nodes.master
         return NULL_ARRAY if at is None else [at.host.encode(), b"%d" % at.port]
 
-    return _once_led(connection, tell)
+    return _after_election(connection, tell)
 
 
-def followers(connection: Connection, args: Args) -> Answer:
+def followers(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL REPLICAS name"""
     if not connection.nodes.known_as(args[2]):
         return _NO_SUCH
-    return _once_led(connection, _replicas)
+    return _after_election(connection, _replicas)
 
 
 commands.command(
@@ -228,14 +233,14 @@ commands.command(
     "SENTINEL|SENTINELS", 3, since="2.8.4", group="sentinel",
     summary="Describes the members that can be asked as well",
 )  # fmt: skip
-def sentinels(connection: Connection, args: Args) -> Answer:
+def sentinels(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL SENTINELS name"""
     nodes = connection.nodes
     if not nodes.known_as(args[2]):
         return _NO_SUCH
     facts = {"last-hello-message": 0, "voted-leader": "?", "voted-leader-epoch": 0}
     return [
-        _written(_link(nodes, id, nodes.run_id(id), "sentinel") | facts)
+        _encode_fields(_instance_fields(nodes, id, nodes.run_id(id), "sentinel") | facts)
         for id in nodes.doors
         if id != nodes.id
     ]
@@ -245,13 +250,13 @@ def sentinels(connection: Connection, args: Args) -> Answer:
     "SENTINEL|CKQUORUM", 3, since="2.8.4", group="sentinel",
     summary="Tells whether enough members are up to choose a leader",
 )  # fmt: skip
-def ckquorum(connection: Connection, args: Args) -> Answer:
+def ckquorum(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL CKQUORUM name"""
     nodes = connection.nodes
     if not nodes.known_as(args[2]):
         return _NO_SUCH
 
-    def tell(nodes: Nodes) -> Reply:
+    def tell(nodes: ReplicationView) -> Reply:
         up = len(nodes.doors)
         if nodes.leader is None:
             return Failure(
@@ -259,14 +264,14 @@ def ckquorum(connection: Connection, args: Args) -> Answer:
             )
         return f"OK {up} usable Sentinels. Quorum and failover authorization can be reached"
 
-    return _once_led(connection, tell)
+    return _after_election(connection, tell)
 
 
 @commands.command(
     "SENTINEL|MYID", 2, since="6.2.0", group="sentinel",
     summary="Returns the number that this member has as a sentinel",
 )  # fmt: skip
-def myid(connection: Connection, args: Args) -> Answer:
+def myid(connection: RedisConnection, args: Args) -> Action:
     """SENTINEL MYID"""
     nodes = connection.nodes
     return nodes.run_id(nodes.id).encode()

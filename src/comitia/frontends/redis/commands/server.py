@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer
+from comitia.frontends.redis.actions import Action
 from comitia.frontends.redis.info_sections import ON_REQUEST, sections
 from comitia.frontends.redis.key_specs import specifications
 from comitia.machines.redis.acl import categories_of
@@ -15,7 +15,7 @@ from comitia.machines.redis.glob import matcher
 from comitia.machines.reply import Failure, Reply, Verbatim
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -26,7 +26,7 @@ def _categories(command: Command) -> list[Reply]:
     return ["@slow"] if command.subcommands else [f"@{name}" for name in categories_of(command)]
 
 
-def _described(command: Command) -> list[Reply]:
+def _describe(command: Command) -> list[Reply]:
     """Return a command's description for COMMAND."""
     return [
         command.name.lower().encode(),
@@ -36,11 +36,11 @@ def _described(command: Command) -> list[Reply]:
         _categories(command),
         [],
         specifications(command.name),
-        [_described(sub) for sub in command.subcommands.values()],
+        [_describe(sub) for sub in command.subcommands.values()],
     ]
 
 
-def _documented(command: Command) -> dict[bytes, Reply]:
+def _document(command: Command) -> dict[bytes, Reply]:
     """Return a command's description for COMMAND DOCS."""
     documented: dict[bytes, Reply] = {
         b"summary": command.summary.encode(),
@@ -49,7 +49,7 @@ def _documented(command: Command) -> dict[bytes, Reply]:
     }
     if command.subcommands:
         documented[b"subcommands"] = {
-            sub.name.lower().encode(): _documented(sub) for sub in command.subcommands.values()
+            sub.name.lower().encode(): _document(sub) for sub in command.subcommands.values()
         }
     return documented
 
@@ -58,9 +58,9 @@ def _documented(command: Command) -> dict[bytes, Reply]:
     "COMMAND", -1, "loading stale", since="2.8.13", group="server", categories="connection",
     summary="Describes commands",
 )  # fmt: skip
-def command(connection: Connection, args: Args) -> Answer:
+def command(connection: RedisConnection, args: Args) -> Action:
     """COMMAND"""
-    return [_described(each) for each in connection.door.table]
+    return [_describe(each) for each in connection.door.table]
 
 
 commands.help("COMMAND", since="5.0.0")
@@ -70,7 +70,7 @@ commands.help("COMMAND", since="5.0.0")
     "COMMAND|COUNT", 2, "loading stale", since="2.8.13", group="server",
     summary="Counts the commands",
 )  # fmt: skip
-def command_count(connection: Connection, args: Args) -> Answer:
+def command_count(connection: RedisConnection, args: Args) -> Action:
     """COMMAND COUNT"""
     return len(list(connection.door.table))
 
@@ -79,30 +79,30 @@ def command_count(connection: Connection, args: Args) -> Answer:
     "COMMAND|INFO", -2, "loading stale", since="2.8.13", group="server",
     summary="Describes some commands, or all",
 )  # fmt: skip
-def command_info(connection: Connection, args: Args) -> Answer:
+def command_info(connection: RedisConnection, args: Args) -> Action:
     """COMMAND INFO [name ...]"""
     if len(args) == 2:
         return command(connection, args)
     found = map(connection.door.table.get, args[2:])
-    return [None if each is None else _described(each) for each in found]
+    return [None if each is None else _describe(each) for each in found]
 
 
 @commands.command(
     "COMMAND|DOCS", -2, "loading stale", since="7.0.0", group="server",
     summary="Documents some commands, or all",
 )  # fmt: skip
-def command_docs(connection: Connection, args: Args) -> Answer:
+def command_docs(connection: RedisConnection, args: Args) -> Action:
     """COMMAND DOCS [name ...]"""
     table = connection.door.table
     found = [table.get(name) for name in args[2:]] if len(args) > 2 else list(table)
-    return {each.name.lower().encode(): _documented(each) for each in found if each is not None}
+    return {each.name.lower().encode(): _document(each) for each in found if each is not None}
 
 
 @commands.command(
     "COMMAND|LIST", -2, "loading stale", since="7.0.0", group="server",
     summary="Names the commands, all or those chosen by category or pattern",
 )  # fmt: skip
-def command_list(connection: Connection, args: Args) -> Answer:
+def command_list(connection: RedisConnection, args: Args) -> Action:
     """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"""
     every = [*connection.door.table.everything()]
     if len(args) > 2:
@@ -126,7 +126,7 @@ def command_list(connection: Connection, args: Args) -> Answer:
     "COMMAND|GETKEYS", -4, "loading stale", since="2.8.13", group="server",
     summary="Returns the keys of a command",
 )  # fmt: skip
-def command_getkeys(connection: Connection, args: Args) -> Answer:
+def command_getkeys(connection: RedisConnection, args: Args) -> Action:
     """COMMAND GETKEYS command [argument ...]"""
     found = connection.door.table.find(args[2:])
     if isinstance(found, Failure):
@@ -138,7 +138,7 @@ def command_getkeys(connection: Connection, args: Args) -> Answer:
     return keys if keys or optional else Failure("ERR The command has no key arguments")
 
 
-def _written(sections: Iterable[tuple[str, Mapping[str, object]]]) -> Verbatim:
+def _format_info(sections: Iterable[tuple[str, Mapping[str, object]]]) -> Verbatim:
     text = "\r\n".join(
         f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in facts.items())
         for title, facts in sections
@@ -150,19 +150,19 @@ def _written(sections: Iterable[tuple[str, Mapping[str, object]]]) -> Verbatim:
     "INFO", -1, "loading stale", since="1.0.0", group="server", categories="dangerous",
     summary="Tells about this member",
 )  # fmt: skip
-def info(connection: Connection, args: Args) -> Answer:
+def info(connection: RedisConnection, args: Args) -> Action:
     """INFO [section ...]"""
     wanted = {text_of(arg.lower()) for arg in args[1:]}
     every = not wanted.isdisjoint({"all", "everything"})
     usual = not wanted or "default" in wanted
-    return _written(
+    return _format_info(
         (title, facts)
         for title, facts in sections(connection, wanted).items()
         if every or (usual and title not in ON_REQUEST) or title.lower() in wanted
     )
 
 
-def _no_cluster(connection: Connection, args: Args) -> Answer:
+def _no_cluster(connection: RedisConnection, args: Args) -> Action:
     return Failure("ERR This instance has cluster support disabled")
 
 

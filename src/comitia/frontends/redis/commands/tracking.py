@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from itertools import combinations
 from typing import TYPE_CHECKING
 
-from comitia.frontends.redis.actions import Answer
-from comitia.frontends.redis.client_cache import Copies
+from comitia.frontends.redis.actions import Action
+from comitia.frontends.redis.client_cache import TrackingOptions
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.reply import OK, Failure, SetReply
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -39,9 +39,9 @@ commands.container("CLIENT", since="2.4.0", group="connection", summary="About c
 commands.help("CLIENT", since="5.0.0")
 
 
-def _options(connection: Connection, args: Args) -> Copies:
+def _options(connection: RedisConnection, args: Args) -> TrackingOptions:
     """Return the meaning of the arguments behind ON or OFF."""
-    copies, rest = Copies(), list(args)
+    copies, rest = TrackingOptions(), list(args)
     while rest:
         match rest.pop(0).upper():
             case b"REDIRECT" if rest:
@@ -65,7 +65,7 @@ def _options(connection: Connection, args: Args) -> Copies:
     return copies
 
 
-def _apart(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
+def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
     """Refuse prefixes if a key could begin with two of them."""
     text = (
         "ERR Prefix '{}' overlaps with {} prefix '{}'. "
@@ -85,7 +85,7 @@ def _apart(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
     "CLIENT|TRACKING", -3, "noscript loading stale", since="6.0.0", group="connection",
     summary="Notifies this client when a key that it has read changes, on any member",
 )  # fmt: skip
-def client_tracking(connection: Connection, args: Args) -> Answer:
+def client_tracking(connection: RedisConnection, args: Args) -> Action:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST [PREFIX prefix ...]] [OPTIN | OPTOUT] [NOLOOP]"""
     tracking, before = connection.door.tracking, connection.copies
     copies = _options(connection, args[3:])
@@ -110,7 +110,7 @@ def client_tracking(connection: Connection, args: Args) -> Answer:
         return Failure(_OTHER.format("OPTIN/OPTOUT", ""))
     if copies.bcast:
         known = () if before is None else before.prefixes
-        _apart(known, copies.prefixes)
+        _check_no_overlap(known, copies.prefixes)
         copies.prefixes = tuple(dict.fromkeys((*known, *(copies.prefixes or (b"",)))))
     if before is not None:
         copies.caching = before.caching
@@ -122,7 +122,7 @@ def client_tracking(connection: Connection, args: Args) -> Answer:
     "CLIENT|CACHING", 3, "noscript loading stale", since="6.0.0", group="connection",
     summary="Says whether this client keeps what the next command reads", free=True,
 )  # fmt: skip
-def client_caching(connection: Connection, args: Args) -> Answer:
+def client_caching(connection: RedisConnection, args: Args) -> Action:
     """CLIENT CACHING YES | NO"""
     copies = connection.copies
     if copies is None:
@@ -144,7 +144,7 @@ def client_caching(connection: Connection, args: Args) -> Answer:
     "CLIENT|GETREDIR", 2, "noscript loading stale", since="6.0.0", group="connection",
     summary="Returns the connection that receives this client's notifications",
 )  # fmt: skip
-def client_getredir(connection: Connection, args: Args) -> Answer:
+def client_getredir(connection: RedisConnection, args: Args) -> Action:
     """CLIENT GETREDIR"""
     return -1 if connection.copies is None else connection.copies.redirect
 
@@ -153,7 +153,7 @@ def client_getredir(connection: Connection, args: Args) -> Answer:
     "CLIENT|TRACKINGINFO", 2, "noscript loading stale", since="6.2.0", group="connection",
     summary="Returns this client's tracking settings",
 )  # fmt: skip
-def client_trackinginfo(connection: Connection, args: Args) -> Answer:
+def client_trackinginfo(connection: RedisConnection, args: Args) -> Action:
     """CLIENT TRACKINGINFO"""
     copies = connection.copies
     if copies is None:

@@ -9,10 +9,10 @@ import secrets
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
-from comitia.frontends.redis.actions import Answer, Later, NoReply, Submit
-from comitia.frontends.redis.large_commands import Parts
-from comitia.frontends.redis.pipeline import counted, for_log, own
-from comitia.frontends.redis.subscriptions import KEPT
+from comitia.frontends.redis.actions import Action, BackendCommand, DeferredReply, NoReply
+from comitia.frontends.redis.large_commands import MultipartWrite
+from comitia.frontends.redis.pipeline import execute_locally, for_log, publish_reply
+from comitia.frontends.redis.subscriptions import NAME_OVERHEAD
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_MUCH, Command, CommandTable
 from comitia.machines.redis.databases import addressing
@@ -24,7 +24,7 @@ from comitia.service.backend import ignore_replies
 from comitia.wire.redis.parser import HEADER, MAX_REQUEST
 
 if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import Connection
+    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 
@@ -33,11 +33,11 @@ _NOT_HERE = Failure("ERR not executed: not allowed in a transaction")
 _WATCHED = Failure(f"ERR not executed: keys of more than {MAX_REQUEST} bytes to be watched")
 MAX_QUEUED: Final = 8 * MAX_REQUEST
 """The most bytes of a transaction that crosses the log in parts..."""
-MANY: Final = 100_000
+MAX_QUEUED_COMMANDS: Final = 100_000
 """...and the most commands: while they are executed, no other client is served."""
 _TOO_LONG = Failure(
-    f"ERR a transaction of more than {MAX_QUEUED} bytes, or of {MANY} commands: send them in "
-    "smaller ones, or without MULTI, as `pipeline(transaction=False)` of redis-py does"
+    f"ERR a transaction of more than {MAX_QUEUED} bytes, or of {MAX_QUEUED_COMMANDS} commands: "
+    "send them in smaller ones, or without MULTI, as `pipeline(transaction=False)` of redis-py does"
 )
 
 
@@ -79,7 +79,7 @@ class Transaction:
         self._size += size
         if size > MAX_REQUEST or (
             self._size > MAX_REQUEST
-            and (self._size > MAX_QUEUED or len(self._queued) > MANY or not in_parts)
+            and (self._size > MAX_QUEUED or len(self._queued) > MAX_QUEUED_COMMANDS or not in_parts)
         ):
             self.spoil()
             self._queued.clear()
@@ -91,7 +91,7 @@ class Transaction:
         """Watch `keys` as well, which all members remember; refuse too many."""
         if not self.watching:
             self._watched = 0
-        size = self._watched + sum(map(len, keys)) + KEPT * len(keys)
+        size = self._watched + sum(map(len, keys)) + NAME_OVERHEAD * len(keys)
         if size > MAX_REQUEST:
             raise CommandError(_WATCHED)
         self.watching, self._watched = True, size
@@ -101,7 +101,7 @@ class Transaction:
         self._blind = self._blind or isinstance(reply, Failure)
         return reply
 
-    def barred(self, connection: Connection) -> Failure | None:
+    def barred(self, connection: RedisConnection) -> Failure | None:
         """Return why the queued commands may not be executed any more, if so."""
         door = connection.door
         if connection.restricted:
@@ -112,7 +112,7 @@ class Transaction:
             return TOO_MUCH
         return None
 
-    def execute(self, connection: Connection) -> Answer:
+    def execute(self, connection: RedisConnection) -> Action:
         """Close the transaction, and return the answer to EXEC."""
         queued, size, watching = self._queued, self._size, self.watching
         spoiled = self.spoiled or self._blind
@@ -121,11 +121,11 @@ class Transaction:
             return self.unwatch(connection, _ABORTED)
         self.watching = False
         theirs: list[Sequence[bytes]] = []
-        selects: list[Answer] = []
+        selects: list[Action] = []
         before = connection.database
         for command, args in queued:
             if command.name == "SELECT":
-                selects.append(own(connection, command, args))
+                selects.append(execute_locally(connection, command, args))
             elif not command.local:
                 theirs.append(for_log(connection, command, args))
         # The database selected inside counts for the client once the transaction was executed.
@@ -139,20 +139,22 @@ class Transaction:
             merged: list[Reply] = []
             for command, args in queued:
                 if command.name == "UNWATCH":  # EXEC ended the watch; these keys were named later
-                    answer: Answer = OK
+                    answer: Action = OK
                 elif command.name == "SELECT":
                     answer = next(selected)
                 else:
-                    answer = own(connection, command, args) if command.local else next(rest)
+                    answer = (
+                        execute_locally(connection, command, args) if command.local else next(rest)
+                    )
                 if command.group == "pubsub" and not command.local:
-                    answer = counted(connection, args, cast(Reply, answer))
-                elif isinstance(answer, Later):
+                    answer = publish_reply(connection, args, cast(Reply, answer))
+                elif isinstance(answer, DeferredReply):
                     answer = answer.now
-                elif isinstance(answer, Submit) and answer.writes:
+                elif isinstance(answer, BackendCommand) and answer.writes:
                     answer = _NOT_HERE
-                elif isinstance(answer, Submit) and answer.finish is not None:
+                elif isinstance(answer, BackendCommand) and answer.finish is not None:
                     answer = answer.finish(OK)  # the cluster has just answered
-                assert not isinstance(answer, Submit), "queued, but not for the queue"
+                assert not isinstance(answer, BackendCommand), "queued, but not for the queue"
                 if not isinstance(answer, NoReply):
                     merged.append(answer)
             return merged
@@ -162,29 +164,29 @@ class Transaction:
         transaction = packed(_client(connection), theirs)
         if size > MAX_REQUEST:
             return _in_parts(connection, transaction, finish)
-        return Submit(transaction, True, finish, size, last=bool(selects))
+        return BackendCommand(transaction, True, finish, size, last=bool(selects))
 
-    def refuse(self, connection: Connection, failure: Failure) -> Answer:
+    def refuse(self, connection: RedisConnection, failure: Failure) -> Action:
         """Close the transaction, because EXEC itself was invalid, and return the error."""
         self._close()
         reason = failure.text.removeprefix("ERR ")
         text = f"EXECABORT Transaction discarded because of: {reason}"
         return self.unwatch(connection, Failure(text))
 
-    def discard(self, connection: Connection) -> Answer:
+    def discard(self, connection: RedisConnection) -> Action:
         """Close the transaction, and return the answer to DISCARD."""
         self._close()
         return self.unwatch(connection, OK)
 
-    def unwatch(self, connection: Connection, reply: Reply) -> Answer:
+    def unwatch(self, connection: RedisConnection, reply: Reply) -> Action:
         """Stop watching all keys, and return `reply`."""
         self._blind = False
         if not self.watching:
             return reply
         self.watching = False
-        return Submit([b"UNWATCH", _client(connection)], True, lambda _: reply)
+        return BackendCommand([b"UNWATCH", _client(connection)], True, lambda _: reply)
 
-    def abandon(self, connection: Connection) -> None:
+    def abandon(self, connection: RedisConnection) -> None:
         """Forget everything: the client has gone, or starts anew."""
         self._close()
         self._blind = False
@@ -194,19 +196,21 @@ class Transaction:
 
 
 def _in_parts(
-    connection: Connection, transaction: Sequence[bytes], finish: Callable[[Reply], Reply]
-) -> Answer:
+    connection: RedisConnection, transaction: Sequence[bytes], finish: Callable[[Reply], Reply]
+) -> Action:
     """Return the answer to an EXEC whose transaction is too long for one log entry."""
     name, words = b"comitia:exec:" + secrets.token_hex(8).encode(), List()
     words.append(transaction[2:])
     last = [*transaction[:2], b"0", name, b"%d" % len(words)]
     backend = connection.backend
-    later = Later(lambda tell: Parts(backend, steps(name, words), last, tell).begin(), _NOT_HERE)
+    later = DeferredReply(
+        lambda tell: MultipartWrite(backend, steps(name, words), last, tell).begin(), _NOT_HERE
+    )
     later.finish = finish
     return later
 
 
-def _client(connection: Connection) -> bytes:
+def _client(connection: RedisConnection) -> bytes:
     return b"%d" % connection.id
 
 
@@ -214,7 +218,7 @@ def _client(connection: Connection) -> bytes:
     "MULTI", 1, "noscript loading stale fast allow_busy", since="1.2.0", group="transactions",
     summary="Begins a transaction: what follows is queued until EXEC", free=True, at_once=True,
 )  # fmt: skip
-def multi(connection: Connection, args: Sequence[bytes]) -> Answer:
+def multi(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """MULTI"""
     if connection.transaction.open:
         return Failure("ERR MULTI calls can not be nested")
@@ -227,7 +231,7 @@ def multi(connection: Connection, args: Sequence[bytes]) -> Answer:
     summary="Executes everything queued since MULTI, with nothing in between",
     free=True, at_once=True,
 )  # fmt: skip
-def exec_(connection: Connection, args: Sequence[bytes]) -> Answer:
+def exec_(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """EXEC"""
     transaction = connection.transaction
     if not transaction.open:
@@ -241,7 +245,7 @@ def exec_(connection: Connection, args: Sequence[bytes]) -> Answer:
     "DISCARD", 1, "noscript loading stale fast allow_busy", since="2.0.0", group="transactions",
     summary="Forgets everything queued since MULTI, and the watched keys", free=True, at_once=True,
 )  # fmt: skip
-def discard(connection: Connection, args: Sequence[bytes]) -> Answer:
+def discard(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """DISCARD"""
     if not connection.transaction.open:
         return Failure("ERR DISCARD without MULTI")
@@ -253,20 +257,20 @@ def discard(connection: Connection, args: Sequence[bytes]) -> Answer:
     group="transactions", summary="Lets the next EXEC fail if one of these keys changes",
     free=True, at_once=True,
 )  # fmt: skip
-def watch(connection: Connection, args: Sequence[bytes]) -> Answer:
+def watch(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """WATCH key [key ...]"""
     if connection.transaction.open:
         return Failure("ERR WATCH inside MULTI is not allowed")
     connection.transaction.watch(args[1:])
     watched = connection.transaction.watched
     command = addressing(connection.database, [b"WATCH", _client(connection), *args[1:]])
-    return Submit(command, True, watched)
+    return BackendCommand(command, True, watched)
 
 
 @commands.command(
     "UNWATCH", 1, "noscript loading stale fast allow_busy", since="2.2.0", group="transactions",
     summary="Forgets the keys that WATCH named", free=True,
 )  # fmt: skip
-def unwatch(connection: Connection, args: Sequence[bytes]) -> Answer:
+def unwatch(connection: RedisConnection, args: Sequence[bytes]) -> Action:
     """UNWATCH"""
     return connection.transaction.unwatch(connection, OK)
