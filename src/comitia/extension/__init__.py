@@ -1,13 +1,13 @@
-"""The optional extension in C, which handles the commonest commands of all three front doors.
+"""The optional C extension: fast paths for the commonest Redis, ZooKeeper and etcd commands.
 
-It parses a Redis client's commands into the form that they have in the log (`Packed`), executes
-them from that form, and encodes their replies.  `Packed` is also an ordinary sequence of commands,
-so all other code handles it like a list, only more slowly.  For ZooKeeper and etcd, it executes
-simple reads and writes of one entry.  The extension decides nothing: whatever is unusual goes to
-the code in Python, which alone defines the behaviour.
+It parses a Redis client's commands into their log encoding (`Packed`), executes them from that
+encoding, and encodes their replies.  `Packed` is also an ordinary sequence of commands, so all
+other code handles it like a list, only more slowly.  For ZooKeeper and etcd, it executes simple
+reads and writes of one node or key.  Every unusual case falls back to the Python code, which alone
+defines the behaviour.
 
 `hatch_build.py` compiles it during the installation, if there is a compiler.
-`COMITIA_EXTENSION=off` leaves it unused.  See docs/extension.md.
+`COMITIA_EXTENSION=off` disables it.  See docs/extension.md.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OFF = ("off", "0", "no", "false")
 
 
 def checksum() -> str:
-    """Return the checksum of the sources in C; `hatch_build.py` compiles it into the extension."""
+    """Return the checksum of the C sources; `hatch_build.py` compiles it into the extension."""
     total = 0
     folder = os.path.dirname(__file__)
     for name in sorted(os.listdir(folder)):
@@ -65,7 +65,7 @@ else:
 
 
 def described() -> str:
-    """Return whether this process uses the extension, for people."""
+    """Return a short text for status output that says whether the extension is in use."""
     if not USED:
         return f"not used: {MISSING}"
     return "used" if native.PREFETCHES else "used, without prefetching on this version of Python"

@@ -1,13 +1,13 @@
-/* Put, updates (see `read_update`), and Range of one key, on the objects of `machines.etcd`.
+/* Fast paths for etcd's Put, single-key Range and compare-and-put (see `read_update`).
  *
- * All decline a request with options, and a client with limited rights.  Writes also decline a key
- * with a lease, and an update declines if its comparison fails.  Writes make all checks before
- * their first change: only a lack of memory can stop them then.
+ * They fall back to Python for a request with options, a client with limited permissions, a write
+ * to a key with a lease, and a failed comparison.  Writes make all checks before their first
+ * change: after that, only a lack of memory can stop them.
  */
 
-enum { OVERHEAD = 250, LONG_RECORD = 64 << 10 }; /* as in store.py and machine.py */
+enum { OVERHEAD = 250, LONG_RECORD = 64 << 10 }; /* as in mvcc_store.py and machine.py */
 
-/* Returns the record of a key that exists, as `records.record` does. */
+/* Encodes the record of a live key, like `key_value.record`. */
 static PyObject *record_of(const Record *fields, Word value)
 {
     uint8_t numbers[5 * LONGEST_FIELD], before[LONGEST_FIELD], *out;
@@ -23,10 +23,10 @@ static PyObject *record_of(const Record *fields, Word value)
     return record;
 }
 
-/* The attributes of a machine and its `Store`, during a run of commands. */
+/* The attributes of the state machine and its `MvccStore`, cached during a run of commands. */
 typedef struct {
     PyObject *rights, *changes, *object, *live, *older, *log, *revision;
-    int64_t grown, written; /* since the run began */
+    int64_t grown, written; /* bytes added since the run began */
 } Store;
 
 static void close_store(Store *store)
@@ -55,7 +55,7 @@ static bool open_store(PyObject *machine, Store *store)
 typedef struct {
     Word credentials, key, value;
     bool updates;
-    uint64_t expected; /* by an update */
+    uint64_t expected; /* the mod_revision that an update compares with */
 } KeyCommand;
 
 static bool read_command(PyObject *commands, Py_ssize_t place, bool writes, KeyCommand *command)
@@ -70,14 +70,14 @@ static bool read_command(PyObject *commands, Py_ssize_t place, bool writes, KeyC
                : read_key_map(words[2], &command->key, &command->value);
 }
 
-/* Returns whether the machine has found before that this client may do everything. */
+/* Returns whether the state machine's cache says that this client has all permissions. */
 static bool is_unlimited(Store *store, const KeyCommand *command)
 {
     OWNED credentials = bytes_of(command->credentials);
     return credentials && PyDict_GetItemWithError(store->rights, credentials) == Py_None;
 }
 
-/* As `Store._replace`, for a key without a lease. */
+/* Like `MvccStore._replace`, for a key without a lease. */
 static bool replace_key(Store *store, PyObject *key, PyObject *before, PyObject *new)
 {
     OWNED empty = PyList_New(0);
@@ -86,7 +86,7 @@ static bool replace_key(Store *store, PyObject *key, PyObject *before, PyObject 
     return history && !PyList_Append(history, before) && !PyDict_SetItem(store->live, key, new);
 }
 
-/* Calls `Store._add`, which also sorts the key in. */
+/* Calls `MvccStore._add`, which also inserts the key into the sorted index. */
 static bool add_key(Store *store, PyObject *key, PyObject *new)
 {
     OWNED lease = PyLong_FromLong(0);
@@ -96,7 +96,7 @@ static bool add_key(Store *store, PyObject *key, PyObject *new)
     return done != NULL;
 }
 
-/* Notes a revision with one event, for watches. */
+/* Records a revision with one event, for watches. */
 static bool note_change(Store *store, PyObject *key, PyObject *before, PyObject *new)
 {
     OWNED event = PyTuple_Pack(3, key, new, before ? before : Py_None);
@@ -111,7 +111,7 @@ static bool note_change(Store *store, PyObject *key, PyObject *before, PyObject 
 /* Returns the response to an update that succeeded, as `transactions.execute` does. */
 static PyObject *updated(uint64_t revision)
 {
-    /* succeeded, and responses { response_put { header { revision } } } with their lengths open */
+    /* succeeded, responses { response_put { header { revision } } }; each _ becomes a length */
     uint8_t room[8 + LONGEST_FIELD] = "\x10\x01\x1a_\x12_\x0a_";
     size_t size = (size_t)(put_field(room + 8, REVISION, revision) - room);
     for (size_t place = 3; place < 8; place += 2)
@@ -203,7 +203,7 @@ static PyObject *execute_keys(
         || !read_command(commands, PyList_GET_SIZE(replies), writes, &first)
         || !open_store(machine, &store))
         return NULL;
-    Py_ssize_t most = 1; /* if the first is declined, no other was read in vain */
+    Py_ssize_t most = 1; /* start with one, so that a fallback wastes no parsing */
     while (execute_some(&store, commands, replies, writes, most))
         most = GROUP;
     if (store.written && !PyErr_Occurred() && grow(store.object, ATTRIBUTE.size, store.grown)
@@ -212,7 +212,7 @@ static PyObject *execute_keys(
     return NULL;
 }
 
-/* As `records.following`, which serves all other puts, also those of transactions. */
+/* Like `key_value.following`, which all other puts use, also those in transactions. */
 static PyObject *record_after(PyObject *before, PyObject *mod, PyObject *lease, PyObject *value)
 {
     Word old, content;

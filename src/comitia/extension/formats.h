@@ -21,7 +21,7 @@ typedef struct {
 
 typedef struct {
     Word name;
-    size_t words; /* with the name: 1 or more */
+    size_t words; /* including the name, so at least 1 */
 } Head;
 
 static inline size_t left(const Reader *in) { return (size_t)(in->end - in->at); }
@@ -117,7 +117,7 @@ static inline bool unpack_word(Reader *in, Word *word)
            && take_word(in, size, word);
 }
 
-/* Moves `in` behind one command. */
+/* Reads the name and word count of one command, and advances `in` past the command. */
 static inline bool unpack_command(Reader *in, Head *head)
 {
     uint64_t words;
@@ -173,7 +173,7 @@ static inline bool resp_header(Reader *in, uint8_t sign, uint64_t *number)
     return left(in) && *in->at++ == sign && take_digits(in, number) && resp_line_end(in);
 }
 
-/* Translates one command from RESP to MessagePack, and moves `in` and `out` behind it.
+/* Translates one command from RESP to MessagePack, and advances `in` and `out` past it.
  *
  * It never writes more bytes than it has read: a header of RESP has at least 4 bytes, and at
  * least 8 where that of MessagePack has 5.

@@ -1,4 +1,4 @@
-/* The bytes of the commonest calls of etcd's clients; these functions keep no state. */
+/* Stateless parsing and encoding of the commonest gRPC calls of etcd's clients. */
 
 static PyObject *split_stream(PyObject *data)
 {
@@ -12,7 +12,7 @@ static PyObject *split_stream(PyObject *data)
     return body ? PyTuple_Pack(3, id, block, body) : NULL;
 }
 
-/* Translates a request from protobuf to the map of MessagePack that a command carries. */
+/* Translates a request from protobuf to the MessagePack map that a command carries. */
 static PyObject *translate_request(PyObject *data, PyObject *may_have_value)
 {
     Word body, key, value;

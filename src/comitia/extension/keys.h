@@ -1,4 +1,4 @@
-/* The commonest commands, on the dictionaries of `comitia.machines.redis.keyspace.Keyspace`.
+/* Fast paths for the commonest Redis commands, on the dictionaries of a `Keyspace` (keyspace.py).
  *
  * Each function handles the simple case of its command and returns the reply.  In any other case
  * it changes nothing and returns NULL, and the function in Python executes the command.  NULL with
@@ -17,7 +17,7 @@ typedef struct {
 } Keyspace;
 
 typedef struct {
-    PyObject *bytes; /* a reference of its own */
+    PyObject *bytes; /* an owned reference */
     Py_hash_t hash;
     unsigned index; /* of its shard */
 } Key;
@@ -77,7 +77,7 @@ static PyObject *shard_of(const Keyspace *db, const Key *key)
 
 #if PY_VERSION_HEX < 0x030e0000 && !defined(Py_GIL_DISABLED)
 #define PREFETCHES 1
-#define PROBES 3 /* few lookups try more slots */
+#define PROBES 3 /* few lookups probe more slots than this */
 
 typedef struct {
     Py_ssize_t references;
@@ -92,7 +92,7 @@ typedef struct {
     PyObject *key, *value;
 } Entry;
 
-/* A lookup on its way through the slots of a table, in CPython's order. */
+/* The state of one lookup, which probes the slots of a table in CPython's order. */
 typedef struct {
     const Table *table; /* NULL once it has ended */
     size_t number, perturb;
@@ -133,7 +133,7 @@ static const Entry *entry_of(const Probe *probe)
     return (const Entry *)(table->slots + ((size_t)1 << table->log2_slot_bytes)) + place;
 }
 
-/* Fetches the entry of each key from its own one of `dictionaries`. */
+/* Prefetches the entry of `keys[i]` in `dictionaries[i]`, for each i below `count`. */
 static void prefetch(PyObject *const *dictionaries, const Key *keys, size_t count)
 {
     Probe probes[GROUP], *probe, *end = probes + count;
@@ -185,7 +185,7 @@ static PyObject *deadline_of(const Keyspace *db, const Key *key)
     return deadlines ? PyDict_GetItemWithError(deadlines, key->bytes) : NULL;
 }
 
-/* As `Keyspace.value`: a key whose deadline has passed is invisible. */
+/* Like `Keyspace.value`: an expired key is invisible. */
 static PyObject *value_of(const Keyspace *db, const Key *key)
 {
     PyObject *value = PyDict_GetItemWithError(shard_of(db, key), key->bytes);
@@ -193,7 +193,7 @@ static PyObject *value_of(const Keyspace *db, const Key *key)
     return deadline && PyObject_RichCompareBool(deadline, db->time_ms, Py_LE) ? NULL : value;
 }
 
-/* Does a change of `key` concern its shard alone: no listener, no snapshot and no deadline? */
+/* Returns whether changing `key` affects only its shard: no listener, snapshot or deadline. */
 static bool is_simple(const Keyspace *db, const Key *key)
 {
     return !PyList_GET_SIZE(db->ears) && of_shard(db->frozen, key) != shard_of(db, key)
@@ -277,7 +277,7 @@ static bool is_natural(Word word, uint64_t *number)
     return take_digits(&in, number) && !left(&in);
 }
 
-/* Both numbers have at most 18 digits and no sign, so their sum cannot overflow. */
+/* Adds `change` to a counter.  Both have at most 18 digits and no sign: no overflow is possible. */
 static PyObject *add(const Keyspace *db, const Key *key, uint64_t change)
 {
     if (!is_simple(db, key))
@@ -309,9 +309,9 @@ static PyObject *incrby(const Keyspace *db, Call *call)
     return add(db, call->key, change);
 }
 
-/* The commands that may be packed.  Python executes those without a function, after their keys
- * were prefetched.  None of them may replace an attribute of its `Keyspace`, as FLUSHALL does.
- * The last two name further machines: see together.py.
+/* The commands that may be packed.  Python executes those without a function, after their keys were
+ * prefetched.  None of them may replace an attribute of its `Keyspace`, as FLUSHALL does.  The last
+ * two address other state machines: see machines/multiplexer.py.
  */
 static const struct {
     const char *name;

@@ -19,7 +19,7 @@
 #define LONGEST_PACKED (64 << 10) /* bytes: longer commands are not worth another copy */
 #define BATCH_NUMBERS 5          /* the fields of `sessions.Batch` before its commands */
 
-/* -- From clients, and from the log -- */
+/* -- Parsing commands from clients and from the log */
 
 static Reader reader_of(PyObject *bytes)
 {
@@ -27,7 +27,7 @@ static Reader reader_of(PyObject *bytes)
     return (Reader){at, at + PyBytes_GET_SIZE(bytes)};
 }
 
-/* Does `plain` (see frontends/redis/permissions.py) allow this command?  Notes whether it writes. */
+/* Returns whether `plain` (frontends/redis/permissions.py) allows a command; updates `*writes`. */
 static bool is_allowed(PyObject *plain, int name, size_t words, bool *writes)
 {
     PyObject *rule = PyDict_GetItemWithError(plain, NAMES[name]);
@@ -60,7 +60,7 @@ static PyObject *parse(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ss
     return self ? (PyObject *)self : declined(NULL);
 }
 
-/* Adds a command, a list of bytes, behind the name of its machine. */
+/* Appends a command, a list of bytes, prefixed with the name of its state machine. */
 static bool pack_command(Packed *self, int name, PyObject *command)
 {
     Word word = {0};
@@ -112,7 +112,7 @@ static PyObject *unpack(PyObject *Py_UNUSED(module), PyObject *value)
     if (!fits || !unpack_array(&in, &count) || !count)
         Py_RETURN_NONE;
     const uint8_t *first = in.at;
-    Packed *self = new_packed(0, 1); /* grows with the commands that are really there */
+    Packed *self = new_packed(0, 1); /* grows as commands are read: `count` is not trusted */
     while (self && self->count < count) {
         Head head;
         size_t start = (size_t)(in.at - first);
@@ -155,7 +155,7 @@ static void put_line(Output *out, char sign, int64_t number)
     put(out, "\r\n", 2);
 }
 
-/* Encodes a list of replies, as wire/redis/encoder.py does; returns false if one of them is unusual. */
+/* Encodes a list of replies, like wire/redis/encoder.py; returns false if one is unusual. */
 static bool put_replies(Output *out, PyObject *replies, bool nested)
 {
     for (Py_ssize_t place = 0; place < PyList_GET_SIZE(replies); place++) {
@@ -193,7 +193,7 @@ static PyObject *join(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssi
     if (version < 0 || !PyList_CheckExact(args[0]) || !put_replies(&out, args[0], false))
         return declined(NULL);
     if (out.size > 1 << 20 && PyList_GET_SIZE(args[0]) > 1)
-        return declined(NULL); /* large replies leave one by one, as the client reads */
+        return declined(NULL); /* large replies are sent one by one, with backpressure */
     PyObject *bytes = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)out.size);
     if (bytes) { /* no Python code has run since the first pass, so the replies are the same */
         out = (Output){PyBytes_AS_STRING(bytes), 0, out.resp2};

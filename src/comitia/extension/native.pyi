@@ -1,15 +1,15 @@
-"""The part in C.  A function that returns None leaves its input to the code in Python."""
+"""The C extension's interface.  A result of None means: fall back to the Python code."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Self, overload
 
 SOURCES: str
-"""The checksum of the sources from which it was built."""
+"""The checksum of the sources from which the extension was built."""
 PREFETCHES: bool
-"""Whether it knows the layout of dictionaries in this version of Python."""
+"""Whether the extension prefetches keys; that needs the dict layout of this Python version."""
 
 class Packed(Sequence[list[bytes]]):
-    """One or more commands in the form of the log.  Each access to a command makes a new list."""
+    """One or more commands in their log encoding.  Indexing decodes a command into a new list."""
 
     @property
     def writes(self) -> bool:
@@ -20,13 +20,13 @@ class Packed(Sequence[list[bytes]]):
         """The name of the last command."""
 
     def names(self) -> dict[bytes, int]:
-        """Return the number of commands, by name."""
+        """Return how often each command name occurs."""
 
     def encoded(self) -> bytes:
-        """Return the array of the commands in MessagePack."""
+        """Return the commands as a MessagePack array."""
 
     def inner(self) -> Inner:
-        """Return the commands without their first words."""
+        """Return a view of the commands without their first word, the state machine's name."""
 
     def execute(
         self,
@@ -40,13 +40,13 @@ class Packed(Sequence[list[bytes]]):
         otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Any]],
         /,
     ) -> list[Any]:
-        """Execute a range of the commands on the parts of a `Keyspace`; return their replies.
+        """Execute commands `start` to `stop` on the attributes of a `Keyspace`; return the replies.
 
-        `otherwise` executes those that are not simple, each at its turn.
+        Commands without a fast path are passed to `otherwise`, in order.
         """
 
     def __iadd__(self, more: Iterable[Sequence[bytes]], /) -> Self | list[Sequence[bytes]]:
-        """Add packed commands in place; with any others, return a list of all."""
+        """Append in place if `more` is packed too; otherwise return a list of all commands."""
 
     def __len__(self) -> int: ...
     @overload
@@ -55,31 +55,31 @@ class Packed(Sequence[list[bytes]]):
     def __getitem__(self, place: slice, /) -> list[list[bytes]]: ...
 
 class Inner(Sequence[list[bytes]]):
-    """Packed commands as a further machine gets them.  It has no slices."""
+    """Packed commands without their state machine's name.  Slicing is not supported."""
 
     def names(self) -> dict[bytes, int]:
-        """Return the number of commands, by name."""
+        """Return how often each command name occurs."""
 
     def __len__(self) -> int: ...
     def __getitem__(self, place: int, /) -> list[bytes]: ...  # type: ignore[override]
 
 def pack(machine: bytes, commands: Sequence[Sequence[bytes]], /) -> Packed | None:
-    """Return `commands`, each behind the name of a known `machine`, if all are short."""
+    """Pack `commands`, each prefixed with `machine`; None if it is unknown or a command is long."""
 
 def parse(data: bytes, plain: Mapping[bytes, tuple[bool, int, int]], /) -> Packed | None:
-    """Return the commands in `data`, if all are whole, known here, and allowed by `plain`."""
+    """Pack the RESP commands in `data`, if all are complete, packable and allowed by `plain`."""
 
 def unpack(value: bytes, /) -> tuple[int, int, int, int, int, Packed] | None:
-    """Return the fields of the batch in `value`, if all its commands are known here."""
+    """Decode the batch in the log entry `value` into its fields, if all commands are packable."""
 
 def join(replies: Sequence[Any], version: int, /) -> bytes | None:
     """Return `replies` in RESP, if all are OK, strings, None, integers or lists of these.
 
-    It declines several replies of more than 1 MiB together.
+    It also returns None for several replies that exceed 1 MiB together.
     """
 
 def misses(replies: Sequence[Any], /) -> int | None:
-    """Return how many of `replies` are None, if all others are OK, strings or integers."""
+    """Count the replies that are None; return None if another is not OK, a string or an integer."""
 
 def zookeeper_writes(
     commands: Sequence[Sequence[bytes]],
@@ -89,9 +89,10 @@ def zookeeper_writes(
     prompts: bool,
     /,
 ) -> bool | None:
-    """Execute the first `commands` without a reply, as long as each is a simple setData.
+    """Execute commands from index `len(replies)` on, as long as each is a simple setData.
 
-    It adds their `replies`.  With `prompts`, it also stops behind a prompt write, and returns True.
+    Their replies are appended to `replies`.  With `prompts`, it also stops after a write whose
+    reply is due at once (see `machines.zookeeper.machine`), and returns True.
     """
 
 def zookeeper_data(
@@ -102,23 +103,23 @@ def zookeeper_data(
 def etcd_commands(
     commands: Sequence[Sequence[bytes]], replies: list[Any], machine: Any, writing: bool, /
 ) -> None:
-    """Execute the first `commands` without a reply, as long as each simply puts or updates a key
-    or, unless `writing`, gets one.  It adds their `replies`.
+    """Execute commands from index `len(replies)` on, as long as each is a simple put or update of
+    one key (if `writing`) or a simple get (if not).  Their replies are appended to `replies`.
     """
 
 def whole_stream(data: bytes, /) -> tuple[int, bytes, bytes] | None:
-    """Return the stream, header block and body, if `data` are the two frames of one request."""
+    """Return stream ID, header block and body, if `data` is exactly one request's two frames."""
 
 def key_request(body: bytes, may_have_value: bool, /) -> bytes | None:
-    """Return a request of gRPC as a command carries it, if it has only a key, or also a value."""
+    """Translate a gRPC request to MessagePack, if it has only a key and perhaps a value."""
 
 def response(
     stream: int, who: bytes, reply: object, headers: bytes, trailers: bytes, /
 ) -> bytes | None:
-    """Return the frames of the response for a short reply of etcd's machine.
+    """Return the HTTP/2 frames of the gRPC response for a short reply of the etcd state machine.
 
-    `who` has the fields of its header besides the revision.
+    `who` holds the encoded fields of the response header, except for the revision.
     """
 
 def following(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
-    """Return the next record of a key of etcd."""
+    """Return the record that replaces `before` when its etcd key is put again."""

@@ -1,15 +1,15 @@
-/* Reads and changes objects of Python.
+/* Helpers that read and change Python objects.
  *
  * A function that returns false or NULL has either met an unusual value, or has set an exception.
- * `or_none` tells the two apart.
+ * `or_none` distinguishes the two.
  */
 
 static inline void release(PyObject **object) { Py_XDECREF(*object); }
 
-/* A reference that is given up when its variable goes out of scope. */
+/* A reference that is released when its variable goes out of scope. */
 #define OWNED __attribute__((cleanup(release))) PyObject *
 
-/* The names of attributes, made once: ATTRIBUTE.size is the string "size". */
+/* Interned attribute names: ATTRIBUTE.size is the string "size". */
 #define ATTRIBUTES(each)                                                                          \
     each(_add) each(_changes) each(_directories) each(_frozen) each(_log) each(_older)            \
     each(_rights) each(alarms) each(attachment) each(changes) each(live) each(revision)           \
@@ -28,7 +28,7 @@ static bool prepare_objects(void)
     return (EMPTY = PyBytes_FromString("")) ATTRIBUTES(INTERN);
 }
 
-/* Returns `result`; without one, None, which leaves the input to Python, or the exception. */
+/* Returns `result`, but turns NULL without an exception into None, the fallback to Python. */
 static PyObject *or_none(PyObject *result)
 {
     return result || PyErr_Occurred() ? result : Py_NewRef(Py_None);
@@ -47,7 +47,7 @@ static bool word_of(PyObject *bytes, Word *word)
     return true;
 }
 
-/* Returns new bytes that the caller fills from `*out` on. */
+/* Returns an uninitialised bytes object, which the caller fills through `*out`. */
 static PyObject *blank(size_t size, uint8_t **out)
 {
     PyObject *bytes = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);

@@ -1,6 +1,6 @@
-/* The types `Packed` and `Inner`: commands in the form of the log, without an object for each. */
+/* The types `Packed` and `Inner`: commands in their log encoding, without an object for each. */
 
-/* -- Names: each of KINDS in capitals, then in small letters -- */
+/* -- Names: each of KINDS in upper case, then in lower case */
 
 #define NAME_COUNT ((int)(2 * sizeof KINDS / sizeof *KINDS))
 static PyObject *NAMES[NAME_COUNT];
@@ -83,7 +83,7 @@ static void packed_free(PyObject *object)
     Py_TYPE(object)->tp_free(object);
 }
 
-/* Gives up `self`: returns None, which leaves the bytes to Python, or passes on an exception. */
+/* Releases `self`; returns None, the fallback to Python, or NULL if an exception is set. */
 static PyObject *declined(Packed *self)
 {
     Py_XDECREF(self);
@@ -209,7 +209,7 @@ static PyObject *packed_last(PyObject *object, void *Py_UNUSED(nothing))
 typedef struct {
     Keyspace db;
     PyObject *otherwise; /* executes a list of commands in Python */
-    PyObject *passed;    /* the list of commands that wait for it */
+    PyObject *passed;    /* commands that are queued for `otherwise` */
     PyObject *replies;
 } Run;
 
@@ -221,7 +221,7 @@ static bool append(PyObject *list, PyObject *item)
     return appended;
 }
 
-/* Has Python execute the commands that were passed to it. */
+/* Executes the queued commands in Python, and appends their replies. */
 static bool catch_up(Run *run)
 {
     if (!PyList_GET_SIZE(run->passed))
@@ -318,7 +318,7 @@ static PyTypeObject PackedType = {
         {0}},
 };
 
-/* -- Inner: the commands of a Packed without their first word, which names their machine -- */
+/* -- Inner: the commands of a Packed without their first word, the state machine's name */
 
 typedef struct {
     PyObject_HEAD
@@ -344,7 +344,7 @@ static PyObject *inner_item(PyObject *self, Py_ssize_t place)
     return command;
 }
 
-/* As `open_command`. */
+/* Like `open_command`, but skips the state machine's name. */
 static size_t open_inner(PyObject *self, size_t place, Reader *in)
 {
     size_t words = open_command(((Inner *)self)->packed, place, in);

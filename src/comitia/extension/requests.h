@@ -5,7 +5,7 @@
 
 #define WORD(text) ((Word){(const uint8_t *)text, sizeof text - 1})
 
-/* Moves `in` behind these bytes, if they come next. */
+/* Advances `in` past `word`, if it comes next; returns whether it did. */
 static inline bool skip(Reader *in, Word word)
 {
     return word.size <= left(in) && !memcmp(in->at, word.at, word.size)
@@ -26,7 +26,7 @@ typedef struct {
 } Sender;
 
 typedef struct {
-    Word whole, above, name; /* a path, and its parts before and behind the last slash */
+    Word whole, above, name; /* a path, and its parts before and after the last slash */
 } Path;
 
 typedef struct {
@@ -92,7 +92,7 @@ typedef struct {
     uint64_t create, mod, version, lease;
 } Record;
 
-/* Reads the tag of a field of protobuf, and its number or length. */
+/* Reads a protobuf field with the given tag: its varint value, or its length. */
 static inline bool take_field(Reader *in, uint8_t tag, uint64_t *number)
 {
     if (!left(in) || *in->at++ != tag)
@@ -120,7 +120,7 @@ static inline uint8_t *put_field(uint8_t *out, uint8_t tag, uint64_t number)
     return out;
 }
 
-/* Reads the record of a key that exists: see records.py. */
+/* Reads the record of a live key: see machines/etcd/key_value.py. */
 static inline bool read_record(Word word, Record *record)
 {
     Reader in = reading(word);
@@ -132,7 +132,7 @@ static inline bool read_record(Word word, Record *record)
            && (!left(&in) || *in.at != LEASE || take_field(&in, LEASE, &record->lease));
 }
 
-/* Reads a map of MessagePack that has a key and at most a value. */
+/* Reads a MessagePack map that has a key and at most a value. */
 static inline bool take_key_map(Reader *in, Word *key, Word *value)
 {
     *value = (Word){in->at, 0};
@@ -173,7 +173,7 @@ static inline bool read_update(Word word, Word *key, Word *value, uint64_t *expe
 enum { FRAME_HEAD = 9, LONGEST_FRAME = 16384, PREFIX = 5 };
 enum { DATA = 0, HEADERS = 1, END_STREAM = 0x1, END_HEADERS = 0x4 };
 
-/* A stream whose request has one frame of headers and one of data. */
+/* An HTTP/2 stream whose request is one HEADERS frame and one DATA frame. */
 typedef struct {
     uint64_t id;
     Word block, body;
@@ -202,7 +202,7 @@ static inline bool read_whole_stream(Word word, WholeStream *stream)
            && id == stream->id && id % 2 && !(id >> 31);
 }
 
-/* Reads a body with one message of a key and perhaps a second field, whose `at` is else NULL. */
+/* Reads a gRPC message with a key and an optional second field (`second->at` is NULL without). */
 static inline bool read_key_message(Word body, Word *key, Word *second)
 {
     Reader in = reading(body);

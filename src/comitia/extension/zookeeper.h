@@ -1,16 +1,16 @@
-/* setData and getData on the objects of `comitia.machines.zookeeper`.
+/* Fast paths for setData and getData, on the objects of `comitia.machines.zookeeper`.
  *
- * Both decline a request that fails, and a node with more than data and Stat.  A write makes all
- * checks before its first change: only a lack of memory can stop it then.
+ * Both fall back to Python for a request that fails, and for an `ExtendedNode`.  A write makes all
+ * checks before its first change: after that, only a lack of memory can stop it.
  */
 
 /* The constants of tree.py. */
 enum { APART = 4096, OLD_TIME_BITS = 20, SHORT_NODE = 0x80, DATA_CHANGED = 3 };
-/* The places of a Stat's fields; its size, and that of the zxid and error before a reply. */
+/* The offsets of a Stat's fields; its size, and that of the zxid and error before a reply. */
 enum { CZXID = 0, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, LENGTH = 52, PZXID = 60 };
 enum { STAT = 68, RESULT = 12 };
 
-/* The attributes of a `Tree`, during a run of writes. */
+/* The attributes of a `DataTree`, cached during a run of writes. */
 typedef struct {
     PyObject *directories, *frozen, *changes;
     int64_t zxid, time_ms, time_bits, size;
@@ -124,7 +124,7 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sen
     return done ? Py_NewRef(reply) : NULL;
 }
 
-/* Returns True if it has stopped behind a prompt write. */
+/* Executes a run of setData commands; returns True if it stopped after a prompt write. */
 static PyObject *set_all_data(
     PyObject *commands, PyObject *replies, PyObject *sessions, PyObject *object, PyObject *prompts)
 {

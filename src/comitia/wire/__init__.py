@@ -1,1 +1,1 @@
-"""Encoding and decoding of bytes, without sockets."""
+"""The wire and file formats of Redis, etcd and ZooKeeper: codecs only, without sockets."""

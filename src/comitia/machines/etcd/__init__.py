@@ -1,4 +1,4 @@
-"""The state of etcd, version 3: keys with their history, leases and users.
+"""The etcd v3 state machine: keys with their history, leases and users.
 
-`machine.py` lists the commands.  Replies are protobuf messages, which the front door passes on.
+`machine.py` lists the commands.  Replies are protobuf messages, which the front end passes on.
 """

@@ -1,7 +1,7 @@
-"""Compacts the history if no client does.
+"""Automatic compaction of the key history, for clusters whose clients do not compact it.
 
-The policy comes through the log, and the time is that of the log, so all members compact at the
-same command, whatever their own settings.
+The retention policy and the time both come from the log, so all members compact at the same
+command, whatever their local settings.
 """
 
 from __future__ import annotations
@@ -14,31 +14,31 @@ from comitia.machines.etcd.requests import RetentionPolicy
 
 KEPT_MS = 15 * 60_000
 KEPT_REVISIONS = 10_000
-"""Until the log has a policy, the history reaches back at least this long and this far, unless it
-exceeds `KEPT_BYTES`.  Old logs depend on these numbers.
+"""Without a policy in the log, at least `KEPT_MS` of history and this many revisions are kept,
+unless they exceed `KEPT_BYTES`.  Replaying old logs depends on these numbers.
 """
 KEPT_BYTES = 256 << 20
 STEP_MS, STEP_BYTES, STEP_REVISIONS = 60_000, 16 << 20, 100
-"""The distances between the revisions at which the history may be cut without a policy."""
+"""The distances between candidate compaction points if there is no policy."""
 STEPS = 16
-"""A policy of time or size cuts the history in so many steps."""
+"""Under a policy of age or size, each compaction removes about 1/STEPS of the history."""
 REVISIONS_EVERY_MS = 5 * 60_000
-"""How often a policy of revisions cuts it, as in etcd: watches have that long to catch up."""
+"""The compaction interval under a policy of revisions, as in etcd: watches get time to catch up."""
 
 
 class Retention(msgspec.Struct, array_like=True):
-    """The revisions at which the history may be cut."""
+    """The retention policy, and the revisions at which the history may later be compacted."""
 
     marks: list[tuple[int, int, int]] = []
-    """The time, the revision, and the bytes written until then; the oldest first."""
+    """Candidate compaction points, oldest first: time, revision, and bytes written until then."""
     policy: RetentionPolicy | None = None
 
     def stored(self) -> Any:
-        """Return this for a snapshot; without a policy, exactly as older members store it."""
+        """Return the snapshot form of this object; without a policy, it is that of old members."""
         return (self.marks,) if self.policy is None else self
 
     def note(self, time_ms: int, revision: int, written: int) -> int:
-        """Return the revision at which to compact a store that has come this far, or 0."""
+        """Record the store's progress; return the revision to compact at, or 0 for none."""
         marks, policy, cut = self.marks, self.policy, 0
         if not marks:
             marks.append((time_ms, revision, written))

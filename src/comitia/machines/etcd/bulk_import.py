@@ -1,7 +1,7 @@
-"""An import: keys with their own revisions, versions and leases go into a store that is empty.
+"""Bulk import of keys into an empty store, keeping their revisions, versions and leases.
 
 The client calls `/comitia.Import/Load` by gRPC, or posts JSON to `/v3/import/load`, once for each
-part of at most 1.5 MiB (one key of that size fits).  Only root may, if clients must authenticate.
+part of at most 1.5 MiB (one key of that size fits).  With authentication, only root may import.
 
     message LoadRequest {
       int64 ID = 1;                          // any number but 0, the same in all parts
@@ -38,7 +38,7 @@ def _wrong(text: str) -> EtcdError:
 
 
 class PendingImport:
-    """An unfinished import."""
+    """An unfinished import: its keys are staged in a separate store until the last part arrives."""
 
     def __init__(self, id: int, leases: dict[int, int] | None = None, newest: int = 1) -> None:
         self.id = id
@@ -51,7 +51,7 @@ class PendingImport:
         """The records in the order of their arrival, for snapshots."""
 
     def add(self, part: ImportRequest) -> None:
-        """Add the keys and leases of `part`, or raise Refused and add none."""
+        """Add the keys and leases of `part`, or raise EtcdError and add none."""
         if not part.ID or not all(each.ID and each.TTL <= LONGEST_S for each in part.leases):
             raise _wrong("needs an ID, and for each lease an ID and a TTL that etcd allows")
         new: dict[bytes, Record] = {}
@@ -75,7 +75,7 @@ class PendingImport:
         self.store.load(records)
 
     def finish(self, part: ImportRequest) -> MvccStore:
-        """Return the complete store.  Raises Refused if something is missing."""
+        """Return the complete store.  Raises EtcdError if something is missing."""
         store = self.store
         if part.count != len(store.live):
             raise _wrong(f"has {len(store.live)} keys, not {part.count}")

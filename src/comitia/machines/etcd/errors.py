@@ -26,24 +26,24 @@ class GrpcCode(IntEnum):
 
 
 class GrpcStatus(NamedTuple):
-    """The reason why a request failed."""
+    """The gRPC status of a failed request: a code and a message."""
 
     code: GrpcCode
     text: str
 
     def failure(self) -> Failure:
-        """Return this as the reply of a machine."""
+        """Return this status as a state machine's reply."""
         return Failure(f"{self.code.name} {self.text}")
 
     @classmethod
     def of(cls, failure: Failure) -> GrpcStatus:
-        """Return the status in the reply of a machine."""
+        """Parse the status from a state machine's `failure` reply."""
         name, _, text = failure.text.partition(" ")
         return cls(GrpcCode[name], text)
 
 
 class EtcdError(Exception):
-    """A request fails, and has changed nothing."""
+    """A request was rejected with `status`, and has changed nothing."""
 
     def __init__(self, status: GrpcStatus) -> None:
         super().__init__(status.text)

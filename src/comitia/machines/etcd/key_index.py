@@ -1,4 +1,4 @@
-"""Keys in their order, in short runs: many neighbours come or go as cheaply as a few."""
+"""A sorted index of keys, stored in short lists (runs) so that bulk changes are cheap."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class KeyIndex:
         return chain.from_iterable(self._runs)
 
     def between(self, begin: bytes, end: bytes | None) -> Iterator[bytes]:
-        """Yield the keys from `begin` on and before `end`; they must not change meanwhile."""
+        """Yield the keys in [`begin`, `end`); the index must not change during the iteration."""
         first, skipped, last, taken = self._span(begin, end)
         runs = self._runs
         if first == last:
@@ -33,19 +33,19 @@ class KeyIndex:
         )
 
     def backwards(self, begin: bytes, end: bytes | None) -> Iterator[bytes]:
-        """Yield the keys of `between`, the last one first."""
+        """Like `between`, but in descending order."""
         first, skipped, last, taken = self._span(begin, end)
         for at in range(last, first - 1, -1):
             part = slice(skipped if at == first else 0, taken if at == last else None)
             yield from reversed(self._runs[at][part])
 
     def count(self, begin: bytes, end: bytes | None) -> int:
-        """Return the number of keys from `begin` on and before `end`."""
+        """Return the number of keys in [`begin`, `end`)."""
         first, skipped, last, taken = self._span(begin, end)
         return sum(map(len, self._runs[first:last])) - skipped + taken
 
     def _span(self, begin: bytes, end: bytes | None) -> tuple[int, int, int, int]:
-        """Return for both ends of a range the number of its run, and its place in that run."""
+        """Return the run number and offset of `begin`, followed by those of `end`."""
         if end is None:
             return *self._place(begin), len(self._bounds), len(self._runs[-1])
         return *self._place(begin), *self._place(max(begin, end))
@@ -55,21 +55,21 @@ class KeyIndex:
         return at, bisect_left(self._runs[at], key)
 
     def add(self, key: bytes) -> None:
-        """Add a key that is missing."""
+        """Add a key that is not in the index yet."""
         at = bisect_right(self._bounds, key)
         insort(run := self._runs[at], key)
         if len(run) > 2 * RUN:
             self._split(at)
 
     def remove(self, key: bytes) -> None:
-        """Remove a key that is there."""
+        """Remove a key that is in the index."""
         at, place = self._place(key)
         del self._runs[at][place]
         if not self._runs[at]:
             self._drop(at)
 
     def add_all(self, keys: list[bytes]) -> None:
-        """Add keys that are missing, and sorted."""
+        """Add `keys`, which must be sorted and not in the index yet."""
         for at, group in self._groups(keys):
             run = self._runs[at]
             first, last = bisect_left(run, group[0]), bisect_left(run, group[-1])
@@ -78,7 +78,7 @@ class KeyIndex:
                 self._split(at)
 
     def remove_all(self, keys: list[bytes]) -> None:
-        """Remove keys that are there, and sorted."""
+        """Remove `keys`, which must be sorted and in the index."""
         for at, group in self._groups(keys):
             run = self._runs[at]
             first, last = bisect_left(run, group[0]), bisect_right(run, group[-1])
@@ -90,7 +90,7 @@ class KeyIndex:
                 self._drop(at)
 
     def _groups(self, keys: list[bytes]) -> Iterator[tuple[int, list[bytes]]]:
-        """Yield the number of each run that some of `keys` belong to, and those keys."""
+        """Group sorted `keys` by run; yield each run's number with its keys, the last run first."""
         end = len(keys)
         while end:
             at = bisect_right(self._bounds, keys[end - 1])
@@ -105,6 +105,6 @@ class KeyIndex:
         self._bounds[at:at] = run[size::size]
 
     def _drop(self, at: int) -> None:
-        """Give up an empty run, unless it is the only one."""
+        """Remove an empty run, unless it is the only one."""
         if self._bounds:
             del self._runs[at], self._bounds[max(at - 1, 0)]

@@ -1,7 +1,8 @@
-"""One version of a key, stored as the `KeyValue` message that clients get: replies only copy it.
+"""Records: each version of a key is stored as the protobuf `KeyValue` that clients receive.
 
-The fields come in the order key, create_revision, mod_revision, version, lease, value.  The record
-of a deletion has only key and mod_revision, as in etcd's events.
+So a reply only copies records.  The fields come in the order key, create_revision, mod_revision,
+version, lease, value.  A deletion's record (a tombstone) has only key and mod_revision, as in
+etcd's events.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from comitia.extension import USED, native
 from comitia.machines.varints import read_varint, signed, varint
 
 Record = bytes
-_CREATE, _MOD, _LEASE = 0x10, 0x18, 0x30  # the tags
+_CREATE, _MOD, _LEASE = 0x10, 0x18, 0x30  # protobuf tags of these fields
 
 
 def record(key: bytes, create: int, mod: int, version: int, lease: int, value: bytes) -> Record:
-    """Return the record of a key that exists."""
+    """Encode the record of a live key."""
     return b"\n%b%b\x10%b\x18%b %b%b%b%b" % (
         varint(len(key)),
         key,
@@ -31,7 +32,7 @@ def record(key: bytes, create: int, mod: int, version: int, lease: int, value: b
 
 
 def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
-    """Return the next record of a key that exists."""
+    """Return the record that replaces `before` when its key is put again at revision `mod`."""
     if USED and (made := native.following(before, mod, lease, value)):
         return made
     begin = at = _mod_at(before)
@@ -49,7 +50,7 @@ def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
 
 
 def deletions(keys: Sequence[bytes], mod: int) -> list[Record]:
-    """Return the records of keys that were deleted at revision `mod`."""
+    """Return the tombstones of `keys`, deleted at revision `mod`."""
     last = b"\x18" + varint(mod)
     return [b"".join((b"\n", varint(len(key)), key, last)) for key in keys]
 
@@ -59,7 +60,7 @@ def _behind_key(of: Record) -> int:
 
 
 def _mod_at(of: Record) -> int:
-    """Return the place of mod_revision."""
+    """Return the offset of mod_revision in a record."""
     at = _behind_key(of)
     if of[at] != _CREATE:
         return at + 1
@@ -68,7 +69,7 @@ def _mod_at(of: Record) -> int:
 
 
 def key_of(of: Record) -> bytes:
-    """Return the key."""
+    """Return the key of a record."""
     size, at = (of[1], 2) if of[1] < 0x80 else read_varint(of, 1)
     return of[at : at + size]
 
@@ -84,7 +85,7 @@ def mod_of(of: Record) -> int:
 
 
 def lease_of(of: Record) -> int:
-    """Return the lease of a key that exists, or 0."""
+    """Return the lease ID in the record of a live key; 0 if it has none."""
     at = _mod_at(of)
     for _ in ("mod_revision", "version"):
         while of[at] > 0x7F:
@@ -94,7 +95,7 @@ def lease_of(of: Record) -> int:
 
 
 def numbers_of(of: Record) -> tuple[int, int, int, int, int]:
-    """Return create_revision, mod_revision, version, lease, and the place of the value's field."""
+    """Return create_revision, mod_revision, version, lease, and the offset of the value field."""
     create, at = read_varint(of, _behind_key(of) + 1)
     mod, at = read_varint(of, at + 1)
     version, at = read_varint(of, at + 1)
@@ -105,17 +106,17 @@ def numbers_of(of: Record) -> tuple[int, int, int, int, int]:
 
 
 def value_of(of: Record) -> bytes:
-    """Return the value."""
+    """Return the value of a record."""
     at = numbers_of(of)[4]
     return of[read_varint(of, at + 1)[1] :] if at < len(of) else b""
 
 
 def without_value(of: Record) -> Record:
-    """Return the record as `keys_only` shows it."""
+    """Return the record without its value, for `keys_only` requests."""
     return of[: numbers_of(of)[4]]
 
 
 def listed(field: int, records: Sequence[Record]) -> bytes:
-    """Return `records` as a repeated field of a message."""
+    """Encode `records` as the repeated protobuf field with the number `field`."""
     sized = map(add, map(varint, map(len, records)), records)
     return varint(field << 3 | 2).join([b"", *sized])

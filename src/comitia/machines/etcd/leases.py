@@ -1,5 +1,4 @@
-"""The leases.  The machine only numbers their renewals; `comitia.service.lease_expiry` times
-them."""
+"""etcd leases.  Renewals are only numbered here; `comitia.service.lease_expiry` runs the timers."""
 
 from __future__ import annotations
 
@@ -9,7 +8,7 @@ from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
 
 SHORTEST_S, LONGEST_S = 2, 9_000_000_000
-"""The limits of etcd with its default settings."""
+"""The shortest and the longest time to live, as in etcd with its default settings."""
 
 
 class Lease(NamedTuple):
@@ -17,7 +16,7 @@ class Lease(NamedTuple):
 
     ttl_s: int
     grant: int
-    """The number of its first renewal: a client may use the ID of an ended lease again."""
+    """The renewal number at which it was granted; distinguishes leases that reuse an ID."""
     renewal: int
 
 
@@ -30,11 +29,11 @@ class LeaseTable:
         self.held = held or {}
         self.renewals = renewals
         self.resumed = resumed
-        """Leases granted up to this renewal come from a backup: they run out, unrenewed."""
+        """Leases granted up to this renewal number come from a backup and cannot be renewed."""
         self._renewed = set(self.held)
 
     def grant(self, id: int, ttl_s: int) -> int:
-        """Begin a lease; return the time to live that it gets.  Raises Refused."""
+        """Create a lease; return its granted time to live in seconds.  Raises EtcdError."""
         if ttl_s > LONGEST_S:
             raise EtcdError(errors.TTL_TOO_LARGE)
         if not id:
@@ -55,12 +54,12 @@ class LeaseTable:
         return lease.ttl_s
 
     def end(self, id: int) -> None:
-        """Forget a lease that exists."""
+        """Remove an existing lease."""
         del self.held[id]
         self._renewed.discard(id)
 
     def name(self, id: int) -> bytes:
-        """Return the name by which members time a lease that exists."""
+        """Return the name of an existing lease's expiry timer, which is unique to this grant."""
         return b"%d %d" % (id, self.held[id].grant)
 
     def renewed(self) -> list[tuple[bytes, int, int]]:
@@ -69,5 +68,5 @@ class LeaseTable:
         return [(self.name(id), self.held[id].renewal, 1000 * self.held[id].ttl_s) for id in ids]
 
     def unrenewed(self, id: int, renewal: int) -> bool:
-        """Return whether a lease exists, and `renewal` is its last."""
+        """Return whether the lease exists and has not been renewed since `renewal`."""
         return id in self.held and self.held[id].renewal == renewal

@@ -1,7 +1,7 @@
-"""The reads whose cost grows with the data, in slices.
+"""Reads whose cost grows with the data; they run in slices, so that other requests can interleave.
 
-Each shows the moment of its first slice, whatever is written or compacted before its last, and
-returns the reply that the machine gives to the same request.
+Each sees the store as it was at its first slice, whatever is written or compacted meanwhile, and
+returns the same reply as the state machine would.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from comitia.machines.etcd.machine import Etcd
 
 LONGEST_RESPONSE = (1 << 31) - 1
-"""The most bytes of a message of gRPC."""
+"""The maximum size of a gRPC message, in bytes."""
 
 T = TypeVar("T")
 
@@ -32,7 +32,7 @@ T = TypeVar("T")
 def select(
     machine: Etcd, credentials: bytes, request: Range
 ) -> SlicedWork[tuple[int, list[Record], bytes]]:
-    """Return the revision, the records of a range, and the last fields of the response."""
+    """Execute a Range; return the revision, the records, and the encoded `more` and `count`."""
     range_query.validate(request)
     if rights := machine.rights(credentials):
         rights.require(READ, request.key, request.range_end)
@@ -51,7 +51,7 @@ def transaction(machine: Etcd, credentials: bytes, request: Txn) -> SlicedWork[t
 
 
 def _branch(copy: StoreView, request: Txn, room: int) -> SlicedWork[list[bytes]]:
-    """Return the response to a transaction in pieces, which have at most `room` bytes."""
+    """Run a read-only Txn; return its response as byte strings, with records limited to `room`."""
     holds = True
     for compare in request.compare:
         holds = holds and (yield from transactions.holds(copy.store, compare, copy.revision))
@@ -75,7 +75,7 @@ def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
 
 
 def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[bytes]]:
-    """Return a repeated field in pieces.  Raises Refused if it needs more than `room` bytes."""
+    """Encode a repeated field as several byte strings.  Raises EtcdError beyond `room` bytes."""
     pages = []
     for page in light_pages_of(items):
         pages.append(page)
@@ -90,7 +90,7 @@ def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[by
 
 
 def _drained(pages: list[T]) -> Iterator[T]:
-    """Yield `pages`, and let go of each: freeing a million references at once takes long, too."""
+    """Yield `pages` and drop each from the list: freeing them all at once would take long."""
     pages.reverse()
     while pages:
         yield pages.pop()
@@ -99,7 +99,9 @@ def _drained(pages: list[T]) -> Iterator[T]:
 def time_to_live(
     machine: Etcd, credentials: bytes, request: LeaseRequest
 ) -> SlicedWork[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
-    """Return the response without the remaining time, and the name and time of the lease."""
+    """Answer LeaseTimeToLive, except for the remaining time, which the caller adds.  For that, a
+    live lease's timer name and granted TTL follow the revision and the response.
+    """
     rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
     revision, response = machine.store.revision, number(2, request.ID)
     if lease is None:
@@ -139,14 +141,15 @@ def checksum(machine: Etcd, revision: int) -> SlicedWork[tuple[int, int, int]]:
 def next_leader(
     machine: Etcd, begin: bytes, end: bytes, revision: int
 ) -> SlicedWork[tuple[int, Record | None]]:
-    """Return the first revision from `revision` on at which a range has a key, and its oldest key
-    then; or the newest revision and None.  Revisions that were compacted are skipped.
+    """Find an election's next leader: the first revision from `revision` on at which the range has
+    a key, and its oldest key then.  Without one, return the newest revision and None.  Compacted
+    revisions are skipped.
     """
     with machine.store.copy() as copy:
         revision, first = max(revision, copy.floor), None
         for keys in copy.store.key_pages(begin, end, revision):
             found = (_from(copy.store, key, revision) for key in keys)
-            # Keys that were created between the slices may have been passed over.
+            # Ignore keys created since the first slice: the scan may have missed older ones.
             known = [each for each in found if each and _created(each) <= copy.revision]
             first = min([first, *known] if first else known, key=_created, default=None)
             yield

@@ -1,9 +1,9 @@
-"""The machine behind the etcd door.
+"""The etcd state machine: executes the commands of the etcd front end.
 
 A command has three words: its name, the client's credentials (`users.py`), and the request as a
 MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
 its header.  The reply to a long RANGE also has its first records and the number of missing ones;
-the door serves such reads in slices (`long_reads.py`).
+the front end serves such reads in slices (`long_reads.py`).
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ CHUNK = 256 << 10
 LONG = 64 << 10
 """The records of a RANGE are not copied into the reply if they have more bytes than this."""
 LEAP, REVISIONS_PER_MS = 10**9, 1000
-"""After a restore, revisions leap at least this far, and to the cluster time of the first batch in
-microseconds: so they also grow when the same backup is restored twice.  They still fit into a
-JavaScript number.
+"""After a restore from a backup, the revision jumps ahead by `LEAP`, and then to at least the
+cluster time of the first batch in microseconds.  So revisions also grow when the same backup is
+restored twice.  They still fit into a JavaScript number.
 """
 REMEMBERED, SHORT = 4096, 512
-"""The number of credentials whose rights are kept at hand, and the most bytes of each."""
+"""The limits of the permission cache: its entries, and the length of cached credentials."""
 LEASE_BYTES = 900
-"""The memory of a lease, with its deadline and the set of its keys."""
+"""The estimated memory of one lease, with its deadline and the set of its keys."""
 GET, ACTIVATE, DEACTIVATE = range(3)
 NOSPACE = 1
 _KEYS, _HISTORY, _LOADED, _RESUMING = range(4)  # the kinds of chunks
@@ -77,7 +77,7 @@ class _SnapshotHeader(msgspec.Struct, array_like=True):
 
 
 class Etcd:
-    """Keys, leases and users; see `comitia.machines.state_machine` for each call."""
+    """The etcd state machine: keys, leases and users.  `StateMachine` documents its methods."""
 
     knows = level = 0
 
@@ -89,11 +89,12 @@ class Etcd:
         """The member and the kind of each alarm that a client has raised."""
         self._rights: dict[
             bytes, PermittedRanges | None
-        ] = {}  # by credentials, until the users change
+        ] = {}  # a cache by credentials, cleared when the users change
         self.retention = Retention()
         self._loading: PendingImport | None = None
         self._loaded = 0  # the ID of the finished import
-        self._resuming = False  # the revision still waits for the time of the restored cluster
+        # restored from a backup; the jump to the cluster time is still to come
+        self._resuming = False
         self._tell: Callable[[Sequence[Change] | None], None] | None = None
         self._changes: list[Change] = []
 
@@ -151,8 +152,9 @@ class Etcd:
             if store.pending:
                 events = store.commit()
                 self._changes.append((store.revision, events))
-                # `apply` frees only enough for commands with one event.  Each put pays for its
-                # record and for its deletion, and a command has fewer puts than bytes.
+                # `apply` frees only enough history for commands with one event.  Free more here, in
+                # proportion to the puts (a record and a later tombstone each); the request's length
+                # bounds their number.
                 if len(events) > 1:
                     store.free(3 * min(len(events), len(encoded)))
             if type(response) is bytes:
@@ -162,7 +164,7 @@ class Etcd:
         return replies
 
     def rights(self, credentials: bytes) -> PermittedRanges | None:
-        """Return the client's rights, or None if it may do everything.  Raises Refused."""
+        """Return the client's rights, or None if it may do everything.  Raises EtcdError."""
         if credentials not in self._rights:
             if len(credentials) > SHORT:
                 return self.users.rights(credentials)
@@ -218,7 +220,7 @@ class Etcd:
         return transactions.delete(self.store, request)
 
     def admit(self, credentials: bytes, request: requests.Txn) -> None:
-        """Raise Refused if a transaction is wrong, or needs a right that its client lacks."""
+        """Raise EtcdError if a transaction is invalid, or its client lacks a permission for it."""
         transactions.validate(request)
         if rights := self.rights(credentials):
             leases = set()
@@ -267,7 +269,7 @@ class Etcd:
         return b""
 
     def _trim(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
-        """Give up the events of the compacted revision, too."""
+        """Also discard the events of the compacted revision, which a compaction keeps."""
         self.users.require_root(credentials)
         self.store.floor = max(self.store.floor, self.store.compacted)
         return b""
@@ -371,15 +373,15 @@ class Etcd:
                 self._tell(None)
         return number(2, len(loading.records))
 
-    # -- the whole --
+    # -- time, statistics and snapshots
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether the revision has yet to leap.  Leases end too, but members time them."""
+        """Return whether the revision's jump after a restore is pending; leases use timers."""
         return self._resuming and now_ms > 0
 
     @property
     def footprint(self) -> int:
-        """The memory of the keys, their history, the leases, and an unfinished import."""
+        """The estimated bytes of memory of keys, history, leases and an unfinished import."""
         loaded = 0 if self._loading is None else self._loading.store.footprint
         return self.store.footprint + loaded + LEASE_BYTES * len(self.leases.held)
 
@@ -392,9 +394,9 @@ class Etcd:
         """Do nothing: no state belongs to a connection."""
 
     def resume(self) -> None:
-        """Go on from a backup, beyond all revisions that clients may have seen since.
+        """Prepare a state restored from a backup: jump past all revisions that clients have seen.
 
-        Their watches end as "compacted", so they read all keys again.  Their leases end, too: a
+        Their watches end as "compacted", so they read all keys again.  Their leases expire, too: a
         client that could renew one would go on trusting a lock that the backup lacks.
         """
         self._leap_to(self.store.revision + LEAP)
@@ -407,14 +409,14 @@ class Etcd:
             self._tell(None)
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share, however much each member has freed."""
+        """Return a 32-byte hash of the state; it does not depend on what this member has freed."""
         digest = blake2b(digest_size=32)
         for chunk in self.snapshot():
             digest.update(chunk)
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks, while `apply` goes on."""
+        """Return a snapshot of the current state as chunks; `apply` may run between chunks."""
         store, loading, copy = self.store, self._loading, self.store.copy()
         head = _SnapshotHeader(
             FORMAT,
@@ -440,7 +442,7 @@ class Etcd:
         )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state; raises DecodeError if `chunks` hold none."""
+        """Replace the state with the snapshot in `chunks`; raises DecodeError if it is invalid."""
         rest, store = filter(None, chunks), MvccStore()
         decode = msgspec.msgpack.Decoder(tuple[int, list[bytes]]).decode
         try:

@@ -1,8 +1,8 @@
-"""Keys with their history: the store can show every revision since the last compaction.
+"""The multi-version key store: it can serve every revision since the last compaction.
 
-A record is kept once, and found in two ways: by its key, for reads, and by its revision, for
-watches.  A compaction only moves a number; each member then frees the records by itself, a few at
-a time.  Snapshots and long reads need no copy: they read an old revision, which the store keeps.
+A record is kept once, and indexed twice: by its key, for reads, and by its revision, for watches.
+A compaction only advances a number; each member then frees the records by itself, a few at a time.
+Snapshots and long reads need no copy: they pin an old revision and read that.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from comitia.machines.etcd.key_value import (
 )
 
 EVERYTHING = b"\0"
-"""As the end of a range: all keys from its beginning on."""
+"""The `range_end` that means all keys from the start of the range on."""
 PAGE = 1000
-"""The number of records that take about a millisecond."""
+"""The number of records that can be processed in about a millisecond."""
 OVERHEAD = 250
-"""The bytes of memory that a record needs besides its own."""
+"""The estimated bytes of memory that a record needs beyond its own length."""
 KEY_COPIES = 2
 """Besides its records, the tables of live keys and of histories may each hold a copy of a key."""
 
@@ -51,7 +51,7 @@ def _footprint(records: list[Record]) -> int:
 
 
 def _stop(begin: bytes, end: bytes) -> bytes | None:
-    """Return the end of a range as an `KeyIndex` takes it."""
+    """Convert etcd's `range_end` to the exclusive end that `KeyIndex` takes; None is unbounded."""
     return None if end == EVERYTHING else end or begin + b"\0"
 
 
@@ -63,37 +63,37 @@ def _check(revision: int, compacted: int, newest: int) -> None:
 
 
 class MvccStore:
-    """All keys.  `put` and `delete` write the coming revision, and `commit` completes it."""
+    """All keys and their history.  `put` and `delete` write the next revision; `commit` ends it."""
 
     def __init__(self) -> None:
         self.revision = 1
         self.compacted = 0
         """Clients cannot read revisions before this one."""
         self.floor = 1
-        """The history begins with the keys of this revision, and has all events after it."""
+        """The oldest revision kept: the store has its keys, and all events after it."""
         self.live: dict[bytes, Record] = {}
         self.attached: dict[int, set[bytes]] = {}
         """The keys of each lease that has any."""
         self.size = 0
-        """The bytes of all records that exist now."""
+        """The total length of the records of all live keys."""
         self.written = 0
-        """The memory that all records ever written have needed."""
+        """The cumulative memory of all records ever written, in bytes; it never decreases."""
         self._offset = 0  # `footprint` less `written`: keys and loaded records, less freed ones
         self.pending: list[Event] = []
-        """The events of the coming revision."""
+        """The events of the next revision, which is not committed yet."""
         self._order = KeyIndex()  # the keys of `live`
         self._gone = KeyIndex()  # deleted keys that still have a history
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
         self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
-        self._freed = 0  # so many entries at the front of the log are empty
-        self._freeing: list[Record] = []  # what is left of the last of them
+        self._freed = 0  # the number of entries at the front of `_log` that have been freed
+        self._freeing: list[Record] = []  # the unfreed records of the entry that is being freed
         self._copies: WeakSet[StoreView] = WeakSet()
 
     # -- reading --
 
     @property
     def shown(self) -> int:
-        """Return the revision that reads show: inside a transaction, perhaps the coming one."""
+        """The revision that reads see: the uncommitted one, once a transaction has written."""
         return self.revision + 1 if self.pending else self.revision
 
     @property
@@ -103,11 +103,11 @@ class MvccStore:
 
     @property
     def footprint(self) -> int:
-        """Return the memory of all records that are not freed yet, and of their keys."""
+        """The estimated bytes of memory of all unfreed records and their keys."""
         return self.written + self._offset
 
     def check(self, revision: int) -> None:
-        """Raise Refused unless `revision` can be read; zero and less mean the newest."""
+        """Raise EtcdError unless `revision` can be read; zero and less mean the newest."""
         _check(revision, self.compacted, self.revision)
 
     def at(self, key: bytes, revision: int) -> Record | None:
@@ -121,7 +121,7 @@ class MvccStore:
         return older[place - 1] if place and not is_deletion(older[place - 1]) else None
 
     def after(self, key: bytes, revision: int) -> Record | None:
-        """Return the first record of `key` that is newer than `revision`, even of a deletion."""
+        """Return the first record of `key` that is newer than `revision`; it may be a tombstone."""
         older = self._older.get(key, ())
         if (place := bisect_right(older, revision, key=mod_of)) < len(older):
             return older[place]
@@ -131,7 +131,7 @@ class MvccStore:
     def key_pages(
         self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
     ) -> Iterator[list[bytes]]:
-        """Yield the keys that a range may have had at `revision` or since, in their order.
+        """Yield sorted pages of the keys that may have been in a range at `revision` or later.
 
         The store may change between two pages.  The first has `size` keys, if that is given.
         """
@@ -151,7 +151,7 @@ class MvccStore:
     def pages(
         self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
     ) -> Iterator[list[Record]]:
-        """Yield the records of `key_pages` at `revision`; some pages may be empty."""
+        """Yield sorted pages of a range's records at `revision`; some pages may be empty."""
         for keys in self.key_pages(begin, end, revision, backwards, size):
             if revision == self.shown:
                 yield list(map(self.live.__getitem__, keys))
@@ -165,7 +165,7 @@ class MvccStore:
         return [begin] if begin in self.live else []
 
     def span(self, begin: bytes, end: bytes) -> int:
-        """Return the most keys that a read of a range looks at; members differ in this."""
+        """Return the number of live and unfreed deleted keys in a range; it differs by member."""
         return self.count(begin, end) + self._gone.count(begin, _stop(begin, end))
 
     def count(self, begin: bytes, end: bytes) -> int:
@@ -183,7 +183,7 @@ class MvccStore:
                 count += len(page)
                 yield
             return count
-        # A client that lists a large range page by page asks for a recent revision.
+        # A paginating client reads a recent revision: correct the count by the events since.
         since = chain.from_iterable(map(self.written_at, range(revision + 1, newest + 1)))
         seen: set[bytes] = set()
         for number, key in enumerate(map(key_of, since), 1):
@@ -195,16 +195,16 @@ class MvccStore:
         return count
 
     def written_at(self, revision: int) -> tuple[Record, ...]:
-        """Return the records that a revision after `floor` wrote."""
+        """Return the records written at `revision`, which must be after `floor`."""
         entry = self._log[revision - self.revision - 1]
         return entry if isinstance(entry, tuple) else (entry,)
 
     # -- writing --
 
     def put(self, key: bytes, value: bytes, lease: int) -> Record | None:
-        """Set `key`; return its record before.
+        """Set `key` in the next revision; return its previous record, if any.
 
-        `extension/etcd.h` repeats the simple case, and that of `commit`.
+        `extension/etcd.h` reimplements the simple case of this method and of `commit`.
         """
         revision = self.revision + 1
         before = self.live.get(key)
@@ -231,7 +231,7 @@ class MvccStore:
         return deleted
 
     def commit(self) -> list[Event]:
-        """Complete the coming revision, which has changed something; return its events."""
+        """Commit the next revision, which must have a change; return its events."""
         events, self.pending = self.pending, []
         self.revision += 1
         self._log.append(events[0][1] if len(events) == 1 else tuple(map(_new, events)))
@@ -286,7 +286,7 @@ class MvccStore:
     # -- compaction --
 
     def compact(self, revision: int) -> None:
-        """Give up the revisions before `revision`, which stays with its events."""
+        """Discard the history before `revision`; that revision and its events stay readable."""
         self.compacted = revision
         self.floor = max(self.floor, revision - 1)
 
@@ -304,7 +304,7 @@ class MvccStore:
         return len(self._log) > self.revision - self.floor
 
     def free(self, most: int = PAGE) -> bool:
-        """Free the records of `most` compacted events; return whether there are more."""
+        """Free the records of up to `most` compacted events; return whether more remain."""
         if len(self._log) == self.revision - self.floor:
             return False
         floor = min([self.floor, *(copy.floor for copy in self._copies)])
@@ -324,7 +324,7 @@ class MvccStore:
         return False
 
     def _trim(self, key: bytes, floor: int) -> None:
-        """Drop the records of `key` that no revision from `floor` on shows."""
+        """Drop the records of `key` that are invisible at revision `floor` and later."""
         older = self._older.get(key)
         if older is None:
             return
@@ -343,7 +343,7 @@ class MvccStore:
     # -- snapshots --
 
     def copy(self) -> StoreView:
-        """Return the present keys and history, which are not freed while the result is in use."""
+        """Return a view of the current revision and history, which stay pinned while it is used."""
         made = StoreView(self)
         self._copies.add(made)
         return made
@@ -370,14 +370,14 @@ class MvccStore:
             self.pending.append((key, each, None))
 
     def restored(self, written: int) -> None:
-        """The store has the records of a snapshot, for which this much had been `written`."""
+        """Finish loading a snapshot: set the counter `written` to the snapshot's value."""
         self.written, self._offset = written, self.footprint - written
 
 
 class StoreView:
-    """A store at one moment, which can be read while the store changes.
+    """A point-in-time view of a store, which can be read while the store changes.
 
-    Its use ends with a `with` block, or else with the last reference to it.
+    It pins the history until its `with` block ends, or else until it is garbage collected.
     """
 
     def __init__(self, store: MvccStore) -> None:
@@ -391,7 +391,7 @@ class StoreView:
         self.store._copies.discard(self)
 
     def check(self, revision: int) -> None:
-        """Raise Refused unless `revision` could be read at that moment."""
+        """Raise EtcdError unless `revision` was readable when the view was created."""
         _check(revision, self.compacted, self.revision)
 
     def pages(self, revision: int) -> Iterator[list[Record]]:
@@ -401,7 +401,7 @@ class StoreView:
     def keys(self, revision: int) -> Iterator[Record]:
         """Yield the records of all keys at `revision`, by key.
 
-        An empty record stands for a page of keys that did not exist then: the reader may pause.
+        A page whose keys did not exist then yields one empty record, so that the caller can pause.
         """
         for page in self.pages(revision):
             yield from page or (b"",)

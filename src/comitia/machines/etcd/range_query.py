@@ -30,12 +30,12 @@ _TARGETS: list[Callable[[Record], Any]] = [
     mod_of,
     value_of,
 ]
-"""KEY, VERSION, CREATE, MOD and VALUE."""
+"""The sort key for each sort target: KEY, VERSION, CREATE, MOD and VALUE."""
 _NEVER = 1 << 63
 
 
 def validate(request: Range) -> None:
-    """Raise Refused if `request` is wrong whatever the store holds."""
+    """Raise EtcdError if `request` is invalid regardless of the store's contents."""
     if not request.key:
         raise EtcdError(errors.EMPTY_KEY)
     if not (0 <= request.sort_order <= DESCEND and 0 <= request.sort_target < len(_TARGETS)):
@@ -45,10 +45,10 @@ def validate(request: Range) -> None:
 def select(
     store: MvccStore, request: Range, newest: int, page: int = _NEVER
 ) -> SlicedWork[tuple[list[Record], int, bytes]]:
-    """Return the records, the number that are still missing, and the last fields of the response.
+    """Return the matching records, the number left out, and the encoded `more` and `count`.
 
-    A request without a revision reads `newest`.  Records are only missing beyond `page`, and are
-    those that follow by key.
+    A request without a revision reads `newest`.  A plain ascending range returns at most `page`
+    records; those left out are the next ones by key.
     """
     key, end = request.key, request.range_end
     revision = request.revision if request.revision > 0 else newest

@@ -23,14 +23,14 @@ def pages_of(items: Iterable[T]) -> Iterator[list[T]]:
 
 
 def light_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """Yield `records` in pages of at most `PAGE_BYTES`, or of one record."""
+    """Yield `records` in pages of at most `PAGE_BYTES`; a larger record is a page by itself."""
     for page in pages_of(records):
         step = max(1, PAGE_BYTES // max(map(len, page)))
         yield from (page[at : at + step] for at in range(0, len(page), step))
 
 
 def gathered(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[list[T]]:
-    """Return the first `limit` items of `pages`."""
+    """Concatenate `pages` into a list of at most `limit` items, one page per slice."""
     found: list[T] = []
     for page in pages:
         found += page
@@ -47,7 +47,7 @@ def in_order(
     reverse: bool = False,
     limit: int | None = None,
 ) -> SlicedWork[list[T]]:
-    """Return the first `limit` items of `pages` as `sorted` would: equal ones keep their order."""
+    """Sort the items of `pages` in slices, stably, and return the first `limit` of them."""
     runs: list[list[Any]] = []
     for page in pages:
         runs.append(sorted(page, key=key, reverse=reverse)[:limit])  # type: ignore[type-var,arg-type]

@@ -1,4 +1,4 @@
-"""The requests that commands carry, with the names that their fields have in etcd's rpc.proto."""
+"""The request types that etcd commands carry; field names follow etcd's rpc.proto."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Amount = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class EtcdRequest(msgspec.Struct, gc=False):
-    """A request without fields; a field that a request does not declare is ignored."""
+    """The base class of requests, and the empty request.  Decoding ignores undeclared fields."""
 
 
 class Range(EtcdRequest):
@@ -75,7 +75,7 @@ class Txn(EtcdRequest):
     success: list[RequestOp] = []
     failure: list[RequestOp] = []
     max_ops: int = 0
-    """The limit of the member that accepted the request, if the default would refuse it."""
+    """The receiving member's limit on operations; set only if the default would refuse this Txn."""
 
 
 class Compact(EtcdRequest):
@@ -83,7 +83,7 @@ class Compact(EtcdRequest):
 
 
 class RetentionPolicy(EtcdRequest):
-    """How much history the machine keeps, by one of three measures; all of it if none is set."""
+    """How much history to keep: by age, revisions or size; everything if none is set."""
 
     age_ms: Amount = 0
     revisions: Amount = 0
@@ -118,11 +118,11 @@ class AuthRequest(EtcdRequest):
     user: str = ""
     role: str = ""
     hashed: bytes = b""
-    """The password as the front door has hashed it."""
+    """The password hash, computed by the front end."""
     respects_no_password: bool = False
     """Whether a user without a password stays without one; from feature level 3 on."""
     secret: bytes = b""
-    """Random bytes from the front door, which sign tokens."""
+    """The secret that signs tokens: random bytes chosen by the front end."""
     perm: Permission | None = None
     key: bytes = b""
     range_end: bytes = b""

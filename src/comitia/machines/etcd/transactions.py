@@ -1,4 +1,4 @@
-"""Puts, deletions and transactions.  Everything is checked before anything changes: no undo."""
+"""Puts, deletions and transactions.  All checks precede the first change, so there is no undo."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint
 
 MOST_OPERATIONS = 128
-"""The limit for a command without `max_ops`; old logs depend on it."""
+"""The most operations of a Txn without `max_ops`; replaying old logs depends on it."""
 EQUAL, GREATER, LESS, NOT_EQUAL = range(4)
 VERSION, CREATE, MOD, VALUE, LEASE = range(5)
 
@@ -24,11 +24,11 @@ Plan = tuple[bool, list["Step | Plan"]]
 """Whether the comparisons of a transaction hold, and the steps of the branch that this selects."""
 
 
-# -- faults of the request itself --
+# -- validation that does not depend on the store
 
 
 def validate_put(request: Put) -> None:
-    """Raise Refused if `request` is wrong whatever the store holds."""
+    """Raise EtcdError if `request` is invalid regardless of the store's contents."""
     if not request.key:
         raise EtcdError(errors.EMPTY_KEY)
     if request.ignore_value and request.value:
@@ -38,7 +38,7 @@ def validate_put(request: Put) -> None:
 
 
 def validate(request: Txn) -> None:
-    """Raise Refused if `request` is wrong whatever the store holds."""
+    """Raise EtcdError if `request` is invalid regardless of the store's contents."""
     _validate(request, request.max_ops or MOST_OPERATIONS)
     for branch in (request.success, request.failure):
         if len(branch) > 1 or (branch and branch[0].request_txn):
@@ -69,9 +69,9 @@ def _validate(request: Txn, most: int) -> None:
 def _writes(branch: list[RequestOp]) -> tuple[set[bytes], list[Delete]]:
     """Return the keys that `branch` may put, and its deletions.
 
-    Raises Refused if it may write a key twice: a revision has at most one event for each key.
+    Raises EtcdError if it may write a key twice: a revision has at most one event for each key.
     """
-    puts: dict[bytes, int] = {}  # both with the place of their operation
+    puts: dict[bytes, int] = {}  # this and `deletes` also record the index of the operation
     deletes: list[tuple[Delete, int]] = []
     for place, operation in enumerate(branch):
         keys: set[bytes] = set()
@@ -118,11 +118,11 @@ def parts(request: Txn) -> Iterator[Step | Compare]:
             yield step
 
 
-# -- decisions, all of which see the store before the transaction --
+# -- planning, which sees the store as it was before the transaction
 
 
 def plan(store: MvccStore, leases: Container[int], request: Txn) -> Plan:
-    """Return the steps that `request` takes.  Raises Refused if any of them would fail."""
+    """Evaluate the comparisons and return the steps to take; raise EtcdError if one would fail."""
     steps: list[Step] = []
     made = _plan(store, request, steps)
     for step in steps:
@@ -165,7 +165,7 @@ def holds(store: MvccStore, compare: Compare, revision: int) -> SlicedWork[bool]
 
 
 def _compares(compare: Compare, record: Record | None) -> bool:
-    """A missing key has zeros, and no value to compare."""
+    """Evaluate one comparison.  A missing key has all numbers 0, and fails any value test."""
     target = compare.target
     if target == MOD:
         sign = (mod_of(record) if record else 0) - compare.mod_revision
@@ -188,7 +188,7 @@ def _compares(compare: Compare, record: Record | None) -> bool:
 
 
 def check_put(store: MvccStore, leases: Container[int], request: Put) -> None:
-    """Raise Refused if a put outside a transaction would fail."""
+    """Raise EtcdError if a put outside a transaction would fail."""
     _check_lease(leases, request)
     _check_key(store, request)
 
@@ -207,7 +207,7 @@ def _check_key(store: MvccStore, request: Put) -> None:
 
 
 def put(store: MvccStore, request: Put) -> bytes:
-    """Execute a put that was checked."""
+    """Execute a put that has passed its checks."""
     key = request.key
     value = value_of(store.live[key]) if request.ignore_value else request.value
     lease = lease_of(store.live[key]) if request.ignore_lease else request.lease
@@ -222,7 +222,7 @@ def delete(store: MvccStore, request: Delete) -> bytes:
 
 
 def execute(store: MvccStore, made: Plan) -> bytes:
-    """Take the steps of a transaction.  `extension/etcd.h` repeats the update of one key."""
+    """Execute a transaction's plan.  `extension/etcd.h` reimplements the update of one key."""
     response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:
         if isinstance(step, Put):

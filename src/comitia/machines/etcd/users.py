@@ -1,9 +1,9 @@
 """Users, roles and their permissions.
 
-Every command carries the credentials of its client, and the machine judges them when it executes
-the command.  So a revoked permission is never used afterwards, whichever member the client asks.
-Tokens are signed with a secret in the state: they hold on every member and after a restart, until
-the user's password changes or authentication is disabled.
+Every command carries the credentials of its client, and the state machine checks them when it
+executes the command.  So a revoked permission is never used afterwards, whichever member the client
+asks.  Tokens are signed with a secret in the replicated state: they are valid on every member and
+after a restart, until the user's password changes or authentication is disabled.
 """
 
 from __future__ import annotations
@@ -23,42 +23,42 @@ from comitia.machines.varints import delimited, number
 ROOT = "root"
 READ, WRITE, READWRITE = range(3)
 
-# Credentials are empty, or one of these bytes and what it announces.
+# Credentials are empty, or one of these prefix bytes followed by its payload.
 TOKEN = b"t"
 """A token follows; it is ignored while authentication is disabled."""
 REQUIRED = b"T"
-"""A token must follow, because the member has a password."""
+"""A token follows and is mandatory, because the member has a password."""
 CERTIFIED = b"C"
 """The common name of the client's certificate follows, which is the name of its user."""
 OPERATOR = b"R"
 """The client knows the member's password, and may do everything."""
 GUEST = b"G"
-"""The name of a user of the cluster follows, who is no operator; since feature level 3.  It may use
-all keys but is not root; once authentication is enabled, it is etcd's user of that name.
+"""The name of a cluster user who is no operator follows; since feature level 3.  That user may use
+all keys but is not root; once authentication is enabled, it is the etcd user of that name.
 """
 
 Grant = tuple[bytes, bytes, int]
-"""The beginning and end of a range, and READ, WRITE or READWRITE."""
+"""A permission: the start and end of a key range, and READ, WRITE or READWRITE."""
 
 
 class User(msgspec.Struct, array_like=True):
-    """One user."""
+    """An etcd user: a password hash and roles."""
 
     hashed: bytes
     """The salted hash of the password; empty if the user only has a certificate."""
     since: int
-    """The revision of the users at which the password was set."""
+    """The auth revision at which the password was set; a new one invalidates older tokens."""
     roles: list[str] = []
 
 
 class PermittedRanges:
-    """The ranges that a user who is not root may read and write."""
+    """The key ranges that a user other than root may read and write."""
 
     def __init__(self, grants: list[Grant]) -> None:
         self._grants = sorted(grants)
 
     def require(self, access: int, begin: bytes, end: bytes = b"") -> None:
-        """Raise Refused unless the grants together cover the range."""
+        """Raise EtcdError unless the grants together cover the range."""
         end = end or begin + b"\0"
         for first, last, kind in self._grants:
             if kind in (access, READWRITE) and first <= begin:
@@ -71,7 +71,7 @@ class PermittedRanges:
         raise EtcdError(errors.PERMISSION_DENIED)
 
     def require_each(self, access: int, keys: Collection[bytes]) -> None:
-        """Raise Refused unless the grants cover all `keys`."""
+        """Raise EtcdError unless the grants cover all `keys`."""
         try:
             if keys:
                 self.require(access, min(keys), max(keys) + b"\0")
@@ -89,10 +89,10 @@ class AuthStore(msgspec.Struct, array_like=True):
     users: dict[str, User] = {}
     roles: dict[str, list[Grant]] = {}
 
-    # -- judging clients --
+    # -- authentication and authorization
 
     def name(self, credentials: bytes) -> str | None:
-        """Return the client's user, or None if it may do everything.  Raises Refused."""
+        """Return the client's user name; None if it has all permissions.  Raises EtcdError."""
         kind, shown = credentials[:1], credentials[1:]
         if kind == GUEST and not self.secret:
             return shown.decode(errors="replace")
@@ -114,7 +114,7 @@ class AuthStore(msgspec.Struct, array_like=True):
         return None if ROOT in self.users[name].roles else name
 
     def rights(self, credentials: bytes) -> PermittedRanges | None:
-        """Return the client's rights, or None if it may do everything.  Raises Refused."""
+        """Return the client's rights, or None if it may do everything.  Raises EtcdError."""
         if not (credentials or self.secret) or (name := self.name(credentials)) is None:
             return None
         if not self.secret:  # a `GUEST`
@@ -124,7 +124,7 @@ class AuthStore(msgspec.Struct, array_like=True):
         )
 
     def require_root(self, credentials: bytes) -> None:
-        """Raise Refused unless the client may do everything."""
+        """Raise EtcdError unless the client may do everything."""
         if self.name(credentials) is not None:
             raise EtcdError(errors.PERMISSION_DENIED)
 
@@ -134,7 +134,7 @@ class AuthStore(msgspec.Struct, array_like=True):
         signature = blake2b(signed, key=self.secret, digest_size=20).hexdigest()
         return f"{name.encode().hex()}.{signature}".encode()
 
-    # -- questions --
+    # -- queries
 
     def status(self, credentials: bytes, request: AuthRequest) -> bytes:
         return number(2, bool(self.secret)) + number(3, self.revision)
@@ -184,7 +184,7 @@ class AuthStore(msgspec.Struct, array_like=True):
         credentials: bytes,
         request: AuthRequest,
     ) -> bytes:
-        """Make one of the following changes."""
+        """Require root, apply `how` (one of the methods below), and advance the auth revision."""
         self.require_root(credentials)
         how(self, request)
         self.revision += 1

@@ -1,10 +1,10 @@
-"""A Redis database, replicated: strings, keys, deadlines, counters and transactions.
+"""The Redis state machine: all data types, expiry, transactions, scripts and users.
 
-`keyspace.py` stores the keys, and `command_spec.py` declares commands; each of `strings.py`,
-`counters.py`, `keys.py` and `expiry.py` is a table of declarations.  The reference for replies and
-errors is redis-server 7.0.  `scripts` runs Lua.
+`machine.py` executes batches, `keyspace.py` stores the keys, and `types` has the data structures.
+`commands` implements the commands, in the form that `command_spec.py` defines.  `scripts` runs Lua,
+and `rdb` reads and writes the format of DUMP and of saved files.
 
-**Left out**, so far: LCS.
+The reference for replies and errors is redis-server 7.0.
 """
 
 from comitia.machines.redis.commands import DATA

@@ -1,4 +1,4 @@
-"""Users, and their rights to commands, keys and channels, as in the ACL of Redis.
+"""Redis ACLs: users, and their permissions for commands, keys and channels.
 
 They are part of the replicated state, with hashes instead of passwords.  A rule for commands is a
 sign followed by a category, a command, or a subcommand; the last matching rule decides.  A user may
@@ -42,7 +42,7 @@ CATEGORIES = (
 
 
 def categories_of(command: Command) -> list[str]:
-    """Return the categories of a command."""
+    """Return the ACL categories of a command, such as `read`, `fast` or `keyspace`."""
     names = [*command.categories]
     if command.group != "scripting":
         names += [name for flag, name in _FLAGS.items() if flag in command.flags]
@@ -60,7 +60,7 @@ def hashed(password: bytes) -> bytes:
 
 
 class AclUser(msgspec.Struct, frozen=True, array_like=True):
-    """A user, as an immutable value."""
+    """An ACL user with its passwords and rules; immutable, so a change creates a new one."""
 
     name: bytes
     on: bool = False
@@ -71,7 +71,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
     """The hashes of the passwords."""
     commands: tuple[bytes, ...] = (b"-@all",)
     keys: tuple[bytes, ...] = ()
-    """Patterns for keys, one of which must match."""
+    """Patterns of the keys that may be both read and written."""
     channels: tuple[bytes, ...] = ()
     readable: tuple[bytes, ...] = ()
     """Patterns of keys that may only be read."""
@@ -80,19 +80,19 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
     the old value.
     """
     selectors: tuple[AclUser, ...] = ()
-    """Further sets of rules, each as a user without name and password."""
+    """Additional sets of rules, each stored as a user without name and password."""
     sasl: tuple[tuple[bytes, bytes], ...] = ()
-    """Hashes of passwords, each with a key for SASL.  Only members write the rule `$hash:key` that
-    adds one, from feature level 3 on.
+    """Pairs of a password hash and its SASL key.  They are added by the rule `$hash:key`, which
+    only members send, from feature level 3 on.
     """
 
     def row(self) -> tuple[object, ...]:
-        """Return the fields for a snapshot; without keys, they are those of earlier versions."""
+        """Return the fields for a snapshot; without SASL keys, in the form of older versions."""
         *fields, _, _ = msgspec.structs.astuple(self)
         return *fields, [each.row() for each in self.selectors], *[self.sasl] * bool(self.sasl)
 
     def uses(self, service: str) -> bool:
-        """Does a rule such as `+@zookeeper` name this service?  `+@all` means only commands."""
+        """Return whether a rule such as `+@zookeeper` grants `service`; `+@all` does not."""
         return any(b"+@" + service.encode() in rules.commands for rules in self.each)
 
     @property
@@ -102,7 +102,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def everything(self) -> bool:
-        """Does the user have all rights?"""
+        """Whether the user may use all commands, keys and channels."""
         everywhere = (b"*",)
         return self.commands == (b"+@all",) and self.keys == self.channels == everywhere
 
@@ -115,7 +115,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
         return _runs(self.commands, name, categories)
 
     def patterns(self) -> list[bytes]:
-        """Return the rules for keys."""
+        """Return the key patterns in ACL syntax, such as `~cache:*` or `%R~logs:*`."""
         return [
             *(b"~" + each for each in self.keys),
             *(b"%R~" + each for each in self.readable),
@@ -123,7 +123,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
         ]
 
     def words(self) -> list[bytes]:
-        """Return the rules that define this user."""
+        """Return the ACL rules that would recreate this user, as ACL LIST shows them."""
         return [
             b"on" if self.on else b"off",
             *([b"nopass"] if self.nopass else []),
@@ -160,11 +160,11 @@ class AclDenial(msgspec.Struct, frozen=True):
     """The reason why a user may not execute a command."""
 
     reason: str
-    """The kind of object that is denied: command, key or channel."""
+    """What was denied: "command", "key" or "channel"."""
     object: bytes
-    """The denied object."""
+    """The name of the denied command, key or channel."""
     place: int = 0
-    """The object's position among those of the command."""
+    """The index of the denied key or channel among those of the command."""
 
     @property
     def failure(self) -> Failure:
@@ -197,7 +197,7 @@ def denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial 
 
 
 def _denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
-    """Return the reason why the rules of `user`, without its selectors, deny it."""
+    """Check a command against one set of rules, ignoring selectors; None if it is allowed."""
     if not user.runs(command):
         return AclDenial("command", command.name.lower().encode())
     name = command.name
@@ -233,7 +233,7 @@ _WRITING = frozenset((
     "ZREMRANGEBYLEX", "ZADD", "ZREM", "XACK", "XCLAIM", "XAUTOCLAIM", "XADD", "XTRIM", "XDEL",
     "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE",
 ))  # fmt: skip
-"""Commands that write without revealing old values; all others that write do both."""
+"""Commands that need only write access; all other writing commands also need read access."""
 _APART = {
     **dict.fromkeys(
         [
@@ -255,11 +255,11 @@ _APART = {
     **dict.fromkeys(["COPY", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER"], (READ, WRITE)),
     "PFMERGE": (BOTH, READ),
 }
-"""The access of commands to their first key, and to the others."""
+"""For commands whose keys differ in access: that to the first key, and that to the others."""
 
 
 def _does(command: Command, args: Sequence[bytes], position: int) -> str:
-    """Return the access of `command` to its key at `position` among the keys."""
+    """Return the access (READ, WRITE or BOTH) that `command` needs for its key `position`."""
     if command.name in _APART:
         return _APART[command.name][position > 0]
     if command.name == "SET":
@@ -270,7 +270,7 @@ def _does(command: Command, args: Sequence[bytes], position: int) -> str:
 
 
 def hears(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
-    """May `user` subscribe to all these channels, or to these patterns if taken `literally`?"""
+    """Return whether `user` may subscribe to all `names`; set `literally` if they are patterns."""
     channels = [channel for rules in user.each for channel in rules.channels]
     return _outside("channel", channels, names, literally) is None
 
@@ -278,7 +278,7 @@ def hears(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
 def _outside(
     reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
 ) -> AclDenial | None:
-    """Return the first of `named` that matches none of the patterns in `allowed`."""
+    """Return a denial for the first of `named` that matches no pattern in `allowed`, or None."""
     if b"*" in allowed:
         return None
     fits: list[Callable[[bytes], object]] = [
@@ -291,7 +291,7 @@ def _outside(
 
 
 def joined(rules: Iterable[bytes]) -> list[bytes]:
-    """Return `rules` with each selector in one piece, since clients may send it in several."""
+    """Merge the parts of each `(selector)` in `rules`, which may arrive as several arguments."""
     found: list[bytes] = []
     begun: list[bytes] = []
     for rule in rules:
@@ -308,7 +308,7 @@ def joined(rules: Iterable[bytes]) -> list[bytes]:
 
 
 def ruled(user: AclUser, rules: Iterable[bytes]) -> AclUser:
-    """Return `user` changed by `rules`, one after the other.  Refuse an invalid rule."""
+    """Return `user` with `rules` applied in order.  Raises CommandError for an invalid rule."""
     for rule in rules:
         try:
             user = _ruled(user, rule)
@@ -338,7 +338,7 @@ _ALONE = frozenset((
     b"on", b"off", b"nopass", b"resetpass", b"reset", b"sanitize-payload",
     b"skip-sanitize-payload", b"clearselectors",
 ))  # fmt: skip
-"""Rules about a user that selectors cannot have."""
+"""Rules that apply to a user as a whole, and are invalid inside a selector."""
 
 
 def _ruled(user: AclUser, rule: bytes) -> AclUser:
@@ -372,7 +372,7 @@ def _ruled(user: AclUser, rule: bytes) -> AclUser:
     if (pattern := _KEYS.fullmatch(rule)) is not None:
         field = _FIELDS.get((pattern[1] or b"RW").upper(), "keys")
         if b"*" in user.keys and pattern[2] != b"*":
-            _added(user.keys, pattern[2], "keys")  # this explains the refusal
+            _added(user.keys, pattern[2], "keys")  # raises the error that Redis reports for this
         if field == "keys" and pattern[2] == b"*":
             return _ruled(user, b"allkeys")
         return msgspec.structs.replace(

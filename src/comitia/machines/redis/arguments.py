@@ -10,11 +10,11 @@ INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 MAX_STRING = 4 << 20
 """The longest string, in bytes, however it was created (Redis allows 512 MiB).
 
-It crosses the log in one piece, and heartbeats wait behind it.  Through three nodes on a busy
-machine a MiB takes 30 to 50 ms; followers that hear nothing for 300 ms elect another leader.
+A string passes through the log in one piece, and heartbeats wait behind it.  Through three nodes on
+a busy host a MiB takes 30 to 50 ms; followers that hear nothing for 300 ms elect another leader.
 """
 FIRST_MAX_STRING = 32 << 20
-"""The limit while members of the first release take part, and for the contents of their logs."""
+"""The limit at feature level 0: beside members of the first release, and in their logs."""
 
 NOT_AN_INTEGER = Failure("ERR value is not an integer or out of range")
 NOT_AN_INT32 = Failure("ERR value is out of range, value must between -2147483648 and 2147483647")
@@ -28,7 +28,7 @@ TOO_LONG = Failure("ERR string exceeds maximum allowed size (proto-max-bulk-len)
 
 
 class CommandError(Exception):
-    """Raised by a command before it has changed anything; carries the failure to answer."""
+    """Raised by a command before it has changed anything; `failure` becomes its reply."""
 
     def __init__(self, failure: Failure) -> None:
         super().__init__(failure.text)
@@ -36,7 +36,7 @@ class CommandError(Exception):
 
 
 def integer(data: bytes, failure: Failure = NOT_AN_INTEGER) -> int:
-    """Return the 64-bit integer written as Redis writes it: no spaces, plus, or leading zeros."""
+    """Parse a 64-bit integer as strictly as Redis: no spaces, plus sign or leading zeros."""
     try:
         number = int(data) if len(data) <= 20 else INT64_MAX + 1
     except ValueError:
@@ -47,7 +47,7 @@ def integer(data: bytes, failure: Failure = NOT_AN_INTEGER) -> int:
 
 
 def int32(data: bytes, failure: Failure | None = None) -> int:
-    """Return the 32-bit integer in `data`; refuse others with `failure`, if one is given."""
+    """Parse a 32-bit integer; otherwise raise CommandError, with `failure` if that is given."""
     number = integer(data, failure or NOT_AN_INTEGER)
     if -(1 << 31) <= number < 1 << 31:
         return number
@@ -55,7 +55,7 @@ def int32(data: bytes, failure: Failure | None = None) -> int:
 
 
 def at_least(least: int, data: bytes, failure: Failure) -> int:
-    """Return the 64-bit integer in `data`; refuse others, and smaller ones, with `failure`."""
+    """Parse a 64-bit integer of at least `least`; otherwise raise CommandError with `failure`."""
     number = integer(data, failure)
     if number < least:
         raise CommandError(failure)
@@ -63,12 +63,12 @@ def at_least(least: int, data: bytes, failure: Failure) -> int:
 
 
 def positive(data: bytes) -> int:
-    """Return the 64-bit integer in `data`, which is 0 or more."""
+    """Parse a 64-bit integer that is 0 or more; otherwise raise CommandError."""
     return at_least(0, data, NOT_POSITIVE)
 
 
 def database(data: bytes, count: int) -> int:
-    """Return the number of one of `count` databases."""
+    """Parse a database number, which must be below `count`; otherwise raise CommandError."""
     number = int32(data)
     if not 0 <= number < count:
         raise CommandError(NO_SUCH_DATABASE)
@@ -76,7 +76,7 @@ def database(data: bytes, count: int) -> int:
 
 
 def is_integer(data: bytes) -> bool:
-    """Would `integer` accept this?"""
+    """Return whether `data` is a 64-bit integer in the strict form that `integer` parses."""
     try:
         integer(data)
     except CommandError:
@@ -85,7 +85,7 @@ def is_integer(data: bytes) -> bool:
 
 
 def span(start: int, end: int, length: int) -> slice:
-    """Return positions `start` to `end`, both included and negative from the end, as a slice."""
+    """Convert GETRANGE's inclusive `start` and `end` (negative: from the end) to a slice."""
     if start < 0 and end < 0 and start > end:
         return slice(0, 0)
     start = max(start + length, 0) if start < 0 else start
@@ -94,7 +94,7 @@ def span(start: int, end: int, length: int) -> slice:
 
 
 def places(start: int, end: int, length: int) -> tuple[int, int]:
-    """Return the first position and the one after the last, for `start` to `end`, both included.
+    """Convert the inclusive indexes `start` and `end` to a half-open range within `length`.
 
     Negative ones count from the end; an empty range gives 0 and 0.
     """
@@ -107,7 +107,7 @@ MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 
 
 def deadline(now_ms: int, unit: bytes, amount: bytes, command: str) -> int:
-    """Return the deadline in ms that option `unit` (EX, PX, EXAT, PXAT) and `amount` set."""
+    """Return the absolute deadline in ms for option `unit` (EX, PX, EXAT, PXAT) and `amount`."""
     scale = MS_PER_UNIT[unit]
     value = integer(amount)
     start_ms = 0 if unit.endswith(b"AT") else now_ms
@@ -122,7 +122,7 @@ def invalid_expiry(command: str) -> Failure:
 
 
 def flags_of(args: Sequence[bytes], known: frozenset[bytes]) -> frozenset[bytes]:
-    """Return the options `args` in capitals; refuse any that is not `known`."""
+    """Return the options `args` in upper case; raise CommandError if one is not `known`."""
     flags = frozenset(arg.upper() for arg in args)
     if flags <= known:
         return flags

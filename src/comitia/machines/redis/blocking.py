@@ -1,8 +1,8 @@
 """Blocking commands: how a command such as BLPOP waits if it finds nothing.
 
-The log never waits.  There such a command acts as in a transaction: it takes an available element,
-or answers that there is none.  The client's member tries again whenever one of the command's keys
-was filled: see `comitia.frontends.redis.blocked_clients`.
+The state machine never waits.  It executes such a command as in a transaction: it takes an
+available element, or replies that there is none.  The client's member retries whenever one of the
+command's keys has received elements: see `comitia.frontends.redis.blocked_clients`.
 """
 
 from __future__ import annotations
@@ -22,32 +22,30 @@ Args = Sequence[bytes]
 
 @dataclass(frozen=True, slots=True)
 class BlockingSpec:
-    """The properties of a blocking command; the first argument of some functions
-    is a `Keyspace`.
-    """
+    """Describes how a command blocks, as functions of its arguments and perhaps a `Keyspace`."""
 
     ms: Callable[[Args], int | None]
-    """The longest time to wait, 0 for ever; None: no wait.
+    """Returns the timeout in ms: 0 for no limit, None if the command does not block.
 
-    Raises Refusal for invalid arguments.
+    Raises CommandError for invalid arguments.
     """
     keys: Callable[[Args], Sequence[bytes]]
-    """The keys to wait for."""
+    """Returns the keys to wait for."""
     served: Callable[[Any, Args], int]
-    """The number of clients with this command that could be answered now.
+    """Returns how many clients blocked on this command could be served now.
 
-    Raises Refusal for an error.
+    Raises CommandError for an error.
     """
     rivals: Callable[[Args], Hashable]
-    """Equal for commands that compete for the same elements."""
+    """Returns a value that is equal for commands that compete for the same elements."""
     settled: Callable[[Any, Args], Args] = lambda db, args: args
-    """The command for later attempts, with values such as `$` replaced by their present meaning."""
+    """Returns the command to retry, with relative arguments such as `$` resolved."""
     changed: Callable[[Any, Args, Failure], Failure | None] = lambda db, args, failure: (
         None if failure == WRONG_TYPE else failure
     )
-    """The error for a client that already waits when `served` refuses; None: it goes on waiting."""
+    """Maps an error of `servable` to the reply for a blocked client; None keeps it blocked."""
     scripts: bool = True
-    """May scripts call it?  It never waits there."""
+    """Whether scripts may call it with a timeout; it never blocks in a script."""
 
 
 _NO_TIME = Failure("ERR timeout is not a float or out of range")
@@ -55,7 +53,7 @@ _NEGATIVE = Failure("ERR timeout is negative")
 
 
 def patience(data: bytes) -> int:
-    """Return the time that a command may wait, in ms, from one in seconds; 0 means for ever."""
+    """Parse a timeout in seconds, and return it in ms; 0 means no limit."""
     ms = double(data, _NO_TIME) * 1000
     if not -1 < ms <= INT64_MAX:
         raise CommandError(_NEGATIVE)
@@ -67,9 +65,7 @@ def taking(
     keys: Callable[[Args], Sequence[bytes]],
     ms: Callable[[Args], int],
 ) -> BlockingSpec:
-    """Return the `BlockingSpec` of a command that takes elements of the first container
-    that is not empty.
-    """
+    """Return the `BlockingSpec` of a command that pops from the first non-empty of `keys`."""
 
     def served(db: Any, args: Args) -> int:
         return next((len(there) for key in keys(args) if (there := db.look(key, kind))), 0)

@@ -1,7 +1,7 @@
 """value-max-elements: limits the number of elements in a value.
 
 A client that requests all elements of a large value makes all others wait, so operators can limit
-the size.  The limit is part of the state.  The machine itself refuses commands that might add to a
+the size.  The limit is replicated.  The state machine itself refuses commands that might add to a
 value at the limit, equally on all members, also in scripts and transactions.  A single command may
 exceed the limit.
 """
@@ -44,11 +44,11 @@ _GROWING: Final[dict[str, Callable[[Args], Args]]] = {
     **dict.fromkeys(("LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "SMOVE"), _second),
     **dict.fromkeys(("SUNIONSTORE", "ZUNIONSTORE"), _sources),
 }  # fmt: skip
-"""Commands that may add elements, each with the keys whose elements count."""
+"""Commands that may add elements; each maps its keys to those whose size is checked."""
 
 
 def bounded(command: Command) -> Function:
-    """Return a function that executes `command`, but refuses it for a value at the limit."""
+    """Wrap the function of `command`, so that it refuses to grow a value that is at the limit."""
     function, growing = command.function, _GROWING.get(command.name)
     if growing is None:
         return function

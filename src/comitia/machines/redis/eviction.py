@@ -1,7 +1,7 @@
 """maxmemory: limits the stored data, and chooses the keys to remove beyond the limit.
 
-The limit is part of the state.  One member measures the stored data, a few shards at a time, picks
-keys, and removes them by ordinary commands in the log.  So all members remove the same keys.
+The limit is replicated.  One member measures the stored data, a few shards at a time, picks keys,
+and evicts them by ordinary commands in the log.  So all members evict the same keys.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ Args = Sequence[bytes]
 POLICIES: Final = (
     "noeviction", "allkeys-lru", "volatile-lru", "allkeys-random", "volatile-random", "volatile-ttl"
 )  # fmt: skip
-"""The supported policies; those by frequency of use are missing, because nobody counts that."""
+"""The supported policies; LFU is missing, because access frequency is not tracked."""
 SAMPLES: Final = 4
-"""The size of the sample of which the key unused for longest is removed."""
+"""LRU eviction samples this many keys for each key that it evicts."""
 
 GROUPS: Final = 256
-"""The number of groups in which shards are measured."""
+"""The shards are measured in this many groups, one group per WEIGH command."""
 
 
 def limit(db: Keyspace, args: Args) -> Reply:
@@ -41,7 +41,7 @@ def limit(db: Keyspace, args: Args) -> Reply:
 
 
 def used(db: Keyspace, args: Args) -> Reply:
-    """USED key ...: clients of a member have read these keys."""
+    """USED key ...: mark these keys as recently used, because clients of a member read them."""
     if (uses := db.databases.uses) is not None:
         for key in args[1:]:
             uses.on_touch((db.number, key))
@@ -49,8 +49,8 @@ def used(db: Keyspace, args: Args) -> Reply:
 
 
 def weigh(db: Keyspace, args: Args) -> Reply:
-    """WEIGH group: return the limit, the policy, all keys, and the bytes and keys of a
-    group of shards.
+    """WEIGH group: measure one group of shards.  Returns the limit, the policy, the total number of
+    keys, and the bytes and the number of keys in the group.
     """
     first, databases = integer(args[1]) % GROUPS * SHARDS // GROUPS, db.databases
     group = range(first, first + SHARDS // GROUPS)
@@ -63,7 +63,7 @@ def weigh(db: Keyspace, args: Args) -> Reply:
 
 
 def victims(db: Keyspace, args: Args) -> Reply:
-    """VICTIMS count shard: return the commands that remove about this many keys, by the policy.
+    """VICTIMS count shard: return the commands that evict about `count` keys, by the policy.
 
     If the policy allows only keys with a deadline, the commands check that again when they run.
     """
@@ -85,7 +85,7 @@ def victims(db: Keyspace, args: Args) -> Reply:
 
 
 def _some(db: Keyspace, first: int, mortal: bool, count: int) -> list[bytes]:
-    """Return `count` keys of shards from `first` on, the least recently used first."""
+    """Pick `count` keys from shard `first` on, by LRU if tracked; `volatile`: with deadlines."""
     uses, number = db.databases.uses, db.number
     if uses is None:
         return [*islice(_of_shards(db, first, mortal), count)]
@@ -94,6 +94,6 @@ def _some(db: Keyspace, first: int, mortal: bool, count: int) -> list[bytes]:
 
 
 def _of_shards(db: Keyspace, first: int, mortal: bool) -> Iterator[bytes]:
-    """Yield the keys from a shard on; the distribution of keys among shards looks random."""
+    """Yield the keys of all shards from `first` on, which is as good as a random order."""
     for index in range(first, first + SHARDS):
         yield from db.mortals(index % SHARDS) if mortal else db.visible(index % SHARDS)

@@ -9,12 +9,11 @@ from functools import lru_cache
 
 @lru_cache(256)
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
-    """Return a function that tests whether bytes match `pattern`: `*`, `?`, `[a-c]`,
-    `[^x]`, backslash.
+    """Compile a glob pattern (`*`, `?`, `[a-c]`, `[^x]`, backslash) into a predicate on bytes.
 
-    Linear in the key times the length of the longest piece: each star stops at the first place
-    where the piece after it fits.  That is enough, because a later star can match any
-    remaining bytes.
+    Matching takes time linear in the key times the length of the longest piece between stars: each
+    star stops at the first place where the piece after it fits.  That is enough, because a later
+    star can match any remaining bytes.
     """
     pieces = [b""]  # regular expressions of the pieces between the stars
     position = 0
@@ -42,7 +41,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _class(pattern: bytes, position: int) -> tuple[bytes, int]:
-    """Return the regular expression of a class that begins at `position`, and its end.
+    """Translate the character class at `position` to a regular expression; also return its end.
 
     An unclosed class extends to the end of the pattern; an empty one matches nothing.
     """

@@ -1,9 +1,9 @@
-"""Reports changed keys to listeners: to watches, and to listeners on this member only.
+"""Listeners for key changes: WATCH, blocked clients, keyspace events and client-side caching.
 
-A blocking command waits for a key to be filled, a subscriber for a message, a client that keeps
-copies for any change.  Only a client's own member knows what the client waits for; this is
-never part of the replicated state.  A `BatchEvents` is collected while a batch is executed, and
-delivered after it.
+A blocked client waits for a key to receive elements, a subscriber for a message, a caching client
+for any change.  Only a client's own member knows what the client waits for; this is never part of
+the replicated state.  `BatchEvents` are collected while a batch is executed, and delivered after
+it.
 """
 
 from __future__ import annotations
@@ -12,30 +12,28 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 Place = tuple[int, bytes]
-"""(number of a database, key in it)."""
+"""A database number and a key in that database."""
 
 
 def session_key(session: bytes) -> bytes:
-    """Return the pseudo-key of database 0 that is touched when a session of
-    `comitia.machines.locks` has news.
-    """
+    """Return the pseudo-key of database 0 that is touched to wake a lock session's client."""
     return b"comitia:session:" + session
 
 
 class KeyListener(Protocol):
-    """A listener that learns of every change while it is among the `KeyListeners`."""
+    """The interface of an object that is notified of every change to a key."""
 
     def on_touch(self, place: Place) -> None:
-        """Note a change at `place`."""
+        """Called when the key at `place` is written, removed or given another deadline."""
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Database `number` was replaced; `there` tests whether a key existed before
-        or exists now.
+        """Called when database `number` is flushed or swapped; `there` tests whether a key exists
+        before or after that.
         """
 
 
 KeyListeners = list[KeyListener]
-"""The listeners: usually none, so that a command only checks for an empty list."""
+"""The registered listeners: usually none, so that a command only checks for an empty list."""
 
 
 class Publication(NamedTuple):
@@ -48,7 +46,7 @@ class Publication(NamedTuple):
 
 
 class BatchEvents:
-    """The effects of one batch, in order."""
+    """A `KeyListener` that collects the keys which one batch changed, for blocked clients."""
 
     __slots__ = ("filled", "missed", "replaced", "touched")
 
@@ -60,7 +58,7 @@ class BatchEvents:
         self.filled: list[Place] = []
         """The `touched` keys that hold a container at the end of the batch."""
         self.missed = False
-        """The state came as a snapshot, so the changes before it are unknown."""
+        """Whether the state was replaced by a snapshot, so that the changed keys are unknown."""
 
     def __bool__(self) -> bool:
         return bool(self.touched or self.replaced or self.missed)
@@ -75,17 +73,17 @@ class BatchEvents:
 
 
 class ChangedKeys:
-    """The keys that a batch has changed, for clients that cache them."""
+    """A `KeyListener` that collects a batch's changed keys, for client-side cache invalidation."""
 
     __slots__ = ("by", "everything", "keys")
 
     def __init__(self) -> None:
         self.by = -1
-        """The place of the present command in the batch; -1 while expired keys are removed."""
+        """The index of the current command in the batch; -1 while expired keys are removed."""
         self.keys: dict[bytes, list[int]] = {}
         """The changed keys of all databases, each with the commands that changed it."""
         self.everything = False
-        """A database was emptied or swapped, or the state came as a snapshot."""
+        """Whether all keys must be invalidated: after a flush, a swap or a snapshot."""
 
     def __bool__(self) -> bool:
         return self.everything or bool(self.keys)

@@ -1,13 +1,13 @@
-"""The keys of one database: sharded, with deadlines, and with snapshots that never block commands.
+"""The keys of one database: sharded, with deadlines, and with copy-on-write snapshots.
 
 Keys are spread over `SHARDS` dictionaries by CRC-32.  A snapshot keeps references to the shards,
 and a shard is copied at its first write after that.  So the snapshot keeps showing the moment it
 was taken, at the cost of one shard at a time (Redis forks the whole process).  The copy holds the
 same containers, each of which is copied at its own first write.
 
-Time is that of the machine, which only batches advance.  A key whose deadline has passed is
-invisible at once.  It is removed soon after, with a limited number of others, at the same place of
-the log on all members.
+Time is cluster time, which only batches advance.  A key whose deadline has passed is invisible at
+once.  It is removed soon after, with a limited number of others, at the same position of the log on
+all members.
 
 Commands are functions of a `Keyspace` and of their arguments.  Those for strings use `get`, `put`
 and `update`.  Those for containers read one with `look`, and change it like this:
@@ -54,15 +54,15 @@ def weight(key: bytes, value: Value) -> int:
 
 
 class Keyspace:
-    """Values and deadlines by key."""
+    """One Redis database: its keys with their values and deadlines."""
 
     def __init__(self, databases: Databases, number: int) -> None:
         self.databases, self.number = databases, number
         """All databases, and the number of this one."""
         self.time_ms = databases.cluster.time_ms
-        """The machine's time, which only batches advance: it determines which keys exist."""
+        """The cluster time, which only batches advance: it determines which keys have expired."""
         self.now_ms = databases.cluster.time_ms
-        """The time from which a time to live is counted down: that of the batch, or of the read."""
+        """The time against which TTL replies are computed: that of the batch, or of the read."""
         self._ears = databases.ears
         self._frozen: dict[int, Values] = {}
         self._empty()
@@ -78,7 +78,7 @@ class Keyspace:
     # -- reading: never changes anything, so that reads need no log --
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the string at `key`, or None.  Raises Refusal if the key holds another type."""
+        """Return the string at `key`, or None.  Raises CommandError if it holds another type."""
         index = crc32(key) & _MASK
         value = self._shards[index].get(key)
         if type(value) is bytes and index not in self._deadlines:
@@ -92,7 +92,7 @@ class Keyspace:
     def look(self, key: bytes, kind: type[C]) -> C | None:
         """Return the container at `key`, for reading only, or None.
 
-        Raises Refusal if the key holds another type.
+        Raises CommandError if the key holds another type.
         """
         value = self.value(key)
         if value is None or type(value) is kind:
@@ -108,7 +108,7 @@ class Keyspace:
         return None if self.expired(key) else value
 
     def values(self, entries: Iterable[Sequence[bytes]]) -> list[Value | None]:
-        """Return the result of `value` for each of `entries`: a command name and a key."""
+        """Return the value for each of `entries`, which are commands of the form `GET key`."""
         shards, deadlines = self._shards, self._deadlines
         found: list[Value | None] = []
         for _, key in entries:
@@ -121,12 +121,12 @@ class Keyspace:
         return self._deadlines.get(crc32(key) & _MASK, _NONE).get(key)
 
     def expired(self, key: bytes) -> bool:
-        """Is `key` past its deadline and not yet removed?"""
+        """Return whether `key` is past its deadline but not yet removed."""
         deadline = self.deadline(key)
         return deadline is not None and deadline <= self.time_ms
 
     def passed(self, deadline_ms: int) -> bool:
-        """Has this deadline passed, so that a key which gets it ends at once?"""
+        """Return whether `deadline_ms` has passed, so that a key with it would expire at once."""
         return deadline_ms <= self.time_ms
 
     def __len__(self) -> int:
@@ -153,14 +153,14 @@ class Keyspace:
         return [key for _, key in self._queue[:count]]
 
     def weigh(self, index: int) -> tuple[int, int]:
-        """Return the approximate size in bytes and the number of the keys of shard `index`."""
+        """Return the estimated bytes of memory and the number of keys of shard `index`."""
         shard = self._shards[index]
         return sum([weight(key, value) for key, value in shard.items()]), len(shard)
 
     # -- writing --
 
     def put(self, key: bytes, value: Value) -> None:
-        """Give `key` this value and no deadline; nothing else may hold or change a container."""
+        """Set `key` to `value` and clear its deadline; a container must not be shared elsewhere."""
         index = crc32(key) & _MASK
         shard = self._shards[index]
         if self._frozen and self._frozen.get(index) is shard:
@@ -172,7 +172,7 @@ class Keyspace:
             self._touch(key)
 
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
-        """Do the same as `put` for each of `entries`: a command name, a key and its string."""
+        """Like `put` for each of `entries`, which are commands of the form `SET key value`."""
         if self._ears:
             for _, key, value in entries:
                 self.put(key, value)
@@ -193,9 +193,9 @@ class Keyspace:
         stop: int,
         otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]],
     ) -> list[Reply]:
-        """Let the extension execute a range of `commands`; `otherwise` executes all but the simple.
+        """Execute commands `start` to `stop` in the C extension; `otherwise` is its fallback.
 
-        `extension/keys.h` repeats the simple cases of `value`, `put` and `remove`.
+        `extension/keys.h` reimplements the simple cases of `value`, `put` and `remove`.
         """
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
         return commands.execute(
@@ -203,17 +203,17 @@ class Keyspace:
         )
 
     def update(self, key: bytes, value: bytes) -> None:
-        """Give `key` this string, and keep a deadline that has not passed."""
+        """Set `key` to the string `value`, and keep its deadline unless that has passed."""
         deadline = self.deadline(key)
         self.put(key, value)
         if deadline is not None and not self.passed(deadline):
             self._die_at(key, deadline)
 
     def writable(self, key: bytes, kind: type[C]) -> C:
-        """Return the container at `key` for changes, or a new one that is not stored yet.
+        """Return the container at `key` ready to be changed, or a new one that is not stored yet.
 
         Call this only after all checks of the command, and call `wrote` after a change.  Raises
-        Refusal if the key holds another type.
+        CommandError if the key holds another type.
         """
         value = self.look(key, kind)
         if value is None:
@@ -224,9 +224,7 @@ class Keyspace:
         return value
 
     def wrote(self, key: bytes, value: Container) -> None:
-        """Store `value`, which `writable` returned and the command changed, or
-        remove it if empty.
-        """
+        """Finish changing a container from `writable`: store it, or remove the key if empty."""
         if not value:
             self.remove(key)
             return
@@ -237,9 +235,7 @@ class Keyspace:
             self._touch(key)
 
     def take(self, key: bytes) -> Value | None:
-        """Remove `key` and return its value, for another key to hold; None if it
-        was not visible.
-        """
+        """Remove `key` and return its value, unshared from any snapshot; None if it is missing."""
         value = self.value(key)
         if isinstance(value, Container):
             value = self.writable(key, type(value))
@@ -259,7 +255,7 @@ class Keyspace:
         return was
 
     def expire(self, key: bytes, deadline_ms: int) -> None:
-        """Give the present `key` a deadline."""
+        """Set the deadline of `key`, which must exist."""
         shard = self._writable(crc32(key) & _MASK)
         assert key in shard, "a deadline for a key that is not there"
         self._live_on(key)
@@ -300,18 +296,14 @@ class Keyspace:
             ear.on_touch((self.number, key))
 
     def note(self, event: str, key: bytes) -> None:
-        """Publish an event of the stream at `key` that is not a change of the key, or not
-        the first one.
-        """
+        """Publish a secondary keyspace event of the stream at `key`, such as `xgroup-create`."""
         if self.databases.notices is not None:
             self.databases.notices.note(event, (self.number, key))
 
     # -- time --
 
     def advance(self, time_ms: int, most: int) -> int:
-        """Advance the time to `time_ms`: remove at most `most` expired keys, and
-        return how many.
-        """
+        """Set the time, and remove at most `most` expired keys; return how many were removed."""
         self.time_ms = self.now_ms = time_ms
         removed = 0
         while removed < most and self.next_deadline() <= time_ms:
@@ -326,12 +318,12 @@ class Keyspace:
     # The following methods change a shard that is already writable.
 
     def _die_at(self, key: bytes, deadline_ms: int) -> None:
-        """Give `key`, which has no deadline, this one."""
+        """Set the deadline of `key`, which must not have one."""
         self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
         self._queue.add((deadline_ms, key))
 
     def _live_on(self, key: bytes) -> bool:
-        """Remove the deadline of `key`, if it has one."""
+        """Remove the deadline of `key`; return whether it had one."""
         index = crc32(key) & _MASK
         deadlines = self._deadlines.get(index, _NONE)
         if key not in deadlines:
@@ -351,10 +343,10 @@ class Keyspace:
         shard = self._shards[index] = self._shards[index].copy()
         return shard
 
-    # -- the whole --
+    # -- snapshots and digests
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present keys, in about one chunk per shard; one snapshot at a time."""
+        """Return a copy-on-write snapshot, about one chunk per shard; only one at a time."""
         frozen = self._frozen = dict(enumerate(self._shards))
         return self._chunks(frozen, self._deadlines.copy())
 
@@ -371,14 +363,14 @@ class Keyspace:
             frozen.clear()  # an abandoned snapshot keeps no memory alive
 
     def restore(self, part: KeyChunk) -> None:
-        """Add the keys of one chunk; raises the errors of `chunks.restored`."""
+        """Add the keys of one snapshot chunk; raises the errors of `snapshot_chunks.restored`."""
         for key, held in part.values.items():
             snapshot_chunks.restored(self._shards[crc32(key) & _MASK], key, held)
         for key, deadline_ms in part.deadlines.items():
             self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
 
     def restored(self) -> None:
-        """All chunks are loaded: rebuild the derived data."""
+        """Finish loading a snapshot: rebuild the indexes that the chunks do not contain."""
         for shard in self._shards:
             for value in shard.values():
                 if isinstance(value, Container):
@@ -388,7 +380,7 @@ class Keyspace:
         )
 
     def digest(self) -> bytes:
-        """Return 32 bytes that are equal for keyspaces with equal keys in the same order."""
+        """Return a 32-byte hash of the keys, their order, their values and their deadlines."""
         if not self.databases.cluster.level:
             return self._first_digest()
         digest = blake2b(digest_size=32)
@@ -398,9 +390,7 @@ class Keyspace:
         return digest.digest()
 
     def _first_digest(self) -> bytes:
-        """Return the digest of the first version, which its members and the seals of
-        its backups use.
-        """
+        """Return the digest as the first release computed it, for its members and its backups."""
         digest = blake2b(as_chunk(self.time_ms), digest_size=32)
         for index, shard in enumerate(self._shards):
             deadlines = self._deadlines.get(index, _NONE)

@@ -1,8 +1,8 @@
 """Keyspace notifications: the effects of commands on keys, as messages for subscribers.
 
-The selection of events is part of the state, so every member publishes the same ones.  Only members
-with subscribers create the messages, from the name of a command and the keys that it has touched,
-in order.  The log contains none of them.
+The selection of events is replicated, so every member publishes the same ones.  Only members with
+subscribers create the messages, from the name of a command and the keys that it has touched, in
+order.  The log contains none of them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from comitia.machines.redis.databases import Databases
 
 Event = tuple[str, str, Place]
-"""(the letter of the event's class, its name, the key)."""
+"""An event: the letter of its class, its name, and the database and key."""
 
 ALL = "g$lshzxetd"
 _SHOWN = f"{ALL}KE"
@@ -58,11 +58,11 @@ def _table() -> dict[bytes, tuple[str, str]]:
 
 _EVENTS = _table()
 _EXPIRES = frozenset({b"SET", b"SETEX", b"PSETEX"})
-"""Commands that give a key a value, and then a deadline."""
+"""Commands that may emit `expire` after `set`."""
 
 
 def flags_of(text: bytes) -> str:
-    """Return the classes in `text` in the order of Redis; refuse unknown ones."""
+    """Validate a value of notify-keyspace-events, and return it in Redis' canonical order."""
     wanted = set(text.decode("latin1").replace("A", ALL))
     if not wanted <= set(_SHOWN):
         raise CommandError(_UNKNOWN)
@@ -70,7 +70,7 @@ def flags_of(text: bytes) -> str:
 
 
 class KeyspaceNotifier:
-    """Collects the touched keys, and publishes the events once a command is done."""
+    """A `KeyListener` that publishes the keyspace events of each command when it is done."""
 
     def __init__(self, databases: Databases, flags: str) -> None:
         self._databases = databases
@@ -86,17 +86,17 @@ class KeyspaceNotifier:
         """Do nothing: an emptied or swapped database causes no event."""
 
     def note(self, event: str, place: Place) -> None:
-        """Note an event of a stream beside the command's own change."""
+        """Queue a secondary event of a stream, to be published after the command's own events."""
         self._noted.append(("t", event, place))
 
     def expired(self) -> None:
-        """The keys touched so far have expired."""
+        """Publish `expired` for all keys touched so far; call it after removing expired keys."""
         touched, self._touched = self._touched, []
         for place in touched:
             self._publish("x", "expired", place)
 
     def done(self, args: Sequence[bytes]) -> None:
-        """The command `args` was executed."""
+        """Publish the events of the command `args`, which has just been executed."""
         if self._touched:
             touched, self._touched = self._touched, []
             for kind, event, place in self._events(args, touched):
@@ -157,7 +157,7 @@ class KeyspaceNotifier:
         return self._databases[place[0]].deadline(place[1]) is not None
 
     def _with_end(self, kind: str, event: str, place: Place) -> Iterator[Event]:
-        """Return the event of a key, and another one if the key is now removed."""
+        """Yield the event of a key, and `del` if the command has removed the key."""
         there = self._there(place)
         if there or not (event.endswith("store") or kind in "$g"):
             yield kind, event, place

@@ -21,7 +21,7 @@ from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
 STEP: Final = 256 << 10
 """The approximate limit of a step in bytes, unless a single element is longer."""
 ABANDONED_MS: Final = 10 * 60_000
-"""After this time without another step the unfinished value expires."""
+"""An unfinished value expires after this time without another step."""
 
 Command = Sequence[bytes]
 
@@ -46,10 +46,10 @@ _COUNTS = {"list": b"LLEN", "set": b"SCARD", "hash": b"HLEN", "zset": b"ZCARD", 
 def last_step(
     name: bytes, key: bytes, ends_ms: int | None, replace: bool, after: bool = False
 ) -> list[Command]:
-    """Return the step that gives the value built under `name` to `key`.
+    """Return the final step, which renames the value built under `name` to `key`.
 
-    It expires at `ends_ms`, or that many ms from now if `after`.  Unless it may `replace` an
-    existing key, the second reply is 0 if there is one.
+    The key expires at `ends_ms`, or that many ms from now if `after`.  Without `replace`, an
+    existing key is kept, and the step's second reply is 0.
     """
     lives = [b"PERSIST", name]
     if ends_ms is not None:
@@ -88,7 +88,7 @@ def _commands(name: bytes, value: Container) -> Iterator[Command]:
 
 
 def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
-    """Yield commands that add `elements`, each with as many as a step may have."""
+    """Yield commands that begin with `head` and add `elements`, about half a step in each."""
     command, size = [*head], 0
     for element in elements:
         length = sum(map(len, element)) + 5 * len(element)
@@ -106,7 +106,7 @@ def _stream(name: bytes, value: Stream) -> Iterator[Command]:
     gone = sorted({id for id in pending if id not in value})
     for id, fields in merge(value.between(0), ((id, (b"", b"")) for id in gone)):
         yield [b"XADD", name, _id(id), *fields]
-    if not len(value):  # an ID that comes before all others creates the stream
+    if not len(value):  # creating a group is the only way to create an empty stream
         yield [b"XGROUP", b"CREATE", name, b"0", b"0", b"MKSTREAM"]
         yield [b"XGROUP", b"DESTROY", name, b"0"]
     for group, each in value.groups.items():

@@ -1,8 +1,8 @@
-"""Frees large unused values bit by bit: freeing a million elements at once takes 100 ms.
+"""Frees large deleted values incrementally: freeing a million elements at once takes 100 ms.
 
-A container that is deleted hands its parts over, and so does a database that is emptied.  Each
-batch and each turn of a node frees some of them.  This concerns the memory of the process and no
-replicated state, so all containers share one list.
+A deleted container queues its rows here, and a flushed database its shards.  Each batch and each
+turn of a node frees some of them.  This concerns the memory of the process and no replicated state,
+so all containers share one queue.
 """
 
 from __future__ import annotations
@@ -10,21 +10,19 @@ from __future__ import annotations
 from typing import Any
 
 FEW = 8
-"""The number of parts freed at once, each with some hundred elements, unless there
-are very many.
-"""
+"""The minimum number of parts freed per call of `free`; each has some hundred elements."""
 
 _parts: list[Any] = []
 
 
 def bury(parts: list[Any]) -> None:
-    """Keep `parts`, a list with no other owner, until they are freed bit by bit."""
+    """Queue `parts` to be freed by later calls of `free`, unless there are only a few."""
     if len(parts) > FEW:
         _parts.extend(parts)
 
 
 class LazilyFreed:
-    """A container that hands its parts over when it is deleted."""
+    """A base class for containers whose rows are freed incrementally after their deletion."""
 
     __slots__ = ()
     _rows: list[Any]
@@ -35,6 +33,6 @@ class LazilyFreed:
 
 
 def free() -> None:
-    """Free some of the parts: the more there are, the more at a time, or they would accumulate."""
+    """Free some queued parts; a longer queue is drained faster, so that it cannot pile up."""
     if _parts:
         del _parts[-max(FEW, len(_parts) >> 5) :]

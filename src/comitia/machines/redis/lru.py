@@ -1,12 +1,12 @@
-"""Records recently used keys, for the maxmemory policies that depend on them.
+"""Tracks recently used keys, for the LRU eviction policies.
 
-All members learn of writes from the log.  Only the member that serves a read knows of it, so it
-names the keys in the log as well, each from time to time.  So the leader can find the keys that
-clients no longer use.  Their removal is in the log, so these records need not be equal on all
+All members learn of writes from the log.  Only the member that serves a read knows of it, so from
+time to time it reports the keys in the log, by the command USED.  So the leader can find the keys
+that clients no longer use.  Their eviction is in the log, so these records need not be equal on all
 members, nor be part of snapshots.
 
-Two sets of fingerprints suffice, a younger and an older one; once the younger is full, it
-replaces the older.
+The tracker keeps two generations of key hashes; once the young set is full, it replaces the old
+one.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from typing import Final
 from comitia.machines.redis.key_listeners import Place
 
 LEAST: Final = 1000
-"""At least this many keys always count as recently used."""
+"""The minimum capacity of a generation, in keys."""
 TELL: Final = 2000
-"""The most keys that a member names at a time."""
+"""The most keys that a member reports in the log at a time."""
 TELL_BYTES: Final = 64 << 10
-"""The most bytes of their names, since longer ones are not worth it."""
+"""The most bytes of keys in one report; the rest is dropped."""
 
 
 class LruTracker:
@@ -31,7 +31,7 @@ class LruTracker:
     def __init__(self) -> None:
         self._young: set[int] = set()
         self._old: set[int] = set()
-        # read by clients of this member, and not yet named in the log
+        # keys that clients of this member have read, and that are not yet reported in the log
         self._read: dict[Place, None] = {}
         self.most = LEAST
         """The size at which the younger set replaces the older."""
@@ -43,7 +43,7 @@ class LruTracker:
             self._old, self._young = self._young, set()
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Do nothing: the keys of the new database will soon be known."""
+        """Do nothing: the new keys are tracked as soon as they are used."""
 
     def read(self, places: Iterable[Place]) -> None:
         """Note that a client of this member has read these keys."""
@@ -51,9 +51,10 @@ class LruTracker:
             self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
 
     def untold(self) -> list[Place]:
-        """Return the keys that were read and must be named in the log, and forget them.
+        """Return the recently read keys that should be reported in the log, and clear them.
 
-        They count here at once, because keys to remove may be picked before the log names these.
+        They count as used on this member at once, because it may pick keys to evict before the
+        report is applied.
         """
         found, size = [], 0
         for place in islice(self._read, TELL):

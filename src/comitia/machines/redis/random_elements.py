@@ -1,4 +1,4 @@
-"""The common part of HRANDFIELD, SRANDMEMBER and ZRANDMEMBER: picking random elements."""
+"""The code that HRANDFIELD, SRANDMEMBER and ZRANDMEMBER share to pick random elements."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _OUT_OF_RANGE = Failure(
 
 
 def wanted(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
-    """Return how many elements `args`, `count [extra]`, request, and whether `extra` is present."""
+    """Parse `count [extra]`; return the count, and whether the option `extra` is present."""
     count = integer(args[0])
     if count < -INT64_MAX:
         raise CommandError(_OUT_OF_RANGE)
@@ -30,7 +30,7 @@ def wanted(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
 
 
 def picked(dice: DeterministicRng, count: int, size: int) -> list[int]:
-    """Return `count` different positions; a negative number means as many, with repetitions."""
+    """Pick `count` distinct indexes below `size`; if negative, `-count` with repetitions."""
     if count >= 0:
         return dice.positions(count, size)
     if -count > MOST:

@@ -1,4 +1,4 @@
-"""Pseudorandom picks that are the same on all members.
+"""Pseudorandom numbers that are the same on all members, for commands such as SPOP.
 
 They follow from the time of the batch and the number of earlier draws, which is part of the state.
 Reads draw from a separate sequence of their own member, because they must not change the state.
@@ -10,14 +10,14 @@ _MASK = (1 << 64) - 1
 
 
 class DeterministicRng:
-    """One pseudorandom sequence."""
+    """A random number generator that depends only on `time_ms` and the number of draws."""
 
     def __init__(self, drawn: int = 0) -> None:
         self.drawn = drawn
         self.time_ms = 0
 
     def below(self, limit: int) -> int:
-        """Return a number from 0 to `limit` - 1: SplitMix64."""
+        """Return a random number from 0 to `limit` - 1, using SplitMix64."""
         self.drawn = (self.drawn + 1) & _MASK
         z = (self.drawn * 0x9E3779B97F4A7C15 ^ self.time_ms * 0xD6E8FEB86659FD93) & _MASK
         z = (z ^ z >> 30) * 0xBF58476D1CE4E5B9 & _MASK
@@ -25,9 +25,7 @@ class DeterministicRng:
         return (z ^ z >> 31) * limit >> 64
 
     def positions(self, count: int, size: int) -> list[int]:
-        """Return `count` of `size` positions, all different, or all positions in order if
-        there are fewer.
-        """
+        """Return `count` distinct random indexes below `size`; all, in order, if too few."""
         if count >= size:
             return [*range(size)]
         chosen: dict[int, None] = {}

@@ -1,4 +1,4 @@
-"""The common part of SCAN, HSCAN, SSCAN and ZSCAN: a cursor, and options."""
+"""Parses the cursor and the options of SCAN, HSCAN, SSCAN and ZSCAN."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _CURSOR = re.compile(rb"([+-]?)(\d+)|")
 
 
 def cursor_of(data: bytes, level: int = 1) -> int:
-    """Return the cursor: Redis accepts signs, and an empty text for 0; both need `level` 1."""
+    """Parse a cursor.  From feature `level` 1 on, it may be signed or empty, as in Redis."""
     match = _CURSOR.fullmatch(data)
     if match is not None and (level or data.isdigit()) and len(data) <= 40:
         cursor = int(match[2] or 0)
@@ -28,8 +28,8 @@ def cursor_of(data: bytes, level: int = 1) -> int:
 
 
 def options(args: Sequence[bytes], *, keys: bool = False) -> tuple[Matches | None, int, str | None]:
-    """Return MATCH as a test, or None if everything matches, COUNT, and TYPE, which
-    only `keys` have.
+    """Parse the options; return the MATCH predicate (None for all), COUNT, and TYPE, which is
+    accepted only if `keys` is set.
     """
     matches, count, kind = None, 10, None
     for option, value in zip(args[::2], (*args[1::2], None), strict=False):

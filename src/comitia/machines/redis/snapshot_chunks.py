@@ -1,5 +1,4 @@
-"""Divides snapshots of keys into chunks of a few milliseconds' work each, and computes
-digests of them.
+"""Encodes keys as snapshot chunks of a few milliseconds' work each, and decodes them again.
 
 A chunk holds keys of one shard.  Strings are whole; a container with several pieces has each one in
 a chunk of its own.  Chunks and their keys have the order of the shard, so a restored shard has its
@@ -27,7 +26,7 @@ class KeyChunk(msgspec.Struct, array_like=True, gc=False):
     """A chunk: keys of one shard, with their deadlines in ms."""
 
     values: dict[bytes, bytes | tuple[str, Any]]
-    """A string, or the kind of a container and a piece of it."""
+    """By key: a string, or the kind of a container and one piece of it."""
     deadlines: dict[bytes, int]
     number: int = 0
     """The number of the database."""
@@ -37,7 +36,7 @@ decode = msgspec.msgpack.Decoder(KeyChunk).decode
 
 
 def cut(values: Values, deadlines: Deadlines, number: int) -> Iterator[bytes]:
-    """Return the chunks of a shard: usually one, none if it is empty."""
+    """Yield the encoded chunks of a shard: usually one, and none if it is empty."""
     if not values:
         return
     if set(map(type, values.values())) == {bytes} and sum(map(len, values.values())) <= CHUNK:

@@ -1,6 +1,6 @@
-"""The replicated part of MULTI, EXEC and WATCH, and other commands that only members send.
+"""The replicated part of MULTI, EXEC and WATCH, and the other internal commands of members.
 
-A transaction is one command in the log, `EXEC client n arg ... n arg ...`, which the front door
+A transaction is one command in the log, `EXEC client n arg ... n arg ...`, which the front end
 builds from a client's queued commands.  WATCH is a command in the log, too, `WATCH client key ...`,
 so all replicas know the watched keys and agree on whether one was changed.
 """
@@ -64,7 +64,7 @@ def exec_(db: Keyspace, args: Args) -> Reply:
 
 
 def set_user(db: Keyspace, args: Args) -> Reply:
-    """USER name rule ...: make or change a user, as ACL SETUSER does; passwords are hashes."""
+    """USER name rule ...: create or change a user, like ACL SETUSER; passwords are hashes."""
     databases = db.databases
     known = databases.users.get(args[1])
     if known is None:
@@ -92,7 +92,7 @@ def as_user(db: Keyspace, args: Args) -> Reply:
 
 
 def tight(db: Keyspace, args: Args) -> Reply:
-    """TIGHT command ...: run a script that may not begin to write beyond the memory limit."""
+    """TIGHT command ...: run a script while maxmemory is reached, so that it cannot add data."""
     db.databases.tight = True
     try:
         return _limited(db, args[1:])
@@ -101,14 +101,14 @@ def tight(db: Keyspace, args: Args) -> Reply:
 
 
 def _limited(db: Keyspace, args: Args) -> Reply:
-    """Execute a command, which may be a script with restrictions."""
+    """Execute a command, which may be a script with the prefix TIGHT or AS."""
     if args[0] == b"TIGHT":
         return tight(db, args)
     return as_user(db, args) if args[0] == b"AS" else run(db, args)
 
 
 def limited(command: Args) -> Args:
-    """Return `command` without the restrictions that precede a script."""
+    """Return `command` without the prefixes TIGHT and `AS name` that may precede a script."""
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
     return command[2:] if command[0] == b"AS" and len(command) > 2 else command
@@ -123,17 +123,17 @@ def level(db: Keyspace, args: Args) -> Reply:
 
 
 def notify(db: Keyspace, args: Args) -> Reply:
-    """NOTIFY classes: publish these key changes from now on, in the letters of Redis."""
+    """NOTIFY classes: set notify-keyspace-events, which selects the events to publish."""
     db.databases.events = flags_of(args[1])
     db.databases.notice()
     return OK
 
 
 def await_(db: Keyspace, args: Args) -> Reply:
-    """AWAIT waits command ...: can the command be answered now, or must its client wait?
+    """AWAIT blocked command ...: check whether a blocking command could be served now.
 
-    `waits` is 1 if the client already waits.  Returns how many clients with this command could be
-    answered, and the command with which to ask again.
+    `blocked` is 1 if the client is already waiting.  Returns how many clients with this command
+    could be served, followed by the command with which to retry.
     """
     command = DATA.find(args[2:])
     if isinstance(command, Failure) or command.waits is None:
@@ -175,7 +175,7 @@ blocked clients.
 
 
 def packed(client: bytes, queued: Iterable[Args]) -> list[bytes]:
-    """Return the one command that executes `queued` for `client`."""
+    """Encode the `queued` commands of `client` as one EXEC command for the log."""
     command = [b"EXEC", client]
     for args in queued:
         command.append(b"%d" % len(args))
@@ -184,7 +184,7 @@ def packed(client: bytes, queued: Iterable[Args]) -> list[bytes]:
 
 
 def unpacked(args: Args) -> list[Args] | None:
-    """Return the commands that `packed` combined; None if it did not create `args`."""
+    """Decode the queued commands from an EXEC command; None if it is malformed."""
     queued: list[Args] = []
     position = 2
     while position < len(args):

@@ -1,4 +1,4 @@
-"""The keys that clients watch for a transaction, and the clients whose keys have changed."""
+"""The state of WATCH: the keys that each client watches, and whether one of them has changed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from comitia.machines.redis.key_listeners import KeyListeners, Place
 
 Watcher = tuple[int, bytes]
-"""(member, number of a client there)."""
+"""A watching client: its member, and its ID on that member."""
 Row = tuple[int, bytes, bool, list[bytes | Place]]
 """A row of a snapshot: the watcher, whether its keys changed, and the keys; those of database 0
 have no number, so that members that know only this one can read the row.
@@ -15,7 +15,7 @@ have no number, so that members that know only this one can read the row.
 
 
 class WatchedKeys:
-    """Part of the replicated state, so that replicas agree on which transactions fail."""
+    """The watches of all clients; replicated, so that replicas agree on which transactions fail."""
 
     def __init__(self, ears: KeyListeners) -> None:
         self._ears = ears
@@ -34,13 +34,11 @@ class WatchedKeys:
             self._ears.append(self)
 
     def on_touch(self, place: Place) -> None:
-        """Note a change at `place`."""
+        """Mark the clients that watch `place`, so that their next EXEC fails."""
         self._touched.update(self._watchers.get(place, ()))
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Database `number` was replaced; `there` tests whether a key existed before
-        or exists now.
-        """
+        """Mark the watchers of keys that a flush or swap of database `number` has affected."""
         for place in self._watchers:
             if place[0] == number and there(place[1]):
                 self.on_touch(place)
@@ -67,7 +65,7 @@ class WatchedKeys:
             self.unwatch(watcher)
 
     def rows(self) -> list[Row]:
-        """Return all watches; equal replicas return equal rows."""
+        """Return all watches for a snapshot, in a deterministic order."""
         return [
             (
                 *watcher,

@@ -1,7 +1,7 @@
 """ZooKeeper's tree and sessions as a state machine.
 
 Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet-scale systems",
-2010.  Requests and replies keep the bytes of ZooKeeper's protocol, which a front door passes on.
+2010.  Requests and replies stay in ZooKeeper's wire encoding, which the front end passes on.
 
 | file | holds |
 |---|---|

@@ -1,10 +1,10 @@
 """Identities, and the access control lists (ACLs) that give them permissions.
 
-An ACL stays in the bytes of the protocol, and `OPEN` stands for the one that allows everybody
-everything.  Identities belong to a connection, not to its session, so each write carries them.
+An ACL stays in its wire encoding; `OPEN` abbreviates the one that allows everybody everything.
+Identities belong to a connection, not to its session, so each write carries them.
 
-A user of the cluster is known by its name alone, so that its password can change: it has the
-permissions of the entries `sasl:NAME` and `digest:NAME:ANYTHING`.
+A cluster user is identified by name alone, so that its password can change: it has the permissions
+of the entries `sasl:NAME` and `digest:NAME:ANYTHING`.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from comitia.machines.zookeeper.records import INT, INVALID_ACL, KeeperError, re
 
 READ, WRITE, CREATE, DELETE, ADMIN, ALL = 1, 2, 4, 8, 16, 31
 MAX_ACL: Final = 64 << 10
-"""The most bytes of an ACL."""
+"""The maximum size of an encoded ACL, in bytes."""
 
 Identity = tuple[bytes, bytes]
-"""A scheme and a name in it."""
+"""An authentication scheme and an ID within that scheme."""
 Grant = tuple[int, bytes, bytes]
-"""Permissions, and the identity that has them."""
+"""An ACL entry: permission bits, and the scheme and ID that have them."""
 
 ANYONE: Final = (b"world", b"anyone")
 SUPER: Final = (b"super", b"")
 LOGIN: Final = b"login"
-"""The scheme of a user whose password admitted the client; many programs may share that user."""
+"""The scheme of the user whose password let the client connect; many programs may share it."""
 SASL: Final = b"sasl"
-"""The scheme of a user that the client has proved to be by SASL, and of all users in an ACL."""
+"""The scheme of a user who authenticated by SASL; ACLs name all cluster users with it."""
 DEFAULT: Final = b"default"
 """The user that has the cluster's password."""
 OPEN: Final = b""
 
 
 def encoded(grants: Collection[Grant]) -> bytes:
-    """Return `grants` as an ACL of the protocol."""
+    """Encode `grants` as an ACL in the wire format."""
     each = (INT.pack(allowed) + string(scheme) + string(name) for allowed, scheme, name in grants)
     return INT.pack(len(grants)) + b"".join(each)
 
@@ -60,7 +60,7 @@ def _read_grants(data: bytes, at: int) -> tuple[list[Grant], int]:
 
 
 def read_acl(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read an ACL as the client sent it."""
+    """Return the encoded ACL at offset `at` (`OPEN` for the open one), and the next offset."""
     if data.startswith(_OPEN, at):
         return OPEN, at + len(_OPEN)
     end = _read_grants(data, at)[1]
@@ -68,18 +68,18 @@ def read_acl(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def digest_of(secret: bytes) -> Identity:
-    """Return the identity that `user:password` proves."""
+    """Return the `digest` identity for the secret `user:password`."""
     digest = b64encode(sha1(secret, usedforsecurity=False).digest())
     return b"digest", b"%b:%b" % (secret.partition(b":")[0], digest)
 
 
 def joined(identities: Iterable[Identity]) -> bytes:
-    """Return the identities of a connection as one argument of a command."""
+    """Encode the identities of a connection as one argument of a command."""
     return b"".join(string(scheme) + string(name) for scheme, name in identities)
 
 
 def identities_in(client: bytes) -> list[Identity]:
-    """Return the identities that were `joined`."""
+    """Decode the identities that `joined` encoded."""
     found, at = [], 0
     while at < len(client):
         scheme, at = read_string(client, at)
@@ -93,8 +93,8 @@ def _users(identities: Iterable[Identity]) -> list[bytes]:
 
 
 def _creators(client: bytes) -> list[Identity]:
-    """Return the identities for which the scheme `auth` stands: a login only if there is no more
-    specific one, because it would open the node to other programs.
+    """Return the identities to which the ACL scheme `auth` expands.  The login user counts only if
+    there is no more specific identity, because other programs may share it.
     """
     identities = identities_in(client)
     own = [each for each in identities if each[0] in (b"digest", SASL)]
@@ -103,12 +103,12 @@ def _creators(client: bytes) -> list[Identity]:
 
 
 def _has_default(scheme: bytes, name: bytes) -> bool:
-    """Return whether this is the digest of the cluster's password, which level 2 stored."""
+    """Return whether this is the `default` user's digest, as feature level 2 stored it in ACLs."""
     return scheme == b"digest" and name.startswith(DEFAULT + b":")
 
 
 def stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
-    """Return the ACL that a node gets if `client` asks for `acl`; raises Refused."""
+    """Validate `acl` and expand its `auth` entries for `client`.  Raises KeeperError."""
     if len(acl) > MAX_ACL:
         raise KeeperError(INVALID_ACL)
     return _stored(acl, client, upgraded) if acl else OPEN
@@ -154,7 +154,8 @@ def permissions(acl: bytes, client: bytes) -> int:
     addresses = [ip_address(name.decode()) for scheme, name in identities if scheme == b"ip"]
     users, grants, found = _users(identities), _read_grants(acl, 0)[0], 0
     if users:
-        # At level 2, `auth` put the cluster's password beside each identity of the creator.
+        # At feature level 2, `auth` added the `default` user beside each identity of the creator.
+        # Ignore those entries.
         own = {each[0] for each in grants if each[1] == b"digest" and not _has_default(*each[1:])}
         grants = [each for each in grants if not (each[0] in own and _has_default(*each[1:]))]
     for allowed, scheme, name in grants:
@@ -170,8 +171,8 @@ def permissions(acl: bytes, client: bytes) -> int:
 
 
 def shown(acl: bytes, client: bytes) -> bytes:
-    """Return a stored `acl` for `client`: only an administrator sees the digests of passwords, and
-    only `super` that of the cluster's password.
+    """Return a stored `acl` as getACL shows it to `client`: password digests are masked, except for
+    an administrator; that of the cluster's password is shown only to `super`.
     """
     identities = identities_in(client)
     if acl == OPEN or SUPER in identities:

@@ -1,8 +1,8 @@
-"""An import: requests that ZooKeeper lacks, to store and to check many nodes with their Stat.
+"""Bulk import: two requests beyond ZooKeeper's, which store and verify many nodes with their Stat.
 
-Both requests are a MessagePack list of at most `MOST` of `Znode`, as one buffer, and both may be
-repeated.  They need feature level 3, and the front end takes them only from operators.  They obey
-ACLs all the same: on a cluster without a password everybody is an operator.
+Both requests are one buffer with a MessagePack list of at most `MOST` `Znode`s, and both may be
+retried.  They need feature level 3, and the front end accepts them only from operators.  They still
+obey ACLs, because on a cluster without a password everybody is an operator.
 
 | operation | effect | reply for each node |
 |---|---|---|
@@ -52,15 +52,15 @@ from comitia.machines.zookeeper.tree import (
 )
 
 LOAD, VERIFY, LIMIT = 1001, 1002, 1003
-"""The operations.  The front end answers `LIMIT` with its largest request, as an int."""
+"""Operation codes.  The front end answers `LIMIT` with its maximum request size, as an int."""
 MOST: Final = 1000
 RESERVED: Final = b"/zookeeper"
-"""The subtree in which each service describes itself."""
+"""ZooKeeper's own subtree, which describes the server and is never imported."""
 
 VERDICT: Final = struct.Struct(">Biii")
-"""The flags below, and the node's version, sequence counter and number of children."""
+"""VERIFY's result for one node: the flags below, version, sequence counter and child count."""
 MISSING, OTHER_DATA, OTHER_ACL, OTHER_KIND, CLOSED = 1, 2, 4, 8, 16
-"""`CLOSED` stands for other data or another ACL, if the client may not read the node."""
+"""`CLOSED` replaces `OTHER_DATA` and `OTHER_ACL` if the client may not read the node."""
 
 _NO_DATA: Final = INT.pack(-1)
 _Int = Annotated[int, msgspec.Meta(ge=-(1 << 31), le=(1 << 31) - 1)]
@@ -68,13 +68,13 @@ _Long = Annotated[int, msgspec.Meta(ge=-(1 << 62), le=1 << 62)]
 
 
 class Znode(msgspec.Struct, array_like=True, gc=False):
-    """A node that is not ephemeral, with all that a migration keeps."""
+    """A non-ephemeral node, with all the fields that a migration preserves."""
 
     path: bytes
     data: bytes | None = b""
     acl: bytes = access.OPEN
     life: Annotated[int, msgspec.Meta(ge=CONTAINER, le=MAX_TTL_MS)] = 0
-    """As in `tree.Special`."""
+    """`CONTAINER`, or its time to live in milliseconds; 0 for all other nodes."""
     czxid: _Long = 0
     mzxid: _Long = 0
     ctime: _Long = 0
@@ -90,12 +90,12 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Znode], msgspec.Meta(max
 
 
 def counter_of(cversion: int, children: int) -> int:
-    """Return the sequence counter, without its sign: cversion counts creations and deletions."""
+    """Derive the low 31 bits of the sequence counter: cversion counts creations and deletions."""
     return (cversion + children & 0xFFFF_FFFF) >> 1
 
 
 def read_nodes(request: bytes, at: int) -> tuple[list[Znode], int]:
-    """Read the nodes of a request."""
+    """Decode the nodes of a LOAD or VERIFY request; return them and the next offset."""
     packed, at = read_string(request, at)
     try:
         return _decode.decode(packed), at
@@ -104,7 +104,7 @@ def read_nodes(request: bytes, at: int) -> tuple[list[Znode], int]:
 
 
 def load(tree: DataTree, session: bytes, fields: tuple[Any, ...]) -> bytes:
-    """Store each node, or refuse it alone."""
+    """Execute LOAD: store each node independently, and return one error code (or 0) per node."""
     results = []
     for node in fields[0]:
         try:
@@ -116,7 +116,7 @@ def load(tree: DataTree, session: bytes, fields: tuple[Any, ...]) -> bytes:
 
 
 def _store(tree: DataTree, node: Znode) -> None:
-    """No zxid of the node gets ahead of the tree's, and no sequence counter goes back."""
+    """Create or overwrite a node.  Its zxids are capped at the tree's; its counter never drops."""
     path, now = node.path, tree.zxid
     if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
         raise KeeperError(BAD_ARGUMENTS)
@@ -132,11 +132,11 @@ def _store(tree: DataTree, node: Znode) -> None:
         stat = STAT.unpack(old.stat)
         if not permissions(old.acl, tree.client) & access.ADMIN:
             if (old.data, old.acl, old.life, stat[VERSION]) == (data, acl, node.life, node.version):
-                return  # the client repeats a request that has closed the node to it
+                return  # a retry, after the first attempt set an ACL that locks the client out
             raise KeeperError(NO_AUTH)
         if stat[OWNER]:
             raise KeeperError(BAD_ARGUMENTS)
-        if node.life and node.life != old.life:  # the node would end by itself
+        if node.life and node.life != old.life:  # the node would be deleted automatically
             tree.find(parent_of(path), tree.client, access.DELETE)
         children = stat[CHILDREN]
         reached = counter_of(stat[CVERSION], children) - 0x8000_0000 * old.negative
@@ -174,7 +174,7 @@ def _adopt(tree: DataTree, path: bytes) -> None:
 
 
 def verify(tree: DataTree, request: bytes, client: bytes) -> bytes:
-    """Return how the tree differs from each node of `request`."""
+    """Execute VERIFY: return a `VERDICT` for each node, which says how the tree differs from it."""
     return b"".join([_verdict(tree, node, client) for node in read_nodes(request, 0)[0]])
 
 

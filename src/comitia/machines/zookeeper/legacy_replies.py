@@ -1,9 +1,9 @@
-"""The stored replies of feature level 2, for replaying its logs and running beside its members.
+"""The reply cache of feature level 2, kept to replay old logs and to run beside old members.
 
 At that level a session kept its latest writes.  A member could mark a write after a reconnection as
-a possible repetition, and the machine then returned the stored reply and executed nothing.  That
-loses a write which the client means as a second one, so members no longer mark any.  The machine
-must still execute marked writes as before, until the command UPGRADE ends all this.
+a possible retry, and the state machine then returned the stored reply and executed nothing.  That
+loses a write which the client means as a second one, so members no longer mark any.  The state
+machine must still execute marked writes as before, until the command UPGRADE removes the cache.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from comitia.machines.zookeeper.tree import (
 )
 
 KEPT: Final = 16 << 10
-"""The most bytes of a session's newest writes."""
+"""The maximum size of a session's reply cache, in bytes."""
 SHORT: Final = 160
 """A longer request is remembered by its digest."""
 
 
 class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A write that changed the tree."""
+    """A cached write: its request, its reply and its changes to the tree."""
 
     zxid: int
     word: bytes
@@ -68,7 +68,7 @@ def _mark(request: bytes) -> bytes:
 
 
 def reopen(session: SessionRecord, seen: int) -> None:
-    """A new connection may repeat the writes above the zxid `seen`; none if that is 0."""
+    """On a reconnection, allow retries of the writes after the zxid `seen`; none if that is 0."""
     writes = session.writes
     session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
 
@@ -81,7 +81,7 @@ def remember(
     reply: bytes,
     changes: list[Change],
 ) -> None:
-    """Keep a write, and forget the oldest ones if there is no room."""
+    """Add a write to the session's cache, and evict the oldest ones beyond `KEPT` bytes."""
     write = _encode((zxid, word, _mark(request), reply, changes))
     if len(write) <= KEPT:
         session.writes.append(write)

@@ -1,4 +1,4 @@
-"""The commands that change ZooKeeper's tree and sessions.
+"""The ZooKeeper state machine: the commands that change the tree and the sessions.
 
 | command | reply |
 |---|---|
@@ -13,12 +13,12 @@
 | `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
 
 A session's name, `seen`, `zxid` and `renewal` have 8 bytes, `timeout` and `version` have 4;
-`sender` is a `SENDER`, and `seen` is 0 except in old logs.  A password ends with `cluster`, a mark
-of the cluster that opened the session.
+`sender` is a `SENDER`, and `seen` is 0 except in old logs.  A password ends with `cluster`, which
+identifies the cluster that opened the session.
 
-If a write is *prompt*, the machine hands out its reply before it executes the next command.  So a
-front door can answer the reads that a client sent between two writes from the tree, without any
-entry in the log.  The replies to other writes are handed out together, which costs less.
+If a write is *prompt*, the state machine delivers its reply before it executes the next command.
+So the front end can answer the reads that a client sent between two writes from the tree, without a
+log entry.  The replies to other writes are delivered together, which costs less.
 """
 
 from __future__ import annotations
@@ -68,21 +68,21 @@ from comitia.machines.zookeeper.tree import (
 from comitia.machines.zookeeper.writes import WRITES
 
 SENDER: Final = struct.Struct(">8sqq??")
-"""The session, its attachment, the number of the write on this connection, a flag that only old
-logs set (see `comitia.machines.zookeeper.legacy_replies`), and whether the write is prompt.
+"""The origin of a write: the session, its attachment, the write's serial number on this connection,
+a retry flag that only old logs set (see `legacy_replies.py`), and whether the write is prompt.
 """
 ATTACHED: Final = struct.Struct(">8sq?")
-"""The session, the number of its attachment, and a flag that only old logs set."""
+"""The reply to OPEN and ATTACH: the session, its attachment, and a flag that only old logs set."""
 REMOVALS: Final = 1000
-"""The most containers and nodes with a time to live that one batch removes; likewise for the
-nodes of ended sessions.
+"""The most expired containers and TTL nodes that one batch removes; the same limit applies to the
+ephemeral nodes of ended sessions.
 """
 AT_ONCE: Final = 50_000
-"""The most nodes that go together with their session.  ZooKeeper cannot end a session with more,
-because it lists their paths in one request of 1 MiB.
+"""The most ephemeral nodes that are deleted atomically with their session.  ZooKeeper cannot end a
+session with more, because it lists their paths in one request of 1 MiB.
 """
 SESSION_BYTES: Final = 900
-"""The memory of a session, with its deadline and the table of its nodes."""
+"""The estimated memory of one session, with its deadline and the table of its nodes."""
 SESSIONS_A_CHUNK: Final = 32
 
 
@@ -96,7 +96,7 @@ class _SnapshotHeader(msgspec.Struct, array_like=True):
 
 
 class ZooKeeper:
-    """A `StateMachine` that is also a `ChangeSource` and a `LeaseOwner`."""
+    """ZooKeeper's tree and sessions: a `StateMachine`, a `ChangeSource` and a `LeaseOwner`."""
 
     knows = level = 0  # the first machine of the log keeps the level
 
@@ -104,7 +104,7 @@ class ZooKeeper:
         self.tree = DataTree.planted()
         self.sessions: dict[bytes, SessionRecord] = {}
         self.ending: dict[bytes, list[bytes]] = {}
-        """The ended sessions that may still have nodes, and their paths, the next one last."""
+        """Ended sessions whose ephemeral nodes are still being deleted; paths in reverse order."""
         self._renewed: dict[bytes, None] | None = None
         self._tell: Callable[[Sequence[Any] | None], None] | None = None
 
@@ -181,7 +181,7 @@ class ZooKeeper:
             self.tree.remove(path)
 
     def _remove_orphans(self) -> None:
-        """Remove some nodes of the first ended session that has any."""
+        """Delete up to `REMOVALS` ephemeral nodes that one ended session has left behind."""
         owned = self.tree.ephemerals
         self.ending = {name: paths for name, paths in self.ending.items() if name in owned}
         if not self.ending:
@@ -194,13 +194,13 @@ class ZooKeeper:
             self.tree.remove(path)
 
     def lingers(self, name: bytes) -> bool:
-        """Return whether a session has ended, but still has nodes."""
+        """Return whether a session has ended, but still has ephemeral nodes."""
         return name in self.ending and name in self.tree.ephemerals
 
     # -- writes --
 
     def _session(self, name: bytes, attachment: int, serial: int) -> SessionRecord:
-        """Return the session if this write is the next one of its connection; raises Refused."""
+        """Return the session if this write is its connection's next one; raises KeeperError."""
         session = self.sessions.get(name)
         if session is None:
             raise KeeperError(EXPIRED)
@@ -236,7 +236,8 @@ class ZooKeeper:
 
     def _upgrade(self) -> bytes:
         self.tree.upgraded = True
-        if not self.tree.zxid:  # a tree that has given out zxids must go on with its large ones
+        # a tree that has issued zxids keeps the old shift: they must not go back
+        if not self.tree.zxid:
             self.tree.time_bits = TIME_BITS
         for session in self.sessions.values():
             session.seen, session.writes, session.size = 0, [], 0
@@ -258,7 +259,8 @@ class ZooKeeper:
         session = self.sessions.get(name)
         if session is None or not compare_digest(session.password, password):
             return bytes(ATTACHED.size)
-        if not password.endswith(cluster):  # from a backup, which may lack the client's locks
+        # restored from a backup, which may lack the client's locks
+        if not password.endswith(cluster):
             self._end(name)
             return bytes(ATTACHED.size)
         zxid = self._next_zxid()
@@ -296,7 +298,7 @@ class ZooKeeper:
         return RESULT.pack(self.tree.zxid, 0)
 
     def _end(self, name: bytes) -> None:
-        """End a session with all its nodes, at one zxid; very many go in later batches."""
+        """End a session and delete its ephemeral nodes at one zxid; beyond `AT_ONCE`, gradually."""
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
         paths = sorted(self.tree.ephemerals.get(name, ()))
@@ -324,12 +326,12 @@ class ZooKeeper:
             return None
         return [b"EXPIRE", name, LONG.pack(renewal)]
 
-    # -- the rest of a machine --
+    # -- reads, statistics and snapshots
 
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Answer commands `READ operation path identities`, as the writes are answered."""
+        """Answer commands `READ operation path identities` with a zxid, an error and the reply."""
         replies: list[Reply] = []
         for _, operation, path, client in commands:
             try:
@@ -347,14 +349,14 @@ class ZooKeeper:
         self._tell = tell
 
     def due(self, now_ms: Millis) -> bool:
-        """Must any node go by `now_ms`: an empty container, or one whose time or session ends?"""
+        """Return whether an empty container, a TTL node or an orphan is due for deletion."""
         if self.ending and any(map(self.lingers, self.ending)):
             return True
         return self.tree.overdue(now_ms) is not None
 
     @property
     def footprint(self) -> int:
-        """The memory of the nodes and the sessions."""
+        """The estimated bytes of memory of the nodes and the sessions."""
         return self.tree.footprint + SESSION_BYTES * len(self.sessions)
 
     def facts(self) -> Mapping[str, str]:
@@ -362,17 +364,17 @@ class ZooKeeper:
         return {"zookeeper": f"nodes={len(self.tree)},sessions={len(self.sessions)}"}
 
     def forget(self, origin: int) -> None:
-        """Keep everything: sessions outlive the member that their clients talked to."""
+        """Do nothing: sessions outlive the member that their clients were connected to."""
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share."""
+        """Return a 32-byte hash of the state."""
         digest = blake2b(digest_size=32)
         for chunk in chain(self._chunks_of_sessions(), self.tree.chunks()):
             digest.update(chunk)
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks, while `apply` goes on; one snapshot at a time."""
+        """Return a snapshot as chunks, between which `apply` may run; only one at a time."""
         return chain(self._chunks_of_sessions(), self.tree.snapshot())
 
     def _chunks_of_sessions(self) -> Iterator[bytes]:
@@ -388,7 +390,7 @@ class ZooKeeper:
         return chain((head,), (as_chunk(rows[at : at + SESSIONS_A_CHUNK]) for at in starts))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
+        """Replace the state with the snapshot in `chunks`; raises DecodeError if it is invalid."""
         rest, tree = iter(chunks), DataTree()
         sessions: dict[bytes, SessionRecord] = {}
         acls: dict[bytes, bytes] = {}

@@ -1,7 +1,7 @@
-"""The requests that only read the tree: each returns the bytes of its reply, or raises Refused.
+"""The read requests: each returns its encoded reply, or raises KeeperError.
 
-A long read returns a generator instead, which has done nothing yet.  Its first step copies what it
-needs of the tree, so the reply shows that moment however long the other steps take.
+A long read returns an unstarted generator instead.  Its first step copies what it needs of the
+tree, so the reply shows that moment however long the other steps take.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from comitia.machines.zookeeper.records import (
 from comitia.machines.zookeeper.tree import DataTree, acl_of, stat_of
 
 PAGE: Final = 1000
-"""The names or paths of one slice; a read with more is long."""
+"""The number of names or paths handled per slice; a read with more runs in slices."""
 MAX_MULTI_REPLY, MAX_MULTI_READS = 64 << 20, 100_000
 """A multiRead with a longer reply, or with more steps, is refused."""
 
@@ -78,7 +78,7 @@ def _many_children(
 
 
 def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
-    """Return a vector of strings, in pieces."""
+    """Encode `names` as a vector of strings, one page per slice; return the parts to join."""
     pages = [INT.pack(len(names))]
     for at in range(0, len(names), PAGE):
         pages.append(strings(names[at : at + PAGE])[INT.size :])
@@ -100,7 +100,7 @@ def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:
 
 
 def _many_descendants(tree: DataTree, path: bytes) -> SlicedWork[bytes]:
-    """Count while the tree changes, as ZooKeeper does: a copy would take as long as the count."""
+    """Count descendants in slices while the tree changes, like ZooKeeper; a copy is no faster."""
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):
         count += more
@@ -140,7 +140,7 @@ def _steps(request: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def multi_read(tree: DataTree, request: bytes, client: bytes) -> Answer:
-    """Answer several reads at one moment; each succeeds or fails by itself."""
+    """Execute a multiRead on one state of the tree; each read succeeds or fails by itself."""
     steps = islice(_steps(request), PAGE)
     work = sum(1 + (kind == GET_CHILDREN and _count(tree, path)) for kind, path in steps)
     sliced = _multi_read(tree, request, client)
@@ -149,7 +149,7 @@ def multi_read(tree: DataTree, request: bytes, client: bytes) -> Answer:
 
 def _multi_read(tree: DataTree, request: bytes, client: bytes) -> SlicedWork[bytes]:
     found: list[bytes | list[bytes]] = []
-    least = 0  # of the reply's bytes
+    least = 0  # a lower bound of the reply's size
     for operation, path in _steps(request):
         try:
             if operation == GET_DATA:

@@ -1,7 +1,8 @@
-"""The numbers and fields of ZooKeeper's requests and replies.
+"""The operation codes, error codes and field encodings of ZooKeeper's requests and replies.
 
-Numbers are big-endian.  A buffer or string is its length (-1 for none) and its bytes; a vector is
-its count and its items.  A reader takes the bytes and a position, and returns the next position.
+Numbers are big-endian.  A buffer or string is its length (-1 for null) and its bytes; a vector is
+its count and its items.  A `read_` function takes the bytes and an offset, and also returns the
+next offset.
 """
 
 from __future__ import annotations
@@ -65,38 +66,38 @@ QUOTA_EXCEEDED: Final = -125
 INT: Final = struct.Struct(">i")
 LONG: Final = struct.Struct(">q")
 RESULT: Final = struct.Struct(">qi")
-"""Begins every reply after its xid: a zxid, and the error or 0."""
+"""The start of every reply after its xid: a zxid, and the error code or 0."""
 STAT: Final = struct.Struct(">qqqqiiiqiiq")
-"""czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, length, children, pzxid."""
+"""Stat: czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, length, children, pzxid."""
 CZXID, MZXID, CTIME, MTIME, VERSION, CVERSION, AVERSION, OWNER, LENGTH, CHILDREN, PZXID = range(11)
 STEP: Final = struct.Struct(">i?i")
-"""Begins each step of a multi: its operation, whether the steps have ended, and its error."""
+"""The header of each step of a multi: its operation, an end-of-list flag, and its error code."""
 NO_MORE_STEPS: Final = STEP.pack(-1, True, -1)
 
 _pack, _unpack = INT.pack, INT.unpack_from
 
 
 class KeeperError(Exception):
-    """A request fails with one of ZooKeeper's errors, and has no effect."""
+    """A request was rejected with one of ZooKeeper's error codes, and has had no effect."""
 
     @property
     def code(self) -> int:
-        """The number of the error."""
+        """ZooKeeper's error code."""
         code: int = self.args[0]
         return code
 
 
 FAULTS: Final = (KeeperError, struct.error)
-"""The exceptions of a request that is refused, or that ends before its last field."""
+"""The exceptions that a rejected or truncated request raises."""
 
 
 def code_of(fault: Exception) -> int:
-    """Return the error for one of `FAULTS`."""
+    """Return ZooKeeper's error code for one of the exceptions in `FAULTS`."""
     return fault.code if isinstance(fault, KeeperError) else MALFORMED
 
 
 def read_string(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read a string; a missing one is empty."""
+    """Read a string; a null string is returned as empty."""
     size: int = _unpack(data, at)[0]
     at += 4
     if size < 0:
@@ -110,7 +111,7 @@ def read_string(data: bytes, at: int) -> tuple[bytes, int]:
 def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
     """Read a string and a buffer, which must not be the last field.
 
-    The buffer keeps its length, which tells a missing one from an empty one.
+    The buffer keeps its length prefix, which distinguishes a null buffer from an empty one.
     """
     size: int = _unpack(data, at)[0]
     at += 4
@@ -123,12 +124,12 @@ def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
 
 
 def string(text: bytes) -> bytes:
-    """Return `text` as a string or buffer."""
+    """Encode `text` as a string or buffer, with its length prefix."""
     return _pack(len(text)) + text
 
 
 def strings(texts: Collection[bytes]) -> bytes:
-    """Return `texts` as a vector of strings."""
+    """Encode `texts` as a vector of strings."""
     return _pack(len(texts)) + b"".join([_pack(len(each)) + each for each in texts])
 
 
@@ -138,5 +139,5 @@ def failed_step(code: int) -> bytes:
 
 
 def wrapped(number: int) -> int:
-    """Return `number` as Java's int has it: the highest is followed by the lowest."""
+    """Wrap `number` around to a signed 32-bit integer, as Java's int overflows."""
     return (number + 0x8000_0000 & 0xFFFF_FFFF) - 0x8000_0000

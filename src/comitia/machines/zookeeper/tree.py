@@ -2,13 +2,13 @@
 
 Most nodes are stored as nothing but the reply to getData: the length of the data, the data, and the
 Stat.  A read copies these bytes, and the garbage collector has no object to examine.  A node that
-never changed is shorter still, because its whole Stat follows from its zxid.  Each node lies under
-its name in the *directory* of its parent, so it needs no path of its own and no entry in a list of
-children.  The nodes of a session and the ends of containers follow from the nodes, so snapshots
-leave them out.
+never changed is stored in a *short form*, because its whole Stat follows from its zxid.  Each node
+is stored under its name in its parent's *directory*, a dict, so it needs no path of its own and no
+entry in a list of children.  The index of ephemeral nodes and the expiry times of containers are
+derived from the nodes, so snapshots leave them out.
 
-Each rule makes its checks in ZooKeeper's order, so that a request with two faults gets the same
-error.
+Each operation makes its checks in ZooKeeper's order, so that a request with two faults gets the
+same error.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ from comitia.machines.zookeeper.records import (
 )
 
 CHUNK: Final = 256 << 10
-"""The approximate bytes of a chunk of a snapshot."""
+"""The approximate size of a snapshot chunk, in bytes."""
 APART: Final = 4096
-"""Longer data lie apart from their Stat, so that a new child does not copy them."""
+"""Longer data are stored apart from the Stat, so that adding a child does not copy them."""
 TIME_BITS: Final = 11
 """A zxid is at least the cluster time in milliseconds, shifted by this many bits.  So it grows when
 a backup is restored, and a double holds it exactly until the year 2109.
@@ -59,7 +59,7 @@ a backup is restored, and a double holds it exactly until the year 2109.
 OLD_TIME_BITS: Final = 20
 """The shift in a tree that was used before feature level 3: its zxids must never go back."""
 NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 210, 260, 200, 90
-"""The memory of a node besides its path and data, and what some kinds of nodes need on top."""
+"""Memory estimates: a node without its path and data, and the extras for some kinds of nodes."""
 CONTAINER: Final = -1
 MAX_TTL_MS: Final = (1 << 40) - 1
 CONTAINER_MS: Final = 10_000
@@ -73,13 +73,13 @@ CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = range(1, 5)
 ACL_CHANGED, DETACHED, LEFT, UPGRADED = range(5, 9)
 
 Change = tuple[int, int, bytes, bytes]
-"""A zxid, the kind of change, and the path and ACL of the node.  For `DETACHED`, the name of a
-session takes the place of the path: its connection no longer counts.  `LEFT` has the arguments of
-that command: the session, and a zxid in place of the ACL.
+"""A zxid, the kind of change, and the path and ACL of the node.  `DETACHED` has a session's name
+instead of the path, and means that the session's connection is no longer valid.  `LEFT` has the
+arguments of that command: the session, and a zxid instead of the ACL.
 """
 
 _HIGHEST: Final = 0x7FFF_FFFF
-# Views of a Stat that pass on, as bytes, the fields that a change of the data or children keeps.
+# Layouts of a Stat for fast updates: fields that the update keeps are copied as raw bytes.
 _OF_DATA: Final = struct.Struct(">8s8x8s8xi16si12s").unpack_from
 _WITH_DATA: Final = struct.Struct(">8sq8sqi16si12s").pack
 _OF_CHILDREN: Final = struct.Struct(">36xi4x8s4xi8x").unpack_from
@@ -87,25 +87,25 @@ _NEW_STAT: Final = struct.Struct(">8s8sqq12x8si4x8s").pack
 """Takes czxid, mzxid, ctime, mtime, owner, length and pzxid."""
 _AROUND_CHILDREN: Final = struct.Struct(">36si16siq")
 _SHORT: Final = 0x80
-"""Begins the short form of a node; no length of data begins with this byte."""
+"""The first byte of a node in the short form; no length prefix begins with this byte."""
 NO_OWNER: Final = bytes(8)
 _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
 
 class ExtendedNode(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A node that needs more than the reply to getData."""
+    """A node with an ACL, a limited life, a wrapped sequence counter, or long data."""
 
     data: bytes
-    """Begins with its length."""
+    """The node's data, with the length prefix."""
     stat: bytes
     acl: bytes = OPEN
     life: int = 0
     """`CONTAINER`, or its time to live in milliseconds; 0 for all others."""
     negative: bool = False
-    """Whether the numbers of sequential children have wrapped: the Stat lacks that bit."""
+    """Whether the sequence counter has wrapped to negative numbers; the Stat lacks that bit."""
 
     def __len__(self) -> int:
-        """Return the bytes that it has in a snapshot, roughly."""
+        """Return the node's approximate size in a snapshot, in bytes."""
         return len(self.data) + len(self.acl) + 80
 
 
@@ -120,14 +120,14 @@ _decode = msgspec.msgpack.Decoder(list[tuple[bytes, Directory]]).decode
 def node_of(
     data: bytes, stat: bytes, acl: bytes = OPEN, life: int = 0, negative: bool = False
 ) -> Node:
-    """Return a node in its smallest form."""
+    """Build a node: plain bytes if possible, otherwise an `ExtendedNode`."""
     if acl or life or negative or len(data) > APART:
         return ExtendedNode(data, stat, acl, life, negative)
     return data + stat
 
 
 def parts_of(node: Node) -> ExtendedNode:
-    """Return a node in the form that has all parts."""
+    """Return `node` as an `ExtendedNode`, whichever way it is stored."""
     return ExtendedNode(node[:-68], node[-68:]) if isinstance(node, bytes) else node
 
 
@@ -142,7 +142,7 @@ def acl_of(node: Node) -> bytes:
 
 
 def parent_of(path: bytes) -> bytes:
-    """Return the path of the parent; the root is its own."""
+    """Return the path of the parent; the root is its own parent."""
     return path.rpartition(b"/")[0] or b"/"
 
 
@@ -160,7 +160,7 @@ def is_path(path: bytes) -> bool:
 
 
 def _whole(short: bytes, time_bits: int) -> bytes:
-    """Return the node that has this short form."""
+    """Expand a node in the short form into its data and full Stat."""
     zxid, size = short[1:9], len(short) - 9
     time_ms = LONG.unpack(zxid)[0] >> time_bits
     return (
@@ -174,7 +174,7 @@ def _check_version(wanted: int, version: int) -> None:
 
 
 class DataTree:
-    """All nodes.  The machine sets `zxid`, `time_ms` and `client` before each write."""
+    """All znodes.  The state machine sets `zxid`, `time_ms` and `client` before each write."""
 
     def __init__(self) -> None:
         self.zxid = self.time_ms = 0
@@ -184,23 +184,24 @@ class DataTree:
         self.client = b""
         """The identities of the client that writes."""
         self.changes: list[Change] = []
-        """The changes that the machine has not passed on yet."""
+        """The changes that the state machine has not published yet."""
         self.ephemerals: dict[bytes, dict[bytes, None]] = {}
-        """The paths of the nodes of each session that has any."""
+        """The paths of the ephemeral nodes, by session."""
         self.size = 0
         """The bytes of all paths and data."""
         self._count = 0
         self._extra = 0  # the memory that some nodes need beyond `NODE_BYTES`, path and data
-        # By the path before the last slash: the root lies beside its children, with an empty name.
+        # Keyed by the path before the last slash; so the root is the entry "" among its children.
         self._directories: dict[bytes, Directory] = {}
-        self._frozen: dict[bytes, Directory] = {}  # those that a snapshot has yet to read
+        # directories that a snapshot has yet to read; copied on write
+        self._frozen: dict[bytes, Directory] = {}
         self._undo: list[tuple[bytes, bytes, Node | None]] | None = None
-        self._ends: dict[bytes, int] = {}  # of containers and nodes with a time to live
+        self._ends: dict[bytes, int] = {}  # expiry times of containers and TTL nodes
         self._queue: SortedList = SortedList()
 
     @classmethod
     def planted(cls) -> DataTree:
-        """Return the tree of a new cluster."""
+        """Return the initial tree of a new cluster, with only the reserved nodes."""
         tree = cls()
         for path, children in zip(RESERVED, (1, 2, 0, 0), strict=True):
             acl = access.READ_ONLY if path == CONFIG else OPEN
@@ -213,7 +214,7 @@ class DataTree:
 
     @property
     def footprint(self) -> int:
-        """Return the approximate memory of all nodes."""
+        """The estimated bytes of memory of all nodes."""
         tables = NODE_BYTES * self._count + DIRECTORY_BYTES * len(self._directories)
         return self.size + self._extra + tables
 
@@ -226,7 +227,7 @@ class DataTree:
         return node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
-        """Return the node at `path` if `client` has the permission for it; raises Refused."""
+        """Return the node at `path` if `client` has the permission for it; raises KeeperError."""
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
         if node is None or not slash:
@@ -238,7 +239,7 @@ class DataTree:
         return node
 
     def simply(self, request: bytes) -> bytes | None:
-        """Return the reply to a getData without a watch, if the extension finds it at once."""
+        """Answer a getData through the C extension; None if its fast path does not apply."""
         return native.zookeeper_data(self._directories, request, self.time_bits) if USED else None
 
     def children(self, path: bytes) -> Collection[bytes]:
@@ -250,7 +251,8 @@ class DataTree:
     def below(self, path: bytes, changing: bool = False) -> Iterator[bytes]:
         """Yield the paths of all descendants of a node, each after its parent.
 
-        If the tree is `changing` meanwhile, each list of children has its own moment.
+        Set `changing` if the tree may change meanwhile: each list of children is then copied when
+        it is reached.
         """
         parents = [path]
         while parents:
@@ -261,7 +263,7 @@ class DataTree:
                 if child in self._directories:
                     parents.append(child)
 
-    # -- the rules; each raises Refused before it changes anything --
+    # -- write operations; each raises KeeperError before it changes anything
 
     def create(
         self, path: bytes, data: bytes, acl: bytes, sequential: bool, owner: bytes, life: int
@@ -297,7 +299,7 @@ class DataTree:
         return path
 
     def delete(self, path: bytes, version: int) -> None:
-        """Delete a node; the permission is that of its parent."""
+        """Delete a node; the client needs the DELETE permission on its parent."""
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path or path in RESERVED:
             raise KeeperError(BAD_ARGUMENTS)
@@ -326,7 +328,7 @@ class DataTree:
     def set_data(self, path: bytes, data: bytes, version: int) -> bytes:
         """Replace the data of a node; return its Stat.
 
-        `extension/zookeeper.h` repeats the simple case.
+        `extension/zookeeper.h` reimplements the simple case.
         """
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name)
@@ -366,7 +368,7 @@ class DataTree:
         return made
 
     def check(self, path: bytes, version: int) -> None:
-        """Refuse unless a node has this version."""
+        """Raise KeeperError unless the node has this version; -1 matches any."""
         _check_version(version, STAT.unpack(stat_of(self._existing(path, access.READ)))[VERSION])
 
     def _existing(self, path: bytes, permission: int) -> Node:
@@ -378,11 +380,11 @@ class DataTree:
             raise KeeperError(BAD_ARGUMENTS) from None
 
     def put(self, path: bytes, node: Node) -> None:
-        """Store a node without any check; the caller counts it in its parent."""
+        """Store a node without any check; the caller must update the parent's Stat."""
         self._put(path, node)
 
     def _count_child(self, path: bytes, node: Node, more: int, wraps: bool = False) -> None:
-        """The node at `path` has gained or lost a child."""
+        """Update the Stat of the node at `path` after it gained (`more` is 1) or lost a child."""
         first, was, others, children, _ = _AROUND_CHILDREN.unpack(stat_of(node))
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
         made = _AROUND_CHILDREN.pack(first, now, others, children + more, self.zxid)
@@ -395,10 +397,10 @@ class DataTree:
             self._put(path, node_of(old.data, made, old.acl, old.life, old.negative ^ wraps))
             self.changes.append((self.zxid, CHILDREN_CHANGED, path, old.acl))
 
-    # -- all or nothing --
+    # -- atomic multi
 
     def begin(self) -> int:
-        """Remember the old nodes from now on; return the mark for `roll_back`."""
+        """Start an undo log; return the mark for `roll_back`."""
         self._undo = []
         return len(self.changes)
 
@@ -407,16 +409,16 @@ class DataTree:
         self._undo = None
 
     def roll_back(self, mark: int) -> None:
-        """Take back the changes since `begin`."""
+        """Undo the changes since `begin`."""
         undo, self._undo = self._undo or [], None
         for above, name, node in reversed(undo):
             self._put(b"%b/%b" % (above, name), node)
         del self.changes[mark:]
 
-    # -- the directories, and all that follows from the nodes --
+    # -- storage, and the indexes derived from the nodes
 
     def _writable(self, above: bytes, name: bytes) -> Directory:
-        """Return the directory in which the node `name` is about to change."""
+        """Return the directory `above`, ready for a change of `name`: unshared and undo-logged."""
         directory = self._directories.get(above)
         if directory is None:
             directory = self._directories[above] = {}
@@ -427,7 +429,7 @@ class DataTree:
         return directory
 
     def _put(self, path: bytes, node: Node | None) -> None:
-        """Store `node`, which may be in the short form; None stands for no node."""
+        """Store `node`, which may be in the short form; None deletes the entry."""
         above, _, name = path.rpartition(b"/")
         directory = self._writable(above, name)
         old = directory.get(name)
@@ -446,7 +448,9 @@ class DataTree:
             self._account(path, old, -1, node is None)
 
     def _account(self, path: bytes, node: Node, more: int, for_good: bool) -> None:
-        """Count a node in or out; unless that is `for_good`, another one has its place."""
+        """Add (`more` is 1) or subtract a node in the totals.  `for_good` is set for a creation or
+        deletion, which also updates `ephemerals`, and unset for a replacement.
+        """
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]
             self._extra += more * (SPECIAL_BYTES * (2 if node.life else 1) + len(node.acl))
@@ -468,7 +472,7 @@ class DataTree:
                 del self.ephemerals[owner]
 
     def _time(self, path: bytes, node: ExtendedNode) -> None:
-        """Note when a container, or a node with a time to live, is removed unless it changes."""
+        """Schedule the deletion of a container or TTL node, if it has no children."""
         stat = STAT.unpack(node.stat)
         if stat[CHILDREN] or (node.life == CONTAINER and not stat[CVERSION]):
             return  # a container that never had a child waits for its first
@@ -480,7 +484,7 @@ class DataTree:
         self._queue.add((end_ms, path))
 
     def overdue(self, now_ms: int) -> bytes | None:
-        """Return the first node whose time is over, if there is one."""
+        """Return the path of the container or TTL node that expired first, if one has."""
         if not self._ends:
             return None
         first: tuple[int, bytes] = self._queue[0]
@@ -493,12 +497,12 @@ class DataTree:
         return _chunks(self._directories.items())
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present nodes in chunks, while the tree changes; one snapshot at a time."""
+        """Return a copy-on-write snapshot of the nodes as chunks; only one at a time."""
         self._frozen = self._directories.copy()
         return _chunks(_thawing(self._frozen))
 
     def restore(self, chunk: bytes, acls: dict[bytes, bytes]) -> None:
-        """Add the nodes of a chunk; `acls` has one object for each ACL of the chunks so far."""
+        """Add the nodes of a snapshot chunk; `acls` interns their ACLs across chunks."""
         for above, nodes in _decode(chunk):
             for name, node in nodes.items():
                 if isinstance(node, ExtendedNode):
@@ -507,7 +511,7 @@ class DataTree:
 
 
 def session_name(number: int) -> bytes:
-    """Return the name of a session: its number as the Stat of its nodes has it."""
+    """Return the name of a session: its ID in 8 bytes, as in the owner field of a Stat."""
     return LONG.pack(number)
 
 

@@ -1,6 +1,6 @@
-"""The requests that change the tree, from their bytes to those of their replies.
+"""The write requests: decodes each, applies it to the tree, and encodes its reply.
 
-A request is decoded into its fields before it is executed: a multi must be understood as a whole
+A request is decoded into its fields before it is executed: a multi must be decoded completely
 before its first step has any effect.
 """
 
@@ -37,10 +37,10 @@ from comitia.machines.zookeeper.records import (
 from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, DataTree, stat_of
 
 Fields = tuple[Any, ...]
-"""The decoded fields of a request; the last is the position behind it."""
+"""The decoded fields of a request; the last item is the offset after the request."""
 Decode = Callable[[bytes, int], Fields]
 Execute = Callable[[DataTree, bytes, Fields], bytes]
-"""Executes a request for the session of this name; returns the reply or raises Refused."""
+"""Executes a decoded request for the named session; returns the reply or raises KeeperError."""
 
 _EPHEMERAL, SEQUENTIAL, _CONTAINER, _TIMED = (1, 3), (2, 3, 6), 4, (5, 6)  # values of the flags
 _int: Final = INT.unpack_from
@@ -139,7 +139,7 @@ def _multi(tree: DataTree, session: bytes, fields: Fields) -> bytes:
 
 
 def failed_multi(steps: int, place: int, code: int) -> bytes:
-    """Return the reply to a multi whose step at `place` has failed."""
+    """Return the reply to a multi of `steps` steps, of which that at index `place` has failed."""
     after = failed_step(NOT_RUN) * (steps - place - 1)
     return failed_step(0) * place + failed_step(code) + after + NO_MORE_STEPS
 
@@ -166,7 +166,7 @@ WORDS: Final = {
     MULTI: b"MULTI",
     LOAD: b"LOAD",
 }
-"""The names of the writes in the log, by operation."""
+"""The command names that the writes have in the log, by operation code."""
 
 _ALONE: Final[dict[int, tuple[Decode, Execute]]] = {
     SET_ACL: (_of_acl, _set_acl),

@@ -1,6 +1,6 @@
 """Reads and writes files of bbolt, the B+ tree in which etcd keeps its data.
 
-A file is a row of pages.  The first two are meta pages; the newer one names the root of a tree
+A file is a sequence of pages.  The first two are meta pages; the newer one names the root of a tree
 whose leaves hold the buckets.  Each bucket is a tree of keys and values in the order of the keys.
 All numbers are little-endian.
 """
@@ -17,31 +17,31 @@ VERSION: Final = 2
 PAGE_BYTES: Final = 4096
 BRANCH, LEAF, META, FREELIST = 0x01, 0x02, 0x04, 0x10
 HEAD: Final = struct.Struct("<QHHI")
-"""A page begins with its number, its kind, its count of elements and its count of further pages."""
+"""The page header: page number, kind, number of elements, and number of overflow pages."""
 META_BODY: Final = struct.Struct("<IIIIQQQQQ")
-"""Magic, version, page size, flags, root, sequence, free list, count of pages, transaction."""
+"""A meta page: magic, version, page size, flags, root, sequence, free list, pages, transaction."""
 BRANCH_ELEMENT: Final = struct.Struct("<IIQ")
-"""The distance to the key, the key's size, the child page."""
+"""An element of a branch page: the offset of the key, the key's size, and the child page."""
 LEAF_ELEMENT: Final = struct.Struct("<IIII")
-"""Whether the value is a bucket, the distance to the key, the key's size, the value's size."""
+"""An element of a leaf page: a bucket flag, the key's offset and size, and the value's size."""
 BUCKET: Final = struct.Struct("<QQ")
-"""A bucket's root page and sequence.  Root 0 means that its only page follows at once."""
+"""A bucket's root page and sequence.  Root 0 marks an inline bucket, whose only page follows."""
 ELEMENT_BYTES: Final = 16
 
 Content = bytes | mmap.mmap
 
 
 class CorruptBoltFile(Exception):
-    """The content is no intact bbolt file; the text names the defect."""
+    """The content is not an intact bbolt file; the message names the defect."""
 
 
 def is_bolt(head: bytes) -> bool:
-    """Return whether a file that begins with `head` is one of bbolt."""
+    """Return whether a file that begins with `head` is a bbolt file."""
     return head[HEAD.size : HEAD.size + 4] == MAGIC.to_bytes(4, "little")
 
 
 def _checksum(body: bytes) -> bytes:
-    """Return FNV-1a in 64 bits."""
+    """Return the 64-bit FNV-1a hash of `body`."""
     state = 0xCBF29CE484222325
     for byte in body:
         state = (state ^ byte) * 0x100000001B3 % (1 << 64)
@@ -49,7 +49,7 @@ def _checksum(body: bytes) -> bytes:
 
 
 class BoltReader:
-    """The buckets of one file.  Every method raises Damaged."""
+    """Reads the buckets of a bbolt file.  Any method may raise CorruptBoltFile."""
 
     def __init__(self, content: Content) -> None:
         self._content = content
@@ -157,7 +157,7 @@ def _write_tree(
 
 
 def _pagefuls(items: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
-    """Cut `items` into at least one page.  bbolt expects two elements in every branch."""
+    """Group `items` into one or more pages; bbolt needs at least two elements in a branch page."""
     full: list[tuple[bytes, bytes]] = []
     page: list[tuple[bytes, bytes]] = []
     size = HEAD.size
@@ -173,7 +173,7 @@ def _pagefuls(items: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes
 
 
 def _write_page(file: BinaryIO, kind: int, count: int, body: bytes) -> int:
-    """Write a page, which overflows into further ones if it must; return its number."""
+    """Write a page, with overflow pages if `body` needs them; return its number."""
     number = file.tell() // PAGE_BYTES
     further = (HEAD.size + len(body) - 1) // PAGE_BYTES
     page = HEAD.pack(number, kind, count, further) + body

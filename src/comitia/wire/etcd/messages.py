@@ -47,7 +47,8 @@ _PARTS = {
 
 _HEADER = "1 ResponseHeader header, "
 
-# For each method: its paths for JSON below /v3/, its request, and its response behind the header.
+# For each method: its JSON paths below /v3/, its request's fields, and its response's fields after
+# the header.
 _SERVICES: dict[str, dict[str, tuple[str, str, str]]] = {
     "etcdserverpb.KV": {
         "Range": (
@@ -194,11 +195,11 @@ MESSAGES = declare(
     },
     _ENUMS,
 )
-"""By name; a method's messages have its name, followed by Request and Response."""
+"""All message types by name; those of the method X are XRequest and XResponse."""
 
 
 class RpcMethod(NamedTuple):
-    """One method of a service."""
+    """One method of a gRPC service, with its paths and message types."""
 
     name: str
     path: bytes
@@ -224,7 +225,7 @@ METHODS = {
     for service, methods in _SERVICES.items()
     for name, (paths, _, _) in methods.items()
 }
-"""By name."""
+"""All methods by name."""
 
 _ASKED, _TOLD = declare({"Request": "1 string service", "Response": "1 uint32 status"}, {}).values()
 HEALTH = {

@@ -1,6 +1,7 @@
-"""Protocol Buffers (proto3) and their JSON form, both from one table of messages.
+"""A codec for Protocol Buffers (proto3) and their JSON mapping, driven by a table of messages.
 
-A decoded message is a dict with the fields that were present, by name.
+A decoded message is a dict with the fields that were present, by name. docs/adr/0008 says why this
+module does not use the protobuf library.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from comitia.machines.varints import MASK, delimited, read_varint, signed, varin
 Values = dict[str, Any]
 
 DEEPEST = 270
-"""The most messages that may lie inside each other: two for each of 128 nested transactions."""
+"""The maximum nesting depth of messages: two levels for each of 128 nested transactions."""
 ANY = 1 << 29
 SLICE = 16 << 10
-"""The bytes of a message that become JSON in one step, unless a single value has more."""
+"""The bytes of a message that are converted to JSON in one step, unless one value is longer."""
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
 _RANGES = {
     "int64": range(-(1 << 63), 1 << 63),
@@ -33,7 +34,7 @@ _json = msgspec.json.Encoder().encode
 
 
 class DecodeError(ValueError):
-    """Bytes or JSON are not the expected message; the text says why."""
+    """The bytes or the JSON do not form the expected message; the text says why."""
 
 
 class TooManyElements(DecodeError):
@@ -49,15 +50,15 @@ class FieldDescriptor(NamedTuple):
     """bytes, string, bool, int64, uint64, uint32, enum or message."""
     repeated: bool
     of: Any
-    """The `MessageDescriptor` inside, or the names of the enum's values."""
+    """The `MessageDescriptor` of a message field, or the value names of an enum field."""
 
 
 _Reading = tuple[str, str, Any]
-"""A field's name, its kind with a star if it is repeated, and the message or number inside."""
+"""How to decode a field: its name, its kind (starred if repeated), and its element type."""
 
 
 class MessageDescriptor:
-    """One type of message."""
+    """A protobuf message type; it encodes and decodes messages, in binary and in JSON."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -88,7 +89,7 @@ class MessageDescriptor:
     def decode(self, data: bytes, most: int = ANY) -> Values:
         """Return the fields in `data`, without unknown ones.
 
-        Raises Malformed; TooMany as soon as a repeated field has more than `most` messages.
+        Raises DecodeError; TooManyElements as soon as a repeated field exceeds `most` messages.
         """
         try:
             return self._decode(data, 0, len(data), {}, DEEPEST, most)
@@ -117,7 +118,7 @@ class MessageDescriptor:
             name, kind, of = field
             if kind == "bytes":
                 values[name] = data[at : (at := at + number)]
-            elif kind == "message":  # parts are merged
+            elif kind == "message":  # repeated occurrences are merged
                 inner = values.setdefault(name, {})
                 of._decode(data, at, at := at + number, inner, depth - 1, most)
             elif kind == "message*":
@@ -140,7 +141,7 @@ class MessageDescriptor:
         return values
 
     def _skip(self, tag: int, data: bytes | memoryview, at: int) -> int:
-        """Return the place behind an unknown field, whose tag ends `at` this place."""
+        """Return the offset after a field's value; `at` is the offset after its tag."""
         form = tag & 7
         if tag < 8 or form not in (_VARINT, _DELIMITED, _FIXED64, _FIXED32):
             raise DecodeError(f"a {self.name} has the impossible tag {tag}")
@@ -150,7 +151,7 @@ class MessageDescriptor:
         return at + number if form == _DELIMITED else at
 
     def encode(self, values: Mapping[str, Any]) -> bytes:
-        """Return the bytes of a message; single fields that are zero or empty are left out."""
+        """Encode a message; non-repeated fields that are zero or empty are left out."""
         parts = []
         for name, given in values.items():
             number, _, kind, repeated, of = self.fields[name]
@@ -164,7 +165,7 @@ class MessageDescriptor:
         return b"".join(parts)
 
     def to_json(self, values: Values) -> Values:
-        """Return the JSON form: bytes in base64, long numbers as text, and no zeros."""
+        """Return the JSON form: bytes in base64, 64-bit integers as strings, and zeros left out."""
         found = {}
         for name, value in values.items():
             field = self.fields[name]
@@ -177,7 +178,7 @@ class MessageDescriptor:
     def json_parts(self, parts: Iterable[bytes | memoryview]) -> Iterator[bytes]:
         """Yield the JSON text of a long message in small steps.
 
-        Each of its `parts` has whole fields, and the values of a repeated field are adjacent.
+        Each of `parts` must hold whole fields, and the values of a repeated field must be adjacent.
         """
         yield b"{"
         before = None
@@ -194,7 +195,7 @@ class MessageDescriptor:
         yield b"]}" if before is not None and before.repeated else b"}"
 
     def _json_values(self, data: memoryview) -> Iterator[tuple[FieldDescriptor, Iterable[bytes]]]:
-        """Yield each field with the text of its next values."""
+        """Yield the fields in `data` with the JSON text of their values, a slice at a time."""
         begin = at = 0
         while at < len(data):
             tag, behind = read_varint(data, start := at)
@@ -244,7 +245,7 @@ def _scalar(kind: str, number: int) -> int:
 
 
 def _several(kind: str, of: str, data: bytes) -> Iterator[object]:
-    """Yield the values in one part of a repeated field."""
+    """Yield the values in one length-delimited occurrence of a repeated field."""
     if kind != "packed":
         yield data if kind == "bytes*" else data.decode()
         return
@@ -288,7 +289,7 @@ def _from_json(field: FieldDescriptor, value: Any, most: int, depth: int) -> Any
 
 
 def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, MessageDescriptor]:
-    """Return messages by name.
+    """Build the descriptors of `messages`, and return them by name.
 
     A message is given as "1 bytes key, 2 Other* others", where a star marks a repeated field.  An
     enum is given as the names of its values, from 0 on.

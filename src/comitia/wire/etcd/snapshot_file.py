@@ -1,7 +1,7 @@
 """Writes the files that `etcdctl snapshot save` receives and `snapshot restore` reads.
 
-Such a file is a database of bbolt, followed by its SHA-256.  The bucket `key` holds every change
-since the last compaction under its revision, and the bucket `lease` the leases.
+Such a file is a bbolt database, followed by its SHA-256.  The bucket `key` holds every change since
+the last compaction under its revision, and the bucket `lease` the leases.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from comitia.wire.etcd.protobuf import declare
 KEY_VALUE: Final = MESSAGES["KeyValue"]
 LEASE: Final = declare({"Lease": "1 int64 ID, 2 int64 TTL"}, {})["Lease"]
 REVISION: Final = struct.Struct(">qcq")
-"""A revision, `_`, and the place of a change within the revision.  `t` follows for a deletion."""
+"""A key of the bucket `key`: the revision, `_`, and the change's index; `t` follows if deleted."""
 COMPACTED: Final = (b"finishedCompactRev", b"scheduledCompactRev")
 EMPTY: Final = b"alarm auth authRoles authUsers cluster members members_removed".split()
-"""The further buckets that etcd expects."""
+"""The other buckets that etcd expects, which are written empty."""
 
 
 def write(
@@ -48,7 +48,7 @@ def write(
 
 
 def _changes(records: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each record under the revision that wrote it."""
+    """Yield each record with its bbolt key, which is the revision that wrote it, in order."""
     ordered = sorted((KEY_VALUE.decode(record)["mod_revision"], record) for record in records)
     for revision, together in groupby(ordered, lambda each: each[0]):
         for place, (_, record) in enumerate(together):

@@ -1,7 +1,8 @@
-"""The server side of HTTP/2 (RFC 9113), without a socket: `feed` takes bytes, `output` gives.
+"""A sans-I/O HTTP/2 server connection (RFC 9113): bytes go in by `feed` and out by `output`.
 
-A response goes out at once if it fits the client's windows and the client is reading.  Otherwise it
-waits in the queue of its stream, and `output` takes from the queues in turn, urgent ones first.
+A response goes out at once if it fits the client's flow-control windows and the client is reading.
+Otherwise it waits in the queue of its stream, and `output` drains the queues in turn, urgent ones
+first. docs/adr/0008 says why this module does not use the h2 library.
 
 **Left out**: priorities, server push and the upgrade from HTTP/1.1, none of which gRPC uses.
 """
@@ -24,18 +25,18 @@ STREAM_CLOSED, REFUSED_STREAM, CANCEL, COMPRESSION_ERROR, ENHANCE_YOUR_CALM = 5,
 _TABLE_SIZE, _MAX_STREAMS, _INITIAL_WINDOW, _MAX_FRAME, _MAX_HEADERS = 1, 3, 4, 5, 6
 
 FRAME = 16_384
-"""The size of frames, in both directions: every peer accepts it."""
+"""The maximum size of a frame's payload, in both directions: every peer accepts it."""
 FIRST_WINDOW, LARGEST_WINDOW = 65_535, (1 << 31) - 1
 WINDOW = 4 << 20
-"""The window of the connection, and of each stream, for the client's data."""
+"""The receive window of the connection, and of each stream."""
 STREAMS = 10_000
 """The most streams that a client may have open."""
 PORTION = 256 << 10
-"""The bytes of data that one call of `output` returns, roughly."""
+"""The approximate maximum of body bytes that one call of `output` returns."""
 LONGEST_BLOCK = 1 << 20
-"""Headers beyond `hpack.LONGEST` end their stream; beyond this many bytes, the connection."""
+"""A longer header block ends the connection; one beyond `hpack.LONGEST` ends only its stream."""
 
-_head = Struct(">IBI")  # the length and the type share the first number
+_head = Struct(">IBI")  # the frame header; length and type share the first number
 _parts = Struct(">BHBBI").unpack_from  # the same bytes, with the length in two parts
 _setting = Struct(">HI")
 _SIZES = {RST_STREAM: 4, WINDOW_UPDATE: 4, PING: 8}
@@ -43,12 +44,12 @@ _TOO_LARGE = hpack.encode((b":status", b"431"))
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    """Return one frame."""
+    """Encode one frame."""
     return _head.pack(len(payload) << 8 | kind, flags, stream) + payload
 
 
 class Http2Error(Exception):
-    """The client has broken the protocol: the connection ends with this code."""
+    """The client violated the protocol; the connection must be closed with the error `code`."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -56,31 +57,31 @@ class Http2Error(Exception):
 
 
 class Http2Stream:
-    """One request and its response; a server derives its own."""
+    """One request and its response.  A server subclasses it to implement `received` and `reset`."""
 
     id = 0
     window = 0
-    """The bytes that the client accepts on this stream."""
+    """The send window: the number of bytes that the client still accepts on this stream."""
     queued = 0
-    """The bytes that wait for the client."""
+    """The number of response bytes in this stream's queue."""
     receiving = True
     """Whether the client may send more."""
     urgent = False
-    """Whether its data leave before the queues of other streams."""
-    stalled = False  # it has a queue, and the client has closed the window of this stream
+    """Whether this stream's queue is sent before those of other streams."""
+    stalled = False  # data are queued, but the stream's send window is exhausted
     taken = 0  # the bytes received since the last WINDOW_UPDATE
     queue: deque[memoryview] | None = None
     trailers: bytes | None = None
 
     def received(self, data: bytes, last: bool) -> None:
-        """The client has sent a part of the request's body."""
+        """Called with each part of the request's body; `last` is set for the final one."""
 
     def reset(self) -> None:
-        """The stream has ended before its response did."""
+        """Called if the stream is reset or the connection closes before the response has ended."""
 
 
 class Http2Connection:
-    """One connection."""
+    """The server's state of one HTTP/2 connection: framing, streams and flow control."""
 
     __slots__ = (
         "__weakref__", "_accept", "_decode", "_first_window", "_greeted", "_last", "_leaving",
@@ -89,23 +90,23 @@ class Http2Connection:
     )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Http2Stream]) -> None:
-        """`accept` makes the stream for a request's headers; it may respond once it `received`."""
+        """`accept` creates the stream for a request's headers; it may respond once `received`."""
         self.streams: dict[int, Http2Stream] = {}
         self.queued = 0
         """The bytes that wait in the queues of all streams."""
         self.stalled = 0
-        """The part of `queued` that waits because the client does not read those streams."""
+        """The part of `queued` that belongs to streams whose send window is exhausted."""
         self.choked = False
-        """Whether the client does not read: data then stay in the queues."""
+        """Backpressure, set by the owner while the socket is full: data then stay in the queues."""
         self._accept = accept
         self._decode = hpack.HpackDecoder().decode
         self._rest = b""
         self._greeted = self._leaving = False
-        self._last = 0  # the highest stream that the client has begun
+        self._last = 0  # the highest stream ID that the client has opened
         self._unfinished: tuple[int, int, bytearray] | None = None  # stream, flags, partial block
         self._window = self._first_window = FIRST_WINDOW
         self._taken = 0
-        self._resize = b""  # begins the next header block, if the client wants a smaller table
+        self._resize = b""  # a table size update, to be sent with the next header block
         self._waiting: dict[int, Http2Stream] = {}  # the streams that have a queue, unless stalled
         self._urgent: dict[int, Http2Stream] = {}
         self._ready = 0  # the bytes of data in `_out`
@@ -117,13 +118,13 @@ class Http2Connection:
 
     @property
     def unfinished(self) -> int:
-        """Return the bytes of a frame and of a header block that have not arrived completely."""
+        """The number of buffered bytes of an incomplete frame and an incomplete header block."""
         return len(self._rest) + (len(self._unfinished[2]) if self._unfinished else 0)
 
     def feed(self, data: bytes) -> bool:
         """Handle the client's bytes; return whether there may be `output`.
 
-        Raises Violation, after which the session is useless.
+        Raises Http2Error, after which the connection must be closed.
         """
         if self._rest:
             data, self._rest = self._rest + data, b""
@@ -261,7 +262,7 @@ class Http2Connection:
         self._out.append(frame(SETTINGS, ACK, 0))
 
     def _abandon(self, stream: Http2Stream, code: int | None) -> None:
-        """End `stream` and drop its queue; the client is told the `code`, if there is one."""
+        """Close `stream` and drop its queue; send RST_STREAM with `code` unless that is None."""
         del self.streams[stream.id]
         (self._urgent if stream.urgent else self._waiting).pop(stream.id, None)
         self.stalled -= stream.queued * stream.stalled
@@ -271,14 +272,14 @@ class Http2Connection:
             self._out.append(frame(RST_STREAM, 0, stream.id, code.to_bytes(4)))
         stream.reset()
 
-    # -- a request that arrives whole and alone needs no `Http2Stream`, if its response is short --
+    # -- fast path: a complete request with a short response needs no `Http2Stream`
 
     def admit(self, id: int, block: bytes, size: int) -> dict[bytes, bytes] | None:
-        """Return the headers of a request that has come with its whole body of `size` bytes.
+        """Accept a request that arrived with its whole body of `size` bytes; return its headers.
 
-        The caller must `open` its stream before any more input, unless it can `respond_alone`.  If
-        the result is None, nothing has happened, and `feed` must handle the frames.  Raises
-        Violation.
+        Before any more input, the caller must `open` its stream, unless `respond_alone` succeeds.
+        If the result is None, nothing has changed, and `feed` must handle the frames.  Raises
+        Http2Error.
         """
         taken = self._taken + size
         if id <= self._last or taken > WINDOW // 2 or len(self.streams) >= STREAMS:
@@ -293,12 +294,12 @@ class Http2Connection:
         return headers
 
     def open(self, id: int, stream: Http2Stream) -> None:
-        """Let `stream` stand for a request that was admitted."""
+        """Register `stream` for a request that `admit` has accepted."""
         self.streams[id] = stream
         stream.id, stream.window, stream.receiving = id, self._first_window, False
 
     def respond_alone(self, size: int) -> bool:
-        """Return whether a response with `size` bytes of data may leave now; it then counts."""
+        """Reserve `size` bytes of the send window for an immediate response; False if not now."""
         if size > self._window or size > self._first_window or self._out or self._resize:
             return False
         self._window -= size
@@ -332,7 +333,7 @@ class Http2Connection:
                 self._line_up(stream)
 
     def _line_up(self, stream: Http2Stream) -> None:
-        """Let `output` take from the queue of `stream`, if its window is open."""
+        """Schedule the queue of `stream` for `output`, or mark it stalled if its window is shut."""
         stalled = stream.window <= 0
         self.stalled += (stalled - stream.stalled) * stream.queued
         stream.stalled = stalled
@@ -361,7 +362,7 @@ class Http2Connection:
         del self.streams[id]
 
     def end(self, stream: Http2Stream, trailers: bytes = b"") -> None:
-        """End the response once its body has left, with a header block if there is one."""
+        """End the response after its queued body, with the header block `trailers` if given."""
         if stream.queued:
             stream.trailers = trailers
             return
@@ -374,24 +375,24 @@ class Http2Connection:
             self._out.append(frame(RST_STREAM, 0, stream.id, NO_ERROR.to_bytes(4)))
 
     def cancel(self, stream: Http2Stream) -> None:
-        """End the response at once, as a failure, and drop its queue."""
+        """Reset the stream with CANCEL, and drop its queue."""
         self._abandon(stream, CANCEL)
 
     def leave(self, code: int = NO_ERROR, text: str = "") -> None:
-        """Tell the client that it may repeat elsewhere all requests that have not begun here."""
+        """Send GOAWAY: the client may retry elsewhere all requests that have not begun here."""
         if code or not self._leaving:
             payload = self._last.to_bytes(4) + code.to_bytes(4) + text.encode()
             self._out.append(frame(GOAWAY, 0, 0, payload))
         self._leaving = True
 
     def close(self) -> None:
-        """The connection has ended, and with it all streams."""
+        """Reset all streams, because the connection has closed."""
         for stream in list(self.streams.values()):
             self._abandon(stream, None)
 
     @property
     def has_output(self) -> bool:
-        """Return whether there may be `output`."""
+        """Whether `output` may have bytes to return."""
         return bool(self._out or self.queued)
 
     def output(self) -> bytes:
@@ -423,7 +424,7 @@ class Http2Connection:
             self._ready += size
         del (self._urgent if stream.urgent else self._waiting)[stream.id]
         if queue:
-            self._line_up(stream)  # the others come first next time
+            self._line_up(stream)  # round robin: it goes to the back
         elif stream.trailers is not None:
             self.end(stream, stream.trailers)
 

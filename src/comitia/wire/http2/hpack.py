@@ -1,8 +1,9 @@
 """HPACK, the header compression of HTTP/2 (RFC 7541), as a server needs it.
 
 Clients send the same headers again and again, as indexes into a table.  A block that does not
-change the table keeps its meaning until another one does, so the decoder remembers the meaning.
-The server's own blocks never use the table: they are constant bytes.
+change the table keeps its meaning until another one does, so the decoder caches the result.  The
+server's own blocks never use the dynamic table: they are constant bytes. docs/adr/0008 says why
+this module does not use the hpack library.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from itertools import islice
 TABLE = 4096
 """The size of the dynamic table: the default, which this server never changes."""
 LONGEST = 64 << 10
-"""The most bytes of a block whose headers count; a longer one only changes the table."""
+"""The maximum size of a request's header block; a longer one only updates the table."""
 _ENTRY = 32  # section 4.1: each entry counts this much more than its bytes
 _REMEMBERED, _SHORT = 64, 512
 
@@ -50,7 +51,7 @@ _END = 256
 
 
 def _codes() -> dict[int, int]:
-    """Return the symbol of each code; a code is written with a 1 before its bits."""
+    """Return the symbol of each Huffman code; a leading 1 bit marks the length of the code."""
     codes, code, bits = {}, 1, 0
     for length, symbol in sorted((length, symbol) for symbol, length in enumerate(_LENGTHS)):
         code <<= length - bits
@@ -66,7 +67,9 @@ class HpackError(ValueError):
 
 
 class _HuffmanState(dict[int, tuple["_HuffmanState", bytes]]):
-    """The first `bits` of a code; for each byte that has followed, the rest and the symbols."""
+    """A state of the Huffman decoder, which has read `bits` of a code.  It maps the next byte to
+    the next state and the decoded symbols, computed on first use.
+    """
 
     __slots__ = ("bits",)
 
@@ -109,7 +112,8 @@ def _string(unread: Iterator[int]) -> bytes:
     data = bytes(islice(unread, size))
     if len(data) < size:
         raise HpackError("a string is cut off")
-    if first < 0x80 or size > LONGEST:  # such a string empties the table, whatever it means
+    # so long a string only empties the table: no need to decode it
+    if first < 0x80 or size > LONGEST:
         return data
     rest, text = _NO_REST, bytearray()
     for byte in data:
@@ -129,9 +133,9 @@ class HpackDecoder:
         self._known: dict[bytes, dict[bytes, bytes]] = {}
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
-        """Return the headers, which the caller must not change; of equal names the last counts.
+        """Return the headers as a dict, which the caller must not change; the last duplicate wins.
 
-        Raises Undecodable.
+        Raises HpackError.
         """
         headers = self._known.get(block)
         if headers is None:

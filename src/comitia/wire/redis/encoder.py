@@ -26,7 +26,7 @@ Encode = Callable[[Reply], bytes]
 
 
 class EncodedReply(bytes):
-    """Bytes that are already encoded for the protocol."""
+    """A reply that is already encoded in RESP, and is sent unchanged."""
 
     __slots__ = ()
 
@@ -144,7 +144,7 @@ ENCODERS: dict[int, Encode] = {2: _encoder(2), 3: _encoder(3)}
 
 
 def join(replies: Sequence[Reply], version: int) -> bytes:
-    """Return the encoded `replies`, one after the other."""
+    """Encode `replies` in the given version of RESP, and concatenate them."""
     if USED and (joined := native.join(replies, version)) is not None:
         return joined
     if replies and replies[0] is OK and replies.count(OK) == len(replies):

@@ -1,7 +1,7 @@
-"""The report by which a Redis port tells its clients that it gave up a command.
+"""The errors that say whether a command that timed out or was rejected may have been executed.
 
-The error of such a command is `CODE not executed: why` or `UNKNOWN outcome: why`; every other error
-is an answer. docs/applications.md guarantees this format to programs.
+Such an error is `CODE not executed: why` or `UNKNOWN outcome: why`; every other error is the
+command's own reply. docs/applications.md guarantees this format to programs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ _NOT_EXECUTED, _UNKNOWN = "not executed: ", "UNKNOWN"
 
 
 class CommandOutcome(Enum):
-    """The outcome of a command that an error reports."""
+    """What an error says about whether its command was executed."""
 
     NOT_EXECUTED = "it had no effect and never will"
     UNKNOWN = "it may have been executed, or may still be, once"
@@ -29,9 +29,9 @@ def unknown(why: str) -> str:
 
 
 def said(error: str) -> CommandOutcome | None:
-    """Return the outcome that `error` reports; None if it is an answer.
+    """Return the outcome that `error` reports; None if the error is the command's own reply.
 
-    Some libraries remove the code before programs see the error.
+    The error code may be missing, since some client libraries strip it.
     """
     code, _, rest = error.partition(" ")
     if code == _UNKNOWN:

@@ -31,24 +31,24 @@ MAX_REQUEST = MAX_BULK + (64 << 10)
 """The longest command, in bytes as sent."""
 MOVING = frozenset({b"RESTORE", b"restore"})
 """Commands whose arguments may be as long as in Redis: clients import large values with them, and
-the front door splits these into shorter commands.
+the front end splits these into shorter commands.
 """
 HEADER = 5
-"""The least number of bytes that an argument takes besides its content."""
+"""The minimum overhead of an argument in RESP, in bytes."""
 MAX_LINE = 64 << 10
 """The longest header or inline command, in bytes."""
 MANY = 50
-"""The number of arguments read together if at least that many are still to come."""
+"""If more arguments than this are still to come, hiredis parses them in bulk."""
 
 Command = list[bytes]
 
 
 class ProtocolError(ValueError):
-    """The bytes are no request; the text is the error message of Redis."""
+    """The bytes are not a valid request; the text is the error message that Redis would send."""
 
 
 class OversizedCommand(list[bytes]):
-    """A command that was discarded; the remaining words are no command's name."""
+    """A placeholder for a command that was too long and was discarded; `text` is its error."""
 
     text = f"ERR too long: a value has at most {MAX_BULK} bytes here, and a command {MAX_REQUEST}"
 
@@ -58,19 +58,19 @@ _announces_many = re.compile(rb"\n[*~>|%]\d{6}").search
 
 
 class RequestParser:
-    """The commands of one connection."""
+    """Parses the byte stream of one connection into commands."""
 
     # One reader for all connections: it keeps no state between two calls.
     _reader: ClassVar[hiredis.Reader] = hiredis.Reader()
 
     def __init__(self) -> None:
         self.error: ProtocolError | None = None
-        """Set if the bytes after the returned commands are no request: answer with it and close."""
+        """Set if invalid bytes follow the returned commands; send it to the client and close."""
         self._strict = IncrementalParser()
 
     @property
     def pending(self) -> bool:
-        """Has a command begun but not ended?"""
+        """Whether a command has been received only in part."""
         return self._strict.pending
 
     def feed(self, data: bytes) -> list[Command]:
@@ -100,7 +100,7 @@ class RequestParser:
             if type(first) is list and first and not reader.has_data():
                 b"".join(first)  # hiredis accepts any reply; a command is a non-empty list of bytes
                 return [first]
-            # If everything before the mark is complete, the mark is returned on its own at the end.
+            # Append a sentinel: it is parsed on its own only if everything before it is complete.
             reader.feed(b"+\r\n")
             commands = [] if first is False else [first]
             commands.extend(iter(reader.gets, False))
@@ -137,11 +137,11 @@ class IncrementalParser:
 
     def _restart(self) -> None:
         self.pending = False
-        """Has a command begun but not ended?"""
-        self._line = b""  # of a header or an inline command that has not ended
+        """Whether a command has been received only in part."""
+        self._line = b""  # the start of an unfinished header or inline command
         self._args: Command = []
         self._expected = -1  # how many arguments; -1 until that is known
-        self._pieces: list[bytes] = []  # of the bulk being read
+        self._pieces: list[bytes] = []  # the parts of the bulk string being read
         # missing bytes of that bulk, with its line end; -1 before its header is read
         self._missing = -1
         self._count = 0  # how many arguments are complete
@@ -221,7 +221,7 @@ class IncrementalParser:
         return position + len(read)
 
     def _grow(self, size: int, longest: int) -> None:
-        """Count the bytes of new arguments, of which the longest has `longest`."""
+        """Add `size` bytes of arguments, the longest of `longest`; discard an oversized command."""
         self._size += size
         if longest > MAX_BULK or self._size > MAX_REQUEST:
             if self._args and self._args[0] in MOVING and self._size <= MAX_ANNOUNCED:

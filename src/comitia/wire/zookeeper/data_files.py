@@ -1,8 +1,8 @@
-"""The snapshots and transaction logs of ZooKeeper 3.4 to 3.9, and the tree that they lead to.
+"""Reads the snapshots and transaction logs of ZooKeeper 3.4 to 3.9, and rebuilds the tree.
 
 A server goes on writing while it takes a snapshot, so the snapshot is *fuzzy*: it has all
 transactions up to the zxid in its name, and parts of later ones.  A transaction holds results, not
-requests, so repeating all later ones leads to the exact tree.
+requests, so replaying all later ones leads to the exact tree.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, parent_of
 from comitia.wire.zookeeper import snappy
 
 SNAPSHOT, LOG = b"ZKSN", b"ZKLG"
-"""The first bytes of the files; a version and a number of the database follow."""
+"""The magic bytes of the two kinds of file; a version and a database ID follow."""
 GZIP: Final = b"\x1f\x8b"
 _HEADER: Final = 16
 _VERSION: Final = INT.pack(2)
 
 _NODE: Final = struct.Struct(">qqqqqiiiqq")
-"""Follows a node's data: the number of its ACL, and the stored part of its Stat."""
+"""The fields after a node's data: the index of its ACL, and the stored part of its Stat."""
 _RECORD: Final = struct.Struct(">qi")
-"""Begins a record of a log: its checksum and its length."""
+"""The header of a log record: its checksum and its length."""
 _TRANSACTION: Final = struct.Struct(">qiqqi")
-"""The session, the client's number for the request, the zxid, the time and the operation."""
+"""A transaction's header: session, the client's request number, zxid, time and operation."""
 _DIGEST: Final = struct.Struct(">iq")
-"""Ends a transaction since 3.6: the version of the formula, and the digest of the tree after it."""
+"""The trailer of a transaction since 3.6: the digest's version, and the tree's digest after it."""
 _DIGESTED: Final = struct.Struct(">qqqqqiiiq")
 _END_OF_RECORD: Final = b"B"
 _SEAL: Final = string(b"/")
@@ -41,9 +41,9 @@ _SEAL: Final = string(b"/")
 _DELETE_CONTAINER, _OPEN_SESSION, _ERROR = 20, -10, -1
 _CREATES: Final = (records.CREATE, records.CREATE2, records.CREATE_CONTAINER, records.CREATE_TTL)
 _CONTAINER_OWNER, _TTL_OWNER = -(1 << 63), -(1 << 56)
-"""A container, and a node with a time to live, are marked in the field for their owner."""
+"""The special values of the owner field that mark a container and a TTL node."""
 UNKNOWN_ACL: Final = b"?"
-"""A snapshot lacks an ACL that was first used while it was taken; a transaction supplies it."""
+"""Stands for an ACL that a fuzzy snapshot lacks; replaying a later transaction supplies it."""
 
 
 class CorruptDataFile(Exception):
@@ -51,7 +51,7 @@ class CorruptDataFile(Exception):
 
 
 class LogRecord(NamedTuple):
-    """A record of a log."""
+    """One transaction from a transaction log."""
 
     session: int
     zxid: int
@@ -61,10 +61,10 @@ class LogRecord(NamedTuple):
 
 
 def transactions(log: bytes) -> Iterator[LogRecord]:
-    """Yield the records of a log.  Raises Damaged.
+    """Yield the records of a log.  Raises CorruptDataFile.
 
-    The server fills a log with zeros in advance.  A record that ends in them was being written when
-    the server stopped, and was never acknowledged.
+    The server preallocates a log with zeros.  A record that ends in them was being written when the
+    server stopped, and was never acknowledged.
     """
     used = len(log.rstrip(b"\0"))
     if used and not log.startswith(LOG + _VERSION):
@@ -88,7 +88,7 @@ def transactions(log: bytes) -> Iterator[LogRecord]:
 
 
 def _is_last(log: bytes, begin: int, used: int) -> bool:
-    """Return whether a record is unfinished, and does not merely have a damaged length."""
+    """Return whether a bad record is a torn last write, rather than one with a damaged length."""
     (checksum,), summed = LONG.unpack_from(log, begin - _RECORD.size), 1
     while (end := log.find(_END_OF_RECORD, begin, used)) >= 0:
         if (summed := zlib.adler32(log[begin:end], summed)) == checksum:
@@ -98,7 +98,7 @@ def _is_last(log: bytes, begin: int, used: int) -> bool:
 
 
 def _data(content: bytes, at: int) -> tuple[bytes | None, int]:
-    """Read the data of a node, which may be missing."""
+    """Read the data of a node, which are None if null; also return the next offset."""
     return (None, at + 4) if INT.unpack_from(content, at)[0] < 0 else read_string(content, at)
 
 
@@ -112,19 +112,19 @@ def _unpacked(snapshot: bytes) -> bytes:
 
 
 class RecoveredTree:
-    """The nodes of a snapshot, and of the transactions since."""
+    """The tree that results from loading a snapshot and replaying transactions on it."""
 
     def __init__(self, snapshot: bytes) -> None:
-        """Raises Damaged."""
+        """Load a snapshot file's contents, which may be compressed.  Raises CorruptDataFile."""
         self.nodes: dict[bytes, Znode] = {}
-        """By path; ephemeral nodes are among them."""
+        """All nodes by path, including ephemeral ones."""
         self.owners: dict[bytes, int] = {}
         """The session of each ephemeral node."""
         self.newest = 0
-        """The highest zxid of which the snapshot shows a trace."""
+        """The highest zxid that occurs in any node of the snapshot."""
         self._owned: defaultdict[int, set[bytes]] = defaultdict(set)
         self._acls: dict[bytes, bytes] = {}  # so that equal ACLs share one object
-        self._digest: int | None = None  # that the server noted in the last transaction
+        self._digest: int | None = None  # the tree's digest according to the last transaction
         content = _unpacked(snapshot)
         if not content.startswith(SNAPSHOT + _VERSION):
             raise CorruptDataFile("it does not begin as a snapshot of ZooKeeper does")
@@ -150,10 +150,10 @@ class RecoveredTree:
     def _read_nodes(
         self, content: bytes, sessions: set[int], acls: dict[int, bytes], at: int
     ) -> int:
-        """Return the position behind the nodes."""
+        """Load all nodes of a snapshot; return the offset after them."""
         while True:
             path, at = read_string(content, at)
-            if path == b"/":  # the root has the empty path
+            if path == b"/":  # the end marker; the root itself has the empty path
                 return at
             data, at = _data(content, at)
             acl, czxid, mzxid, ctime, mtime, version, counter, aversion, owner, pzxid = (
@@ -183,10 +183,10 @@ class RecoveredTree:
         if (owner := self.owners.pop(path, None)) is not None:
             self._owned[owner].discard(path)
 
-    # -- transactions: a node that one of them misses is deleted by a later one --
+    # -- replay: if a transaction's node is missing, a later transaction deletes it
 
     def apply(self, transaction: LogRecord) -> None:
-        """Repeat a transaction.  Raises Damaged."""
+        """Replay a transaction.  Raises CorruptDataFile."""
         try:
             end = self._apply(transaction)
         except FAULTS as fault:
@@ -196,7 +196,7 @@ class RecoveredTree:
         self._digest = digest if version == 2 else None
 
     def _apply(self, transaction: LogRecord) -> int:
-        """Return the position behind the fields of the transaction."""
+        """Replay a transaction; return the offset after its fields."""
         operation, body = transaction.operation, transaction.body
         if operation in _CREATES:
             return self._create(transaction)
@@ -266,7 +266,7 @@ class RecoveredTree:
         return at
 
     def matches_digest(self) -> bool:
-        """Return False if the server noted another tree in the last transaction than this one."""
+        """Return whether this tree has the last transaction's digest; True if it has none."""
         return self._digest is None or any(
             self._digest == (self._summed(spelled) + (1 << 63)) % (1 << 64) - (1 << 63)
             for spelled in (bytes, _in_ascii)
@@ -287,5 +287,5 @@ class RecoveredTree:
 
 
 def _in_ascii(path: bytes) -> bytes:
-    """Return a path as Java spells it for the digest if its locale knows no other letters."""
+    """Return a path as Java encodes it for the digest in an ASCII locale."""
     return path.decode(errors="replace").encode("ascii", "replace")

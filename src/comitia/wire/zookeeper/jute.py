@@ -1,4 +1,4 @@
-"""The frames of ZooKeeper's protocol, whose encoding is called Jute; there is no socket here.
+"""Parses and builds the frames of ZooKeeper's client protocol, whose encoding is called Jute.
 
 A frame is a length of four bytes and that many bytes.  A client's first frame asks for a session.
 Each later one is a request: an xid, which the reply repeats, an operation, and its fields
@@ -13,11 +13,11 @@ from typing import Final, NamedTuple
 from comitia.machines.zookeeper.records import SET_WATCHES, SET_WATCHES2, read_string, string
 
 MAX_WATCHES: Final = 4 << 20
-"""The limit for the request with which a client sets all its watches again, at least."""
+"""A setWatches request may have this many bytes, even if the limit for other requests is lower."""
 MAX_CONNECT: Final = 1024
 EVENT_XID: Final = -1
 CONNECTED: Final = 3
-"""The state of the connection in every event."""
+"""The connection state that every watch event reports (SyncConnected)."""
 
 Request = tuple[int, int, bytes]
 """An xid, an operation, and the bytes of its fields."""
@@ -27,7 +27,7 @@ _CONNECT: Final = struct.Struct(">iiqi8s")
 _CONNECTED: Final = struct.Struct(">ii8s")
 _EVENT: Final = struct.Struct(">iiqiiii")
 REPLY: Final = struct.Struct(">iiqi")
-"""Begins a reply: the length of the rest, the xid, a zxid, and the error or 0."""
+"""The header of a reply: the length of the rest, the xid, a zxid, and the error code or 0."""
 BEFORE_RESULT: Final = struct.Struct(">ii")
 """The first two fields of `REPLY`."""
 
@@ -37,7 +37,7 @@ class BadFrame(Exception):
 
 
 class ConnectRequest(NamedTuple):
-    """A client asks for a new session, or for the one that it had."""
+    """A client's first frame, which asks for a new session or resumes its old one."""
 
     seen: int
     """The last zxid that the client has seen."""
@@ -46,13 +46,13 @@ class ConnectRequest(NamedTuple):
     """Eight bytes, all zero for a new session."""
     password: bytes
     modern: bool
-    """Whether the client knows the flag for read-only servers, and so expects it."""
+    """Whether the client sent the read-only flag, and so expects it in the response."""
 
 
 def connect_in(data: bytes) -> tuple[ConnectRequest, bytes] | None:
-    """Return the first frame of a connection and the bytes behind it; None if it is incomplete.
+    """Parse the first frame of a connection; return it and the rest, or None if incomplete.
 
-    Raises BadFrame, and the `FAULTS` of records.
+    Raises BadFrame, or one of `records.FAULTS`.
     """
     end = 4 + int.from_bytes(data[:4])
     if len(data) >= 4 and end > MAX_CONNECT:
@@ -65,29 +65,29 @@ def connect_in(data: bytes) -> tuple[ConnectRequest, bytes] | None:
 
 
 def connected(timeout_ms: int, session: bytes, password: bytes, modern: bool) -> bytes:
-    """Return the answer to a `ConnectRequest`; a timeout of 0 says that the session has ended."""
+    """Encode the response to a `ConnectRequest`; a timeout of 0 means that the session expired."""
     return string(_CONNECTED.pack(0, timeout_ms, session) + string(password) + b"\0" * modern)
 
 
 def event(zxid: int, kind: int, path: bytes) -> bytes:
-    """Return the frame that tells a client of a change that it watches."""
+    """Encode the frame of a watch event."""
     return _EVENT.pack(28 + len(path), EVENT_XID, zxid, 0, kind, CONNECTED, len(path)) + path
 
 
 class FrameParser:
-    """Cuts the bytes of a connection into requests."""
+    """Splits the byte stream of a connection into requests."""
 
     __slots__ = ("_missing", "_most", "_pieces", "fault", "pending")
 
     def __init__(self, most: int) -> None:
-        """A request may have `most` bytes."""
+        """`most` is the maximum size of a request, in bytes."""
         self._most = most
         self._pieces: list[bytes] = []  # the beginning of a frame
         self._missing = 0
         self.pending = 0
-        """The bytes that have arrived of a request that is not complete."""
+        """The number of buffered bytes of an incomplete request."""
         self.fault = ""
-        """The reason why no further request can be read, once there is one."""
+        """The framing error that has made the connection unreadable; empty if there is none."""
 
     def cut(self, data: bytes) -> list[Request]:
         """Return the requests that `data` completes."""

@@ -30,12 +30,12 @@ def _latin(text: bytes) -> bytes:
 
 
 def keys_of(user: bytes, password: bytes) -> list[bytes]:
-    """Return the keys of a password, in hex: Java hashes Latin-1 where it can, and others UTF-8."""
+    """Return a password's MD5 keys in hex: Java hashes Latin-1 if possible, other clients UTF-8."""
     return sorted({_hex(user, REALM, password), _hex(_latin(user), REALM, _latin(password))})
 
 
 class DigestHandshake:
-    """One challenge, and the client's response to it."""
+    """The server's side of one DIGEST-MD5 handshake: its challenge, and the client's response."""
 
     def __init__(self, nonce: bytes) -> None:
         """`nonce` is random text that was never used before."""
@@ -47,7 +47,7 @@ class DigestHandshake:
         self._said: dict[bytes, bytes] = {}
 
     def read(self, response: bytes) -> bytes:
-        """Return the user that the response names; empty if it names none."""
+        """Parse the client's response; return the user name in it, or empty if there is none."""
         found = _DIRECTIVE.findall(response) if len(response) <= MAX_RESPONSE else []
         self._said = {
             name.lower(): re.sub(rb"\\(.)", rb"\1", quoted) or plain
@@ -56,7 +56,7 @@ class DigestHandshake:
         return self._said.get(b"username", b"")
 
     def confirmation(self, keys: Iterable[bytes]) -> bytes | None:
-        """Return the server's own proof if the response fits one of the keys; otherwise None."""
+        """Return the server's `rspauth` proof if the response matches one of `keys`, else None."""
         said = self._said
         if said.get(b"authzid") not in (None, said.get(b"username")):
             return None  # nobody may act as another user

@@ -1,4 +1,4 @@
-"""Unpacks the streams of snappy-java, in which ZooKeeper may compress its snapshots.
+"""Decompresses snappy-java streams, which ZooKeeper may use for its snapshots.
 
 A stream is a header and blocks, each with its length.  A block is the unpacked size and a series of
 elements: literal bytes, or copies of earlier output.

@@ -1,7 +1,6 @@
-"""Every command that works on keys, with one file per type of value; each file in this
-folder is loaded.
+"""The data commands, about one module per type of value; every module in this package is loaded.
 
-Each has a `CommandTable` called `commands`.  A file for a type of container also defines that type.
+Each has a `CommandTable` called `commands`, and `DATA` combines them.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ DATA = CommandTable(
         for name in sorted(module.name for module in pkgutil.iter_modules(__path__))
     )
 )
-"""Commands that a transaction may contain."""
+"""All commands that the state machine executes for clients; a transaction may contain them."""
 DATA.wrap(bounded)
 DATA.wrap(noted)
 
 
 def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
-    """Return the reply to one command, even a malformed one."""
+    """Look up and execute one command; an unknown or malformed one gets an error reply."""
     db, args = addressed(db, args)
     command = DATA.find(args)
     if isinstance(command, Failure):

@@ -28,9 +28,7 @@ _ONLY_GET = Failure("ERR BITFIELD_RO only supports the GET subcommand")
 
 
 def _offset(data: bytes, bits: int = 0) -> int:
-    """Return the number of a bit; `#2` is the third field of this many `bits`, if
-    that is allowed.
-    """
+    """Parse a bit offset.  If `bits` is given, `#2` means the third field of that width."""
     many = bits > 0 and data[:1] == b"#"
     offset = integer(data[many:], _NO_OFFSET) * (bits if many else 1)
     if 0 <= offset < 8 * MAX_STRING:
@@ -73,7 +71,7 @@ def getbit(db: Keyspace, args: Args) -> Reply:
 
 
 def _unit(args: Args, position: int) -> int:
-    """Return the number of bits of the unit at `position`: BYTE, which is the default, or BIT."""
+    """Parse the optional unit at `position`; return 8 for BYTE, the default, or 1 for BIT."""
     if len(args) <= position:
         return 8
     if len(args) == position + 1 and args[position].upper() in (b"BIT", b"BYTE"):
@@ -82,7 +80,7 @@ def _unit(args: Args, position: int) -> int:
 
 
 def _bits(value: bytes, start: int, end: int, unit: int) -> tuple[int, int]:
-    """Return the first and last bit from `start` to `end`, negative ones counted from the end."""
+    """Convert `start` and `end` (negative: from the end) in units to the first and last bit."""
     count = len(value) * 8 // unit
     start = max(start + count if start < 0 else start, 0)
     end = min(max(end + count if end < 0 else end, 0), count - 1)
@@ -179,16 +177,16 @@ class BitfieldOperation:
 
     @property
     def writes(self) -> bool:
-        """Does it change the string?"""
+        """Whether the operation changes the string."""
         return self._name != b"GET"
 
     @property
     def end(self) -> int:
-        """The number of bytes that a string needs for it."""
+        """The length in bytes that the string needs to hold this field."""
         return (self.offset + self._field.bits + 7) >> 3
 
     def done(self, data: bytearray) -> int | None:
-        """Execute it; return the number found or written, or None if that is too large."""
+        """Execute the operation; return its reply, which is None if OVERFLOW FAIL rejects it."""
         field = self._field
         old = field.read(data, self.offset)
         if not self.writes:

@@ -1,4 +1,4 @@
-"""Commands that take an element or wait for one: see `comitia.machines.redis.blocking`."""
+"""BLPOP and the other blocking list and sorted set commands; see `machines.redis.blocking`."""
 
 from __future__ import annotations
 

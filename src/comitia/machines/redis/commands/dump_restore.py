@@ -23,7 +23,7 @@ commands = CommandTable()
 Args = Sequence[bytes]
 
 UNPACKED = 16 * MAX_STRING
-"""The limit in bytes to which a payload may unpack."""
+"""The most bytes to which the strings of a RESTORE payload may decompress."""
 BUSY = Failure("BUSYKEY Target key name already exists.")
 _BAD = Failure("ERR Bad data format")
 _BAD_TTL = Failure("ERR Invalid TTL value, must be >= 0")
@@ -32,7 +32,7 @@ _BAD_FREQ = Failure("ERR Invalid FREQ value, must be >= 0 and <= 255")
 
 
 def options_of(args: Args) -> tuple[bool, bool]:
-    """Return whether RESTORE may replace a key, and whether its time to live is a date."""
+    """Parse the options of RESTORE; return whether REPLACE and ABSTTL are set."""
     replace = absolute = idle = frequent = False
     options = [*args[4:]]
     while options:
@@ -62,7 +62,7 @@ def ttl_of(args: Args) -> int:
 
 
 def value_in(content: bytes, level: int, most: int) -> Value:
-    """Return the value that a payload holds; unpack at most `most` bytes of it."""
+    """Decode the value in a RESTORE payload, decompressing at most `most` bytes."""
     try:
         return restored(content, level, MAX_STRING if level < 2 else most)
     except UnsupportedValue as foreign:

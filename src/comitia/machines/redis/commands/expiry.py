@@ -1,4 +1,4 @@
-"""Deadlines: EXPIRE, TTL and related commands; and the facts that OBJECT and MEMORY report."""
+"""Key expiry (EXPIRE, TTL and related commands), and the commands OBJECT and MEMORY."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def persist(db: Keyspace, args: Args) -> Reply:
 
 
 def _left(db: Keyspace, key: bytes, start_ms: int) -> int:
-    """Return the ms from `start_ms` to the deadline of `key`; -1 without one, -2 without key."""
+    """Return the ms from `start_ms` until `key` expires; -1 if it never does, -2 if missing."""
     if db.value(key) is None:
         return -2
     deadline_ms = db.deadline(key)

@@ -15,7 +15,7 @@ from comitia.machines.redis.scripts.libraries import Library
 from comitia.machines.reply import OK, Failure, Reply, SetReply
 
 commands = CommandTable()
-_LIBRARY = b"\xf5"  # marks that the text of a library follows in a payload
+_LIBRARY = b"\xf5"  # the RDB opcode that precedes a library's source code
 Args = Sequence[bytes]
 
 

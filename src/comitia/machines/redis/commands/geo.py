@@ -1,4 +1,4 @@
-"""Places: GEOADD, GEOSEARCH and related commands.  They are sorted sets with places as scores."""
+"""GEOADD, GEOSEARCH and related commands, on sorted sets whose scores are geohashes."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def geoadd(db: Keyspace, args: Args) -> Reply:
 
 
 def _places(db: Keyspace, args: Args) -> list[Place | None]:
-    """Return the places of the members that `args` name after the key."""
+    """Return the coordinates of the members named after the key; None for a missing one."""
     members = db.look(args[1], SortedSet)
     scores = [None if members is None else members.get(member) for member in args[2:]]
     return [None if score is None else place(score) for score in scores]
@@ -114,7 +114,7 @@ def geohash(db: Keyspace, args: Args) -> Reply:
     """GEOHASH key [member ...]"""
     replies: list[Reply] = []
     for found in _places(db, args):
-        # The usual grid reaches to the poles.
+        # Standard geohashes cover latitudes up to the poles, unlike the scores.
         bits = None if found is None else cell(*found, north=90.0)
         replies.append(
             None if bits is None
@@ -137,7 +137,7 @@ def geodist(db: Keyspace, args: Args) -> Reply:
 
 
 class GeoSearch:
-    """The common part of GEOSEARCH and the older GEORADIUS."""
+    """One geo query: parses the options of GEOSEARCH or GEORADIUS, and runs the search."""
 
     def __init__(self, db: Keyspace, key: bytes, target: bytes | None = None) -> None:
         self._db, self._target = db, target
@@ -180,7 +180,7 @@ class GeoSearch:
         self._shape = lambda center: SearchShape(center, corner, (width * unit, height * unit))
 
     def _option(self, rest: Args) -> int:
-        """Read a common option; return the number of its arguments, 0 if it is no such option."""
+        """Parse an option that all searches share; return how many arguments it used, or 0."""
         match rest[0].upper():
             case (b"WITHDIST" | b"WITHHASH" | b"WITHCOORD") as option:
                 self._shown.add(option)
@@ -245,7 +245,7 @@ class GeoSearch:
                 raise CommandError(Failure(text))
 
     def reply(self) -> Reply:
-        """Return the members found, or store them."""
+        """Run the search; return the members found, or store them and return their number."""
         if self._any and not self._count:
             return _ANY
         found = self._found()
@@ -264,7 +264,7 @@ class GeoSearch:
         return [self._row(*each) for each in found]
 
     def _found(self) -> list[tuple[float, float, bytes]]:
-        """Return distance, score and name of the members inside."""
+        """Return the distance, score and name of each member inside the search area."""
         found: list[tuple[float, float, bytes]] = []
         if self._members is None or self._shape is None:
             return found
@@ -318,7 +318,7 @@ def _radius_by_member(db: Keyspace, args: Args, *, stores: bool) -> Reply:
 
 
 def _with_target(args: Args) -> Args:
-    """Return the keys of GEORADIUS, whose options may name another one."""
+    """Return the keys of GEORADIUS: its source, and the target of a STORE option."""
     targets = [
         key
         for option, key in itertools.pairwise(args)

@@ -75,7 +75,7 @@ def type_(db: Keyspace, args: Args) -> Reply:
 
 
 def place(db: Keyspace, key: bytes, value: Value, deadline_ms: int | None) -> None:
-    """Give `key` a value that no other key shares, and a deadline, if there is one."""
+    """Store `value` at `key`, with an optional deadline; no other key may share the value."""
     db.put(key, value)
     if deadline_ms is not None:
         db.expire(key, deadline_ms)

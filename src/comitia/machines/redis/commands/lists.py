@@ -1,4 +1,4 @@
-"""Commands of lists."""
+"""Lists: LPUSH, LPOP, LRANGE and related commands."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _ENDS = {b"LEFT": True, b"RIGHT": False}
 
 
 def left_of(end: bytes) -> bool:
-    """Is `end` LEFT, not RIGHT?"""
+    """Parse LEFT (True) or RIGHT (False); raise CommandError for anything else."""
     left = _ENDS.get(end.upper())
     if left is None:
         raise CommandError(SYNTAX_ERROR)
@@ -129,9 +129,7 @@ def llen(db: Keyspace, args: Args) -> Reply:
 
 
 def _index(data: bytes, there: List) -> int | None:
-    """Return the position counted from the start, for one that may be negative; None
-    if out of range.
-    """
+    """Parse a list index, which may be negative; return it from the start, None if outside."""
     index = integer(data)
     index += len(there) if index < 0 else 0
     return index if 0 <= index < len(there) else None
@@ -298,7 +296,7 @@ def rpoplpush(db: Keyspace, args: Args) -> Reply:
 
 
 def choice(args: Args, at: int) -> tuple[Args, bool, int]:
-    """Return the keys, the end and the number of elements in LMPOP's arguments, from `at` on."""
+    """Parse LMPOP's arguments from `at` on; return the keys, whether LEFT is set, and COUNT."""
     count = at_least(1, args[at], Failure("ERR numkeys should be greater than 0"))
     keys, rest = args[at + 1 : at + 1 + count], list(args[at + 1 + count :])
     if not rest:
@@ -313,7 +311,7 @@ def choice(args: Args, at: int) -> tuple[Args, bool, int]:
 
 
 def take_first(db: Keyspace, keys: Args, left: bool, most: int) -> Reply:
-    """Remove elements of the first list that is not empty."""
+    """Pop up to `most` elements from the first non-empty list; return its key and them."""
     for key in keys:
         if db.look(key, List) is not None:
             return [key, take(db, key, most, left)]

@@ -1,7 +1,6 @@
-"""Locks and related commands for clients of `comitia.coordination`: see
-`comitia.machines.locks`.
+"""The COORDINATION commands, which give `comitia.coordination` access to `machines.locks`.
 
-They are separate from the databases: FLUSHALL frees no lock and withdraws no fencing token.
+Locks are separate from the databases: FLUSHALL frees no lock and withdraws no fencing token.
 """
 
 from __future__ import annotations

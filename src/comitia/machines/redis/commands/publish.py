@@ -1,6 +1,4 @@
-"""PUBLISH: a message has a place among the commands, and every member sends it to
-its subscribers.
-"""
+"""PUBLISH and SPUBLISH: messages go through the log, and every member delivers them locally."""
 
 from __future__ import annotations
 

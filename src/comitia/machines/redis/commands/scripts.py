@@ -23,7 +23,7 @@ _COUNTS = {b"%d" % count: count for count in range(10)}
 
 
 def count_of_keys(args: Args) -> int:
-    """Return how many of the arguments after their number are keys."""
+    """Parse and validate the `numkeys` argument of EVAL or FCALL."""
     count = _COUNTS.get(args[2])
     if count is None:
         count = integer(args[2])
@@ -35,7 +35,7 @@ def count_of_keys(args: Args) -> int:
 
 
 def engine_of(db: Keyspace) -> LuaEngine:
-    """Return the engine that runs scripts."""
+    """Return the Lua engine, which is created on first use."""
     databases = db.databases
     if databases.engine is None:
         from comitia.machines.redis.commands import DATA, run  # this module is part of them
@@ -55,14 +55,14 @@ def _evaluate(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
 
 
 def _look(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
-    """Run a script that only reads; no other member learns of it."""
+    """Run a read-only script, on this member alone."""
     engine, count = engine_of(db), count_of_keys(args)
     script = engine.script(name, text)
     return WRITES if script.reads is False else engine.run(db, script, count, args[3:], True)
 
 
 def _unknown(args: Args) -> Reply:
-    """Return the reason why the script that `args` name is not executed."""
+    """Return NOSCRIPT for an unknown SHA-1; as in Redis, an invalid `numkeys` comes first."""
     if len(args[1]) == 40:
         count_of_keys(args)
     return NO_SCRIPT

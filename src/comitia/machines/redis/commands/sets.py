@@ -187,7 +187,7 @@ def _sources(db: Keyspace, keys: Args) -> list[Set]:
 
 def _union(sets: Sequence[Set]) -> Set:
     first, *others = sorted(sets, key=len, reverse=True)
-    # A copy shares large parts, but is no intset if the original was ever more than that.
+    # Copy a large set, which is cheap; rebuild a small one, so that it can be an intset again.
     union = first.copy() if len(first) > SMALL else Set.of(first.names())
     for other in others:
         for member in other.names():

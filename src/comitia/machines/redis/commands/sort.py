@@ -1,4 +1,4 @@
-"""SORT: the elements of a list, a set or a sorted set, in order of their own or of other keys."""
+"""SORT and SORT_RO: sort a list, a set or a sorted set, by its elements or by other keys."""
 
 from __future__ import annotations
 
@@ -24,9 +24,7 @@ _NO_NUMBERS = Failure("ERR One or more scores can't be converted into double")
 
 
 def _fetched(db: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
-    """Return the value that `pattern` names with `element` in place of its star: a key,
-    or `key->field`.
-    """
+    """Look up a BY or GET `pattern` (a key, or `key->field`) with `element` for its star."""
     if pattern == b"#":
         return element
     before, star, after = pattern.partition(b"*")
@@ -74,7 +72,7 @@ class SortOptions:
             rest = rest[used:]
 
     def found(self, db: Keyspace, key: bytes) -> list[bytes | None]:
-        """Return the elements at `key`, or the values that GET requests for each."""
+        """Return the sorted elements at `key`, or the values of the GET patterns for each."""
         value = db.value(key)
         if isinstance(value, SortedSet):
             elements = [member for _, member in value.order.part(0, len(value))]
@@ -117,7 +115,7 @@ class SortOptions:
 
 
 def _with_target(args: Args) -> Args:
-    """Return the keys of SORT, whose options may name another one."""
+    """Return the keys of SORT: its source, and the target of a STORE option."""
     targets = [key for option, key in itertools.pairwise(args) if option.upper() == b"STORE"]
     return [args[1], *targets[-1:]]
 

@@ -1,4 +1,4 @@
-"""Unions, intersections and differences of sorted sets, and of sets, whose scores are 1."""
+"""ZUNION, ZINTER, ZDIFF and related commands; they also accept sets, with scores of 1."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ _NO_LIMIT = Failure("ERR LIMIT can't be negative")
 
 def _sum(one: float, other: float) -> float:
     total = one + other
-    return 0.0 if isnan(total) else total  # of infinities
+    return 0.0 if isnan(total) else total  # inf plus -inf is 0, as in Redis
 
 
 Aggregate = Callable[[float, float], float]
 
-# The first of two equal ones stays: 0 and -0 are equal.
+# Of two equal scores the first is kept, which matters for 0 and -0.
 _AGGREGATES: dict[bytes, Aggregate] = {
     b"SUM": _sum,
     b"MIN": lambda one, other: other if other < one else one,
@@ -46,7 +46,7 @@ _AGGREGATES: dict[bytes, Aggregate] = {
 
 
 class WeightedInput:
-    """A sorted set, a set, or a missing key, with a weight."""
+    """One input of ZUNION and related commands: a sorted set, a set or nothing, and its weight."""
 
     __slots__ = ("_elements", "weight")
 
@@ -70,7 +70,7 @@ class WeightedInput:
         return score * self.weight
 
     def weighted(self, member: bytes) -> float:
-        """Return the product as a score, with 0 for NaN."""
+        """Return the score of a member times the weight, with 0 instead of NaN."""
         product = self.product(member)
         return 0.0 if isnan(product) else product
 
@@ -80,7 +80,7 @@ class WeightedInput:
 
 
 class CombineOptions:
-    """The request in `numkeys key [key ...]` and the options after it."""
+    """The parsed inputs and options of ZUNION, ZINTER or ZDIFF; computes their results."""
 
     def __init__(self, db: Keyspace, args: Args, known: frozenset[bytes], command: bytes) -> None:
         count = integer(args[0])
@@ -120,7 +120,7 @@ class CombineOptions:
         return (member for member in first.members() if all(member in other for other in others))
 
     def union(self) -> Scores:
-        """Return the members that any source has."""
+        """Return the members that any source has, with their aggregated scores."""
         scores: Scores = {}
         for source in sorted(self.sources, key=len):
             for member in source.members():
@@ -130,7 +130,7 @@ class CombineOptions:
         return scores
 
     def intersection(self) -> Scores:
-        """Return the members that all sources have."""
+        """Return the members that all sources have, with their aggregated scores."""
         first, *others = sorted(self.sources, key=len)
         scores: Scores = {}
         for member in self.common():

@@ -29,7 +29,7 @@ _WITHSCORES = Failure("ERR syntax error, WITHSCORES not supported in combination
 
 
 class RangeQuery:
-    """The request in `key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`."""
+    """A parsed `key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`."""
 
     __slots__ = ("_count", "_key", "_offset", "_range", "_reverse", "with_scores")
 
@@ -41,7 +41,7 @@ class RangeQuery:
         reverse: bool | None = None,
         store: bool = False,
     ) -> None:
-        """Read `args`; a command that fixes `by` and the order does not accept these as options."""
+        """Parse `args`; if the command fixes `by` or `reverse`, that option is not accepted."""
         self.with_scores = False
         self._offset, self._count = 0, -1
         self._key, low, high = args[:3]
@@ -79,7 +79,7 @@ class RangeQuery:
         self._range = by_score(low, high) if by == b"BYSCORE" else by_name(low, high)
 
     def found(self, db: Keyspace) -> list[Entry]:
-        """Return the requested entries."""
+        """Return the scores and members in the range, in the requested order."""
         members = db.look(self._key, SortedSet)
         if members is None:
             return []
@@ -90,7 +90,7 @@ class RangeQuery:
         return entries[::-1] if self._reverse else entries
 
     def reply(self, db: Keyspace) -> Reply:
-        """Return the requested members."""
+        """Return the reply: the members in the range, with their scores if requested."""
         entries = self.found(db)
         if self.with_scores:
             return PairsReply([(member, score) for score, member in entries])
@@ -161,9 +161,7 @@ def zrangestore(db: Keyspace, args: Args) -> Reply:
 
 
 def stored(db: Keyspace, key: bytes, entries: Sequence[Entry], grown: bool = False) -> int:
-    """Store `entries` as a sorted set at `key`, or remove the key if there are none;
-    return the count.
-    """
+    """Store `entries` as a sorted set at `key`, or remove it if empty; return their number."""
     if entries:
         db.put(key, SortedSet.of(entries, grown))
     else:

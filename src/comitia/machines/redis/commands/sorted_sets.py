@@ -212,9 +212,7 @@ def zmpop(db: Keyspace, args: Args) -> Reply:
 
 
 def choice(args: Args, at: int) -> tuple[Args, bool, int]:
-    """Return the keys, whether to take the highest, and the count in ZMPOP's
-    arguments, from `at` on.
-    """
+    """Parse ZMPOP's arguments from `at` on; return the keys, whether MAX is set, and COUNT."""
     end = at + 1 + at_least(1, args[at], _NO_KEYS)
     rest = [arg.upper() for arg in args[end : end + 4]]
     if rest[:1] not in ([b"MIN"], [b"MAX"]):
@@ -230,7 +228,7 @@ def choice(args: Args, at: int) -> tuple[Args, bool, int]:
 
 
 def pop_first(db: Keyspace, keys: Args, highest: bool, count: int) -> Reply:
-    """Remove members of the first sorted set that is not empty."""
+    """Pop up to `count` members from the first non-empty sorted set; return its key and them."""
     for key in keys:
         if db.look(key, SortedSet) is not None:
             found = popped(db, key, count, highest=highest)
@@ -259,7 +257,7 @@ def zrandmember(db: Keyspace, args: Args) -> Reply:
 
 
 def _written(score: float, *, small: bool) -> bytes:
-    """Return a score in the form of ZSCAN: small sets show whole numbers without a fraction."""
+    """Format a score for ZSCAN; in small sets, whole numbers have no fraction or exponent."""
     if small and abs(score) <= INT64_MAX // 2 and score.is_integer():
         return b"%d" % int(score)
     return b"%.17g" % score

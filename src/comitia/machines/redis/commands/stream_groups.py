@@ -1,4 +1,4 @@
-"""Groups of consumers that share a stream, and their unacknowledged entries.
+"""Stream consumer groups: XGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM and XINFO.
 
 As in Redis, a change to a group alone does not count as a change of the key: it must not make
 watching transactions fail, so `wrote` is not called.
@@ -49,7 +49,7 @@ def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup
 
 
 def see(db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes) -> None:
-    """A consumer of a group requests entries, perhaps for the first time."""
+    """Record that a consumer is active now; create it, with a keyspace event, if it is new."""
     if group.consumer(consumer) is None:
         db.note("xgroup-createconsumer", key)
     group.see(consumer, db.time_ms)
@@ -61,7 +61,7 @@ commands.container("XGROUP", since="5.0.0", group="stream", summary="About group
 
 
 def _options(args: Args, creates: bool) -> tuple[bool, int]:
-    """Return whether a stream may be created, and how many entries the group has read."""
+    """Parse XGROUP's options; return whether MKSTREAM is set, and the value of ENTRIESREAD."""
     create, read = False, UNKNOWN
     rest = iter(range(5, len(args)))
     for at in rest:
@@ -86,7 +86,7 @@ def _existing(db: Keyspace, args: Args) -> Stream:
 
 
 def _changed(db: Keyspace, args: Args) -> tuple[Stream, ConsumerGroup]:
-    """Return the stream and its group, for changes; refuse if one is missing."""
+    """Return the stream and the group that XGROUP names, writable; raise if one is missing."""
     if args[3] not in _existing(db, args).groups:
         raise _no_group(args[2], args[3])
     stream = db.writable(args[2], Stream)
@@ -175,7 +175,7 @@ def xgroup_delconsumer(db: Keyspace, args: Args) -> Reply:
 commands.help("XGROUP", since="5.0.0")
 
 
-# -- the entries that consumers have --
+# -- pending entries
 
 
 @commands.command(
@@ -238,7 +238,7 @@ def xpending(db: Keyspace, args: Args) -> Reply:
 
 
 class _Claim:
-    """Assigns entries to a consumer, which is created with its first one."""
+    """One XCLAIM or XAUTOCLAIM: assigns entries to a consumer, created at its first claim."""
 
     def __init__(self, db: Keyspace, args: Args, just_ids: bool) -> None:
         self._db, self._key = db, args[1]
@@ -257,7 +257,7 @@ class _Claim:
         self.claimed.append(written(id) if self._just_ids else [written(id), fields])
 
     def is_gone(self, id: int) -> bool:
-        """Was the entry deleted?  If so, no consumer has it any more."""
+        """Return whether the entry was deleted; if so, also remove it from the pending entries."""
         if id in self._stream:
             return False
         self.group.release(id)
@@ -376,7 +376,7 @@ def _known(db: Keyspace, key: bytes) -> Stream:
 
 
 def _signed(count: int) -> int:
-    """Return a counter in 64 bits, as clients read it, whatever XSETID has set."""
+    """Wrap a counter to a signed 64-bit integer for the reply; XSETID can make it overflow."""
     return (count + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
@@ -433,7 +433,7 @@ def xinfo_stream(db: Keyspace, args: Args) -> Reply:
 
 
 def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -> Reply:
-    """Describe a group, with at most `most` of its entries, and of each consumer's."""
+    """Describe a group for XINFO STREAM FULL, with at most `most` pending entries per list."""
     consumers: list[Reply] = []
     for each, consumer in group.consumers():
         ids = [id for id, _ in islice(consumer.pending.between(0), most)]

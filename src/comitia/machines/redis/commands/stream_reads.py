@@ -40,13 +40,13 @@ _KEY_GONE = Failure("UNBLOCKED the stream key no longer exists")
 _GROUP_GONE = Failure("NOGROUP the consumer group this client was blocked on no longer exists")
 
 MANY = 100
-"""The number of clients answered at once, if there are entries for them."""
+"""The most blocked clients that are served in one round."""
 NEW = HIGHEST
-"""The ID `>`: the entries after it are those that no consumer of the group has received yet."""
+"""Stands for the ID `>`, which requests entries that the group has not delivered yet."""
 
 
 class ReadOptions(NamedTuple):
-    """The request of XREAD or XREADGROUP."""
+    """The parsed arguments of XREAD or XREADGROUP."""
 
     keys: Args
     after: Args
@@ -69,7 +69,7 @@ def _milliseconds(data: bytes) -> int:
 
 
 def _asked(args: Args) -> ReadOptions:
-    """Read the arguments."""
+    """Parse the arguments of XREAD or XREADGROUP."""
     grouped = len(args[0]) == len("XREADGROUP")
     most = ms = group = None
     consumer, noack = b"", False
@@ -107,7 +107,7 @@ def _keys(args: Args) -> Args:
 
 
 def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
-    """Return the ID after which each stream is read; refuse a stream without the group."""
+    """Return for each stream the ID after which to read; raise if the group is missing."""
     after = []
     for key, data in zip(reading.keys, reading.after, strict=True):
         stream = db.look(key, Stream)
@@ -131,7 +131,7 @@ def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
 
 
 def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]]:
-    """Return the streams that have entries after their IDs."""
+    """Return the key, stream and requested ID of each stream that has newer entries."""
     return [
         (key, stream, id)
         for key, id in zip(reading.keys, _after(db, reading), strict=True)
@@ -140,7 +140,7 @@ def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]
 
 
 def _settled(db: Keyspace, args: Args) -> Args:
-    """Return the command with the IDs that `$` means now."""
+    """Return the command with each `$` replaced by the stream's current last ID."""
     after = _after(db, _asked(args))
     return [*args[: -len(after)], *map(written, after)]
 
@@ -173,7 +173,7 @@ def xread(db: Keyspace, args: Args) -> Reply:
 
 
 def _served(db: Keyspace, args: Args) -> int:
-    """Return how many clients could be answered: requests for old entries always can."""
+    """Return how many clients with this XREADGROUP could be served; history reads always can."""
     reading = _asked(args)
     assert reading.group is not None
     served = 0
@@ -191,7 +191,7 @@ def _served(db: Keyspace, args: Args) -> int:
 
 
 def _changed(db: Keyspace, args: Args, failure: Failure) -> Failure:
-    """Return the reason why a client waits in vain."""
+    """Return the error for a blocked client whose stream or group has been deleted."""
     there = all(isinstance(db.value(key), Stream) for key in _asked(args).keys)
     return _GROUP_GONE if there else _KEY_GONE
 
@@ -213,7 +213,7 @@ def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOption
 def _old(
     db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions, id: int
 ) -> list[Reply]:
-    """Return a consumer's own entries again, without fields if they were deleted."""
+    """Redeliver a consumer's pending entries after `id`; deleted ones have no fields."""
     consumer = group.consumer(reading.consumer)
     assert consumer is not None
     found: list[Reply] = []

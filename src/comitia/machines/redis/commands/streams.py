@@ -1,4 +1,4 @@
-"""Streams: XADD, XRANGE and related commands; groups of consumers have their own file."""
+"""Streams: XADD, XRANGE and related commands; `stream_groups.py` has the consumer groups."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ _NOT_HIGHER = Failure(
 )
 _EXHAUSTED = Failure("ERR The stream has exhausted the last possible ID, unable to add more items")
 LIMIT = 10_000
-"""The most entries that `~` removes, unless LIMIT says otherwise."""
+"""The most entries that approximate trimming (`~`) removes, unless LIMIT is given."""
 _SEQUENCE = (1 << 64) - 1
 
 
 def entries(found: Iterable[tuple[int, Fields]]) -> list[Reply]:
-    """Return entries in the form of replies."""
+    """Format stream entries for a reply."""
     return [[written(id), fields] for id, fields in found]
 
 
@@ -94,7 +94,7 @@ def _trimming(name: bytes, data: bytes, exact: bool) -> TrimOptions:
 
 
 def _next(time_ms: int, last: int, data: bytes) -> int:
-    """Return the ID of an entry after `last`, for `*`, `ms-*` or a complete ID."""
+    """Resolve XADD's ID argument (`*`, `ms-*` or a complete ID) for a stream ending at `last`."""
     if data == b"*":
         return max(time_ms << 64, last + 1)
     ms, _, sequence = data.partition(b"-")

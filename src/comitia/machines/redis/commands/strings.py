@@ -114,8 +114,8 @@ ALIKE: Mapping[bytes, tuple[int, Callable[[Keyspace, Sequence[Args]], Sequence[R
     b"SET": (3, set_all),
     b"GET": (2, get_all),
 }
-"""Functions, by command name, that execute several such commands together, if each has
-this many words.
+"""Batch implementations by command name: the number of words that each command must have, and a
+function that executes a run of such commands at once.
 """
 
 
@@ -306,7 +306,7 @@ def setrange(db: Keyspace, args: Args) -> Reply:
 
 
 LCS_ROOM = 512 << 20
-"""The memory in bytes that Redis uses at most to compare two strings: 4 for each pair of bytes."""
+"""Redis' memory limit for LCS, whose table needs 4 bytes for each pair of positions."""
 _NO_STRINGS = Failure("ERR The specified keys must contain string values")
 _LEN_AND_IDX = Failure("ERR If you want both the length and indexes, please just use IDX.")
 _TOO_MANY_PAIRS = Failure(

@@ -1,6 +1,6 @@
-"""The format in which Redis servers exchange values: DUMP returns it, and RESTORE accepts it.
+"""The primitives of the RDB format: lengths, strings, and the trailer of a DUMP payload.
 
-After the content come the version of the format and a checksum, CRC-64 by Jones.
+A payload ends with the format's version and a checksum, CRC-64 with the Jones polynomial.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from comitia.machines.redis.arguments import MAX_STRING, CommandError
 from comitia.machines.reply import Failure
 
 VERSION = 10
-"""The version of redis-server 7.0, which has functions, and streams in the form written here."""
+"""The RDB version of redis-server 7.0, the first with functions and this form of streams."""
 WRONG = Failure("ERR DUMP payload version or checksum are wrong")
 
 
@@ -28,15 +28,15 @@ def _table() -> list[int]:
 
 _SQUARES = 4096
 _OTHERS = (130, 262, 587, 791, 868, 1121, 1304, 1910)
-"""x to the power of the first equals the sum of x to the powers of the others, modulo the
-checksum's polynomial.  The same holds if all these powers are doubled, repeatedly.
+"""Modulo the CRC polynomial, x**`_SQUARES` equals the sum of x**n for these n.  The identity still
+holds if all exponents are doubled, any number of times.
 """
 
 
 def _folded(data: bytes, before: int) -> bytes:
-    """Return fewer bytes with the checksum that `data` has after data with the checksum `before`.
+    """Shorten `data`, continued from the CRC `before`, to a few bytes with the same CRC.
 
-    The first bits represent the highest powers: they are added to later bits.
+    The leading bits are the highest powers; the identity above folds them into later bits.
     """
     value, size = int.from_bytes(data, "little") ^ before, 8 * len(data)
     while size > 2 * _SQUARES:
@@ -51,7 +51,7 @@ def _folded(data: bytes, before: int) -> bytes:
 
 
 def checksum(data: bytes, before: bytes = b"") -> bytes:
-    """Return the CRC-64 of `data` as Redis computes it, after data with the checksum `before`."""
+    """Return Redis' CRC-64 of `data`, continuing from the checksum `before` if one is given."""
     table, crc = _table(), int.from_bytes(before, "little")
     if 4 * len(data) > _SQUARES:
         data, crc = _folded(data, crc), 0
@@ -61,13 +61,13 @@ def checksum(data: bytes, before: bytes = b"") -> bytes:
 
 
 def sealed(content: bytes, version: int = VERSION) -> bytes:
-    """Return `content` with version and checksum.  A Redis refuses versions later than its own."""
+    """Append the version and checksum of a DUMP payload.  Redis refuses versions above its own."""
     content += version.to_bytes(2, "little")
     return content + checksum(content)
 
 
 def opened(payload: bytes, latest: int | None = None) -> bytes:
-    """Return the content of a payload; refuse a damaged one, and a version later than `latest`."""
+    """Verify and strip a payload's trailer; raise CommandError if damaged or above `latest`."""
     version = int.from_bytes(payload[-10:-8], "little")
     later = latest is not None and version > latest
     if len(payload) < 10 or later or checksum(payload[:-8]) != payload[-8:]:
@@ -76,7 +76,7 @@ def opened(payload: bytes, latest: int | None = None) -> bytes:
 
 
 def length(number: int) -> bytes:
-    """Return a length, or any other non-negative number, in the form of payloads."""
+    """Encode a length, or any other non-negative number, in RDB."""
     if number < 1 << 6:
         return bytes((number,))
     if number < 1 << 14:
@@ -87,7 +87,7 @@ def length(number: int) -> bytes:
 
 
 def string(data: bytes) -> bytes:
-    """Return `data` as a string of a payload."""
+    """Encode `data` as an RDB string."""
     return length(len(data)) + data
 
 
@@ -104,17 +104,17 @@ class ByteSource(Protocol):
 
 
 class RdbDecoder:
-    """Reads one item after the other from a content; raises ValueError if it is damaged."""
+    """Reads RDB lengths and strings from a buffer; raises ValueError if the data are damaged."""
 
     def __init__(self, content: ByteSource, at: int = 0, most: int = MAX_STRING) -> None:
-        """Begin at position `at`; unpack compressed strings to at most `most` bytes in all."""
+        """Start at offset `at`; decompress strings to at most `most` bytes in total."""
         self._content, self.at = content, at
         self._most = most
         self.unpacked = 0
-        """The bytes that were unpacked from compressed strings."""
+        """The total size of the strings that were decompressed so far."""
 
     def __bool__(self) -> bool:
-        """Is anything left?"""
+        """Return whether unread bytes remain."""
         return self.at < len(self._content)
 
     def take(self, size: int) -> bytes:
@@ -162,7 +162,7 @@ class RdbDecoder:
 
 
 def _unpacked(data: bytes, size: int) -> bytes:
-    """Return the bytes that LZF compressed into `data`."""
+    """Decompress LZF `data`, which must result in `size` bytes."""
     out, at = bytearray(), 0
     while at < len(data):
         control = data[at]

@@ -1,5 +1,4 @@
-"""The packed forms of small values in Redis: listpacks, and the ziplists and intsets in
-older payloads.
+"""Redis' compact encodings of small values: listpacks, intsets, and the older ziplists.
 
 All functions raise ValueError or IndexError if the bytes are damaged.
 """
@@ -36,7 +35,7 @@ def _entry(element: bytes | int) -> bytes:
 
 
 def _behind(size: int) -> bytes:
-    """Return the bytes after an entry of `size` bytes, which lead back to its beginning."""
+    """Return the back-length that follows a listpack entry of `size` bytes."""
     rest = [size & 127]
     while size := size >> 7:
         rest.append(size & 127)

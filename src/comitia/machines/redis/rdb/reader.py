@@ -1,6 +1,6 @@
 """Reads the files that a Redis or Valkey server saves (RDB), entry by entry.
 
-After the head come entries and marks.  Marks give the database of the next keys, the deadline of
+After the header come keys and opcodes.  Opcodes give the database of the next keys, the deadline of
 the next one, and data that only the writing server needs.  A checksum ends the file.
 """
 
@@ -23,20 +23,18 @@ from comitia.machines.redis.rdb.values import (
 from comitia.machines.redis.types.container import Value
 
 HEAD: Final = 9
-"""The length of the head in bytes: the file type and the version of the format."""
+"""The length of the file header in bytes: the magic string and the format's version."""
 MOST: Final = 1 << 40
-"""The limit in bytes to which packed strings may unpack, since the writing server had
-room for them.
-"""
+"""The limit on decompressed bytes: practically none, since the writing server held them all."""
 ARRAY: Final = 28
-"""The type of the arrays of Redis 8.8."""
+"""The RDB type number of Redis 8.8's arrays."""
 _SLICE: Final = 1 << 20
 
 _is_head = re.compile(rb"REDIS\d{4}|VALKEY\d{3}").fullmatch
 
 
 class Opcode(IntEnum):
-    """The type numbers that are not types of values."""
+    """The RDB opcodes: type bytes that introduce something other than a key and its value."""
 
     OF_KEY = 243
     SLOT = 244
@@ -53,7 +51,7 @@ class Opcode(IntEnum):
 
 
 _NUMBERS = {Opcode.SLOT: 3, Opcode.IDLE: 1, Opcode.SIZES: 2}
-"""The count of numbers after each mark that has no meaning here."""
+"""The opcodes that are skipped, with the count of numbers that follow each."""
 
 
 class RdbEntry(NamedTuple):
@@ -67,19 +65,19 @@ class RdbEntry(NamedTuple):
 
 
 class RdbLibrary(NamedTuple):
-    """The text of a library of functions."""
+    """The source code of a function library in an RDB file."""
 
     text: bytes
 
 
 class RdbScript(NamedTuple):
-    """The text of a script that clients may call by its hash."""
+    """The source code of a cached script in an RDB file."""
 
     text: bytes
 
 
 class CorruptRdb(Exception):
-    """The file is unreadable from byte `at` on."""
+    """The RDB file is unreadable from byte `at` on."""
 
     def __init__(self, at: int, why: str) -> None:
         super().__init__(why)
@@ -87,24 +85,24 @@ class CorruptRdb(Exception):
 
 
 class UnsupportedRdb(CorruptRdb):
-    """The file is intact, but from byte `at` on it uses a format that this version lacks."""
+    """The file is intact, but from byte `at` on it uses a format that Comitia cannot read."""
 
 
 class RdbFile:
-    """The contents of one file."""
+    """An RDB file; iterating over it yields its keys, function libraries and scripts."""
 
     def __init__(self, content: ByteSource) -> None:
-        """Raises Damaged if `content` is no such file."""
+        """Raises CorruptRdb if `content` does not begin with an RDB header."""
         if not is_saved(content):
             raise CorruptRdb(0, "it does not begin as a file of Redis or Valkey does")
         self._content = content
         self._reader = RdbDecoder(content, HEAD, MOST)
         self._writer = f"format {content[:HEAD].decode()}"
         self.at = HEAD
-        """The position read so far: at the end, other data may follow."""
+        """The offset read so far; after the iteration, the end of the RDB data."""
 
     def __iter__(self) -> Iterator[RdbEntry | RdbLibrary | RdbScript]:
-        """Yield all entries, once.  Raises Damaged."""
+        """Yield all entries and verify the checksum; works only once.  Raises CorruptRdb."""
         reader, checked = self._reader, bytes(8)
         begin = 0
         try:
@@ -159,14 +157,14 @@ class RdbFile:
                     deadline_ms = None
 
     def _unknown(self, kind: int) -> CorruptRdb:
-        """Return the error for a type of value or a mark whose length is not known."""
+        """Return the error for an unknown type byte: a newer format if the checksum holds."""
         content, checked = self._content, bytes(8)
         end = len(content) - 8
         for begin in range(0, end, _SLICE):
             checked = checksum(content[begin : min(begin + _SLICE, end)], checked)
         if content[end - 1 :] not in (b"\xff" + checked, b"\xff" + bytes(8)):
             return CorruptRdb(self.at, f"no value has type {kind}")
-        if kind > 127:  # marks are numbered from 255 down
+        if kind > 127:  # opcodes are numbered from 255 down
             return UnsupportedRdb(self.at, f"{self._writer} has written the unknown mark {kind}")
         key = repr(self._reader.string()[:100])[1:]
         return UnsupportedRdb(
@@ -206,5 +204,5 @@ def _pass_array(reader: RdbDecoder) -> None:
 
 
 def is_saved(content: ByteSource) -> bool:
-    """Does `content` begin like such a file?"""
+    """Return whether `content` begins with the header of an RDB file."""
     return _is_head(content[:HEAD]) is not None

@@ -1,4 +1,4 @@
-"""Values of every type in the format of DUMP, which is that of Redis' own files (RDB).
+"""Encodes and decodes values of every type in RDB, the format of DUMP and of saved files.
 
 Containers are written in their plain forms, which every Redis reads, and streams in the form of
 Redis 7.  Everything that Redis 5 to 8 and Valkey write can be read, except for values without a
@@ -26,15 +26,13 @@ from comitia.machines.sliced_work import sorted_in_runs
 _DOUBLE = struct.Struct("<d")
 _SEQUENCE = (1 << 64) - 1
 _TOGETHER = 100
-"""The number of a stream's entries that share one listpack."""
+"""The number of stream entries per listpack."""
 _DELETED, _ALIKE = 1, 2
-"""Flags of an entry: it is deleted; its field names are those of the first entry."""
+"""Flags of a stream entry: it is deleted; it has the field names of its node's first entry."""
 NOBODY = b"(nobody)"
-"""The consumer that receives entries which XNACK of Redis 8.8 took from others, until
-they are claimed.
-"""
+"""The placeholder consumer for pending entries that XNACK of Redis 8.8 left without an owner."""
 _KNOWN_FIRST = 19
-"""The last type that members of level 1 know."""
+"""The highest RDB type number that members at feature level 1 can read."""
 EXPIRING_FIELDS = "a hash whose fields expire one by one"
 
 
@@ -43,12 +41,12 @@ class UnsupportedValue(ValueError):
 
 
 def version_of(content: bytes) -> int:
-    """Return the first version of the format that supports the output of `dumped`."""
+    """Return the lowest RDB version that can hold `content`, a result of `dumped`."""
     return {5: 8, 19: VERSION}.get(content[0], 6)
 
 
 def dumped(value: Value) -> bytes:
-    """Return the bytes that represent `value`, without version and checksum."""
+    """Encode `value` as DUMP does, without version and checksum."""
     match value:
         case bytes():
             return b"\x00" + string(value)
@@ -73,10 +71,10 @@ def _strings(count: int, strings: Iterable[bytes]) -> bytes:
 
 
 def restored(content: bytes, level: int, most: int) -> Value:
-    """Return the value that `content` represents; unpack at most `most` bytes of it.
+    """Decode a value from the content of a DUMP payload, decompressing at most `most` bytes.
 
-    Raises ValueError, LookupError or OverflowError for a damaged value, Foreign for one without a
-    counterpart here, Swollen for one that is too long.
+    Raises ValueError, LookupError or OverflowError for a damaged value, UnsupportedValue for one
+    without a counterpart here, and ValueTooLarge for one that is too long.
     """
     reader = RdbDecoder(content, most=most)
     kind = reader.take(1)[0]
@@ -96,7 +94,7 @@ def is_readable(kind: int) -> bool:
 
 
 def value_of(reader: RdbDecoder, kind: int) -> Value:
-    """Return the next value of `reader`, of this type; raises the errors of `restored`."""
+    """Read the next value, of the RDB type `kind`; raises the same errors as `restored`."""
     read = _READERS.get(kind)
     if read is None:
         raise ValueError(f"no value has type {kind}")
@@ -168,7 +166,7 @@ def _scored(reader: RdbDecoder) -> SortedSet:
 
 
 def _mortal(reader: RdbDecoder) -> Hash:
-    """Return a hash with expiring fields, if none of its fields has a deadline."""
+    """Read a hash in the format with field expiry; raise UnsupportedValue if a field expires."""
     reader.take(8)  # the first deadline
     made = Hash()
     expiring = False
@@ -190,7 +188,7 @@ def _mortal_listpack(reader: RdbDecoder) -> Hash:
 
 
 def _mortal_by_field(reader: RdbDecoder) -> Hash:
-    """Do the same for the format of Valkey."""
+    """Read a hash in Valkey's format with field expiry; raise UnsupportedValue if one expires."""
     made = Hash()
     expiring = False
     for _ in range(reader.length()):
@@ -262,7 +260,7 @@ def _stream(stream: Stream) -> Iterator[bytes]:
 
 
 def _node(entries: list[tuple[int, tuple[bytes, ...]]]) -> Iterator[bytes | int]:
-    """Return the elements of a listpack with these entries."""
+    """Yield the listpack elements of a stream node that holds `entries`."""
     first, fields = entries[0]
     names = fields[::2]
     yield from (len(entries), 0, len(names))
@@ -288,7 +286,7 @@ def _signed(number: int) -> int:
 
 
 def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
-    """Return the entries of a listpack, each as an ID with names and values."""
+    """Yield the ID and the fields of each live entry in a stream node whose base ID is `first`."""
     words = unpacked(node)
 
     def number() -> int:
@@ -310,7 +308,7 @@ def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
 
 
 def _grown(number: int) -> int:
-    """Return a count or time that can still grow; raises ValueError if it is too large."""
+    """Return a count or time; raise ValueError if it is large enough to overflow later."""
     if number >= 1 << 62:
         raise ValueError(f"{number} is no count and no time")
     return number
@@ -380,7 +378,7 @@ def _read_pending(reader: RdbDecoder, group: ConsumerGroup, version: int) -> Non
 
 
 def _pass_producers(reader: RdbDecoder) -> None:
-    """Skip the names by which Redis 8.6 detects repeated entries."""
+    """Skip the producer IDs with which Redis 8.6 deduplicates stream entries."""
     reader.length(), reader.length()
     for _ in range(reader.length()):
         reader.string()
@@ -411,4 +409,4 @@ _READERS: dict[int, Callable[[RdbDecoder], Value]] = {
     25: _mortal_listpack,
     **{kind: _streamed(version) for kind, version in _STREAMS.items()},
 }
-"""The readers, by number of the type."""
+"""The decoding function for each RDB type number."""

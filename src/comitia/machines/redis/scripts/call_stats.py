@@ -1,4 +1,4 @@
-"""Records the commands that scripts of this member's clients executed, for statistics; no state."""
+"""Records the commands that scripts execute, for statistics and MONITOR; not replicated."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from comitia.machines.redis.command_spec import Command, Function
 from comitia.machines.reply import Reply
 
 Call = tuple[int, Sequence[bytes]]
-"""(number of a database, command)."""
+"""A database number, and a command that a script executed there."""
 
 
 class ScriptCallStats:
-    """The record of all scripts that clients of this member have run."""
+    """Counts the commands that the scripts of this member's clients have executed."""
 
     __slots__ = ("_runs", "counts")
 
     def __init__(self) -> None:
         self.counts: Counter[bytes] = Counter()
         """The number of executions of each command, by its spelling in the script."""
-        self._runs: deque[list[Call]] | None = None  # only if a client monitors
+        self._runs: deque[list[Call]] | None = None  # None unless a client runs MONITOR
 
     def note(self, database: int, args: Sequence[bytes]) -> None:
         """Record a command that a script has executed."""
@@ -36,21 +36,19 @@ class ScriptCallStats:
             self._runs.append([])
 
     def watch(self, wanted: bool) -> None:
-        """Start or stop keeping the commands of each script."""
+        """Start or stop keeping each script's commands for MONITOR."""
         if not wanted:
             self._runs = None
         elif self._runs is None:
             self._runs = deque()
 
     def next_run(self) -> list[Call]:
-        """Return the commands of the next script, in the order in which the scripts ran."""
+        """Remove and return the commands of the oldest recorded script."""
         return self._runs.popleft() if self._runs else []
 
 
 def noted(command: Command) -> Function:
-    """Return a function that executes `command`, and notes the start of the script
-    if it runs one.
-    """
+    """Wrap the function of `command`, if it runs a script, so that it starts a new record."""
     function = command.function
     if command.group != "scripting" or command.find is None:
         return function

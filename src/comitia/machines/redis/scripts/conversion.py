@@ -20,8 +20,8 @@ from comitia.machines.reply import (
 )
 
 STATUS, FAILED, REFUSED, STOPPED = 1, 2, 3, 4
-"""The code that Lua gets with a text: a status, an error of a command, an error of the
-call, or the end.
+"""The code that Lua receives beside a text: a status reply, a command's error, an invalid call, or
+the abort of the script.
 """
 
 Shown = Any
@@ -31,9 +31,7 @@ of the codes above.
 
 
 class ReplyConverter:
-    """Builds Lua tables, in the form for version 2 or 3 of RESP, whichever the
-    script has chosen.
-    """
+    """Converts Redis replies to Lua values, by the rules of RESP2 or RESP3."""
 
     def __init__(self, table: Callable[[Any], Any]) -> None:
         """`table` converts a list or a dictionary into a Lua table."""
@@ -85,7 +83,7 @@ def _flat(reply: Any, version: int) -> list[Any]:
 
 
 ARRAY, MAP, SET, ERROR, OK, DOUBLE, BIG, VERBATIM, TRUE, FALSE = range(1, 11)
-"""The codes that follow `True` in the result of a script: see `write` in sandbox.lua."""
+"""The type codes that follow `True` in a script's flattened result: see `write` in sandbox.lua."""
 
 
 def whole(number: float) -> int:
@@ -94,7 +92,7 @@ def whole(number: float) -> int:
 
 
 def result(first: Any, rest: Iterator[Any]) -> Reply:
-    """Return the reply for a script's result: `first`, or the value that it and `rest` describe."""
+    """Rebuild a reply from a script's flattened result, which is `first` followed by `rest`."""
     if first is not True:
         return _plain(first)
     kind = next(rest)

@@ -1,8 +1,8 @@
-"""Runs scripts: each machine has one Lua 5.1 interpreter, which it reuses for all scripts.
+"""Runs scripts: each state machine has one Lua 5.1 interpreter, which all scripts share.
 
-Every member runs every script, so the result follows from the log alone.  The version is 5.1
-because it visits tables in the same order in every process, unlike later versions.  A script leaves
-nothing behind except the writes of its commands.
+Every member runs every script, so the result must follow from the log alone.  The version is 5.1
+because it iterates over tables in the same order in every process, unlike later versions.  A script
+leaves nothing behind except the writes of its commands.
 
 A script that takes too long ends with an error, and its writes so far remain, as after any other
 failure.  All members execute it at the same place of the log and must stop at the same step, so
@@ -48,13 +48,13 @@ from comitia.machines.reply import OK, Failure, Reply, TypedReply
 STEPS = 100_000_000
 """The most instructions that a script may execute: an empty loop ends after 0.3 s."""
 WAYS = 10**10
-"""The most ways of matching patterns that a script may try uncounted: see `patterns.lua`."""
+"""A script's budget for pattern matching in C, in worst-case steps: see `patterns.lua`."""
 CALLS = 200_000
-"""The limit on access to data: each command counts one, and one more for every eight elements."""
+"""A script's budget for commands: each costs 1, plus 1 for every eight arguments or results."""
 MEMORY = 128 << 20
 """The most memory that a script may use, in bytes."""
 FUSE = 4 * MEMORY
-"""The hard limit of Lua's memory.  Passing on a reply must never reach it: see `_large`."""
+"""The interpreter's hard memory limit.  Converting a reply must never reach it: see `_large`."""
 LONGEST = 64 << 20
 """The greatest length of a string that one call may create, in bytes."""
 DEEPEST = 100
@@ -64,9 +64,9 @@ ELEMENTS = 4_000_000
 FEW = 200
 """The most arguments that are passed one by one: for more, a table is faster."""
 SMALL = 1 << 16
-"""The size of a reply, in bytes, for which there is always memory."""
+"""Replies shorter than this, in bytes, are passed to Lua without checking its memory."""
 COMPILED = 2000
-"""The number of cached compiled functions."""
+"""The capacity of the cache of compiled scripts."""
 
 NO_ARGUMENTS = b"ERR Please specify at least one argument for this redis lib call", REFUSED
 NO_STRINGS = b"ERR Lua redis lib command arguments must be strings or integers", REFUSED
@@ -84,13 +84,13 @@ class CompiledScript(NamedTuple):
     """The script's SHA-1."""
     function: Any
     reads: bool | None
-    """Does its first line declare that it only reads?  None if there is no such line."""
+    """Whether its shebang line has the flag `no-writes`; None if there is no such line."""
     greedy: bool
-    """Does that line also allow writes beyond the memory limit?"""
+    """Whether its shebang line has the flag `allow-oom`."""
 
 
 class LuaEngine:
-    """A Lua interpreter, and the compiled functions of earlier scripts."""
+    """A sandboxed Lua interpreter that runs scripts and functions, and caches compiled scripts."""
 
     def __init__(
         self, commands: CommandTable, run: Callable[[Keyspace, Sequence[bytes]], Reply]
@@ -164,24 +164,24 @@ class LuaEngine:
         self._find_functions, self._call = engine[b"functions"], engine[b"call"]
         self._raise, self._raised = engine[b"raised"], False
         self.alias: Callable[[], None] = engine[b"alias"]
-        """Gives scripts the global `server`, Valkey's second name for `redis`."""
+        """Defines the global `server`, Valkey's alias of `redis`."""
 
     def _kilobytes(self, _: bytes) -> float:
         """Return the memory of the interpreter, as `collectgarbage("count")` would.
 
-        A running script calls this regularly, so that Python runs, and with it the member's
-        watchdog.  The call has the form of the one that it replaces: the instructions of the hook
+        The instruction hook calls this regularly, so that Python runs, and with it the member's
+        watchdog.  It must be called exactly like `collectgarbage`: the hook's own instructions
         count towards a script's limit, which must be the same in every version.
         """
         return int(self._lua.get_memory_used(total=True)) / 1024
 
     def _load(self, name: str) -> Any:
-        """Return the function in one of this package's Lua files."""
+        """Compile one of this package's Lua files into a function."""
         source = b"@sandbox" if name == "sandbox" else b"@library"
         return self._lua.compile(get_data(__package__, f"{name}.lua"), name=source)
 
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
-        """Return the function that executes a command without subcommands."""
+        """Return the function of `command` for scripts; it refuses BLOCK where Redis does."""
         waits = command.waits
         if waits is None or waits.scripts:
             return command.function
@@ -195,7 +195,7 @@ class LuaEngine:
         return function
 
     def script(self, name: bytes, text: bytes) -> CompiledScript:
-        """Return the script with this SHA-1, ready to run; refuse invalid Lua."""
+        """Compile `text`, or take it from the cache by its SHA-1 `name`.  Raises CommandError."""
         script = self._scripts.get(name)
         if script is None:
             flags = flags_of(text)
@@ -256,7 +256,7 @@ class LuaEngine:
     # -- libraries of functions --
 
     def library(self, text: bytes) -> Library:
-        """Execute the text of a library; refuse an invalid one."""
+        """Run a library's source code to register its functions.  Raises CommandError."""
         run = self._compile_library(text[text.index(b"\n") :])
         if isinstance(run, tuple):
             raise CommandError(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
@@ -288,7 +288,7 @@ class LuaEngine:
     # -- the functions that scripts call --
 
     def _invoke(self, *args: Any) -> Any:
-        """Execute one command of a script; return its value for Lua, or a text with a code."""
+        """Implement `redis.call`: return the reply as a Lua value, or a text and a code."""
         try:
             for arg in args:
                 if type(arg) is not bytes:
@@ -325,7 +325,7 @@ class LuaEngine:
                         self._notices.done(args)
         except CommandError as refusal:
             reply = refusal.failure
-        except BaseException as error:  # a script could catch it and continue
+        except BaseException as error:  # keep it for `_finish`: the script could catch it
             self._broken = error
             raise
         if type(reply) is int or (type(reply) is bytes and len(reply) < SMALL):
@@ -338,7 +338,7 @@ class LuaEngine:
         return self._invoke(*args.values())
 
     def _large(self, reply: Reply) -> Any:
-        """Convert a reply of any size, if there is enough memory for it."""
+        """Convert a reply for Lua; abort the script if that exceeds its budget or its memory."""
         elements, size = _measure(reply)
         self._left -= elements >> 3
         if self._left < 0:
@@ -350,7 +350,7 @@ class LuaEngine:
         return self._show.show(reply, self._version)
 
     def _execute_other(self, args: tuple[bytes, ...]) -> Reply:
-        """Execute a command with subcommands, or refuse an invalid one."""
+        """Execute a command without a fast path: a subcommand, odd spelling, or an invalid one."""
         db, name = self._db, args[0].upper()
         command = self._commands.get(name)
         if command is not None and command.subcommands and len(args) > 1:
@@ -372,23 +372,23 @@ class LuaEngine:
         return self._execute_any(db, args)
 
     def _denies(self, caller: AclUser, args: Sequence[bytes]) -> Failure | None:
-        """Return the reason why `caller` may not execute this command, not even in a script."""
+        """Return the error if the ACL forbids `caller` this command; otherwise None."""
         command = self._commands.find(args)
         assert isinstance(command, Command), "looked at before"
         why = denied(caller, command, args)
         return None if why is None else _DENIED[why.reason]
 
     def _lacks_room(self, args: Sequence[bytes]) -> bool:
-        """Must this command not write?
+        """Return whether this write must be refused because maxmemory is reached.
 
-        After the first write all may: half a script would be worse.
+        Once one write is allowed, all later ones are: half a script would be worse.
         """
         command = self._commands.find(args)
         self._tight = isinstance(command, Command) and "denyoom" in command.flags
         return self._tight
 
     def _answer_for_door(self, db: Keyspace, name: bytes, args: tuple[bytes, ...]) -> Reply:
-        """Answer a command that members answer for clients, but the machine for scripts."""
+        """Answer a script's call of a command that belongs to the front end, such as TIME."""
         if name in _DOORS:
             return _NOT_ALLOWED
         if name not in _ARITIES:
@@ -404,12 +404,12 @@ class LuaEngine:
         return args[1] if len(args) > 1 else "PONG"
 
     def _knows(self, name: bytes) -> bool:
-        """Does this command exist?"""
+        """Return whether a command of this name exists."""
         name = name.upper()
         return self._commands.get(name) is not None or name in _ARITIES or name in _DOORS
 
     def _allows(self, *args: Any) -> bool:
-        """May the user execute this existing command?  The arguments need not be valid."""
+        """Implement `redis.acl_check_cmd` for a known command, whose arguments may be invalid."""
         words = [arg if type(arg) is bytes else _written(arg) for arg in args]
         name, caller = words[0].upper(), self._caller
         if caller is None:
@@ -417,7 +417,7 @@ class LuaEngine:
         command = self._commands.get(name)
         if command is not None and command.subcommands and len(words) > 1:
             command = command.subcommands.get(words[1].upper(), command)
-        if command is None:  # a command that only the port has
+        if command is None:  # a command of the front end
             categories = next((each for each, names in _OTHERS.items() if name in names), ())
             return any(rules.permits(name.decode("latin-1"), categories) for rules in caller.each)
         if command.fits(len(words)):
@@ -425,17 +425,15 @@ class LuaEngine:
         return any(rules.runs(command) and rules.keys == (b"*",) for rules in caller.each)
 
     def _set_version(self, version: int) -> None:
-        """From here on the script sees replies in this version of RESP."""
+        """Implement `redis.setresp`: choose the RESP version of the replies that follow."""
         self._version = version
 
     def _tell(self, *values: Any) -> None:
-        """Receive a part of a large result."""
+        """Collect a part of a result that is too large for one return from Lua."""
         self._told += values
 
     def _draw(self) -> int:
-        """Return the next number of `math.random`: that of redis-server, if the script
-        has set a seed.
-        """
+        """Return the next number for `math.random`; after `randomseed`, the same as in Redis."""
         if self._random is None:
             self._random = self._db.databases.dice.below(1 << 48)
         self._random = (self._random * 0x5DEECE66D + 0xB) & 0xFFFFFFFFFFFF
@@ -479,7 +477,7 @@ _OTHERS = {
     ("fast",): frozenset((b"TIME",)),
     ("admin", "dangerous", "slow"): _DOORS,
 }
-"""Commands that only the port has, by category; the last entry holds all others."""
+"""The ACL categories of the front end's commands; the last entry is the default."""
 
 
 def _deny(subject: object, name: object, setting: bool) -> object:
@@ -487,7 +485,7 @@ def _deny(subject: object, name: object, setting: bool) -> object:
 
 
 def _log(level: float, text: bytes) -> None:
-    """Write nothing: each member would log it, and again at each start."""
+    """Implement `redis.log` as a no-op: every member would log it, and again at each replay."""
 
 
 def _written(number: float) -> bytes:

@@ -1,4 +1,4 @@
-"""Parses the first line of a script, such as `#!lua flags=no-writes`."""
+"""Parses the shebang line of a script, such as `#!lua flags=no-writes`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slo
 
 
 def words_of(line: bytes) -> list[str]:
-    """Return the words of a first line, or none if a quotation is not closed."""
+    """Split a shebang line into words; return an empty list if a quote is not closed."""
     words = shlex.shlex(line.decode("latin-1"), posix=True)
     words.whitespace_split, words.commenters, words.escape = True, "", ""
     try:
@@ -21,7 +21,7 @@ def words_of(line: bytes) -> list[str]:
 
 
 def flags_of(text: bytes) -> frozenset[str] | None:
-    """Return the flags in the first line of a script; None if it has no such line."""
+    """Return the flags in a script's shebang line; None if it has no such line."""
     if not text.startswith(b"#!"):
         return None
     line, end, _ = text.partition(b"\n")

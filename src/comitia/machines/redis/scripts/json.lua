@@ -1,8 +1,8 @@
--- cjson, as redis-server 7.0 has it: what it takes, what it writes, and its errors.
+-- The cjson library of redis-server 7.0: the same accepted input, output and errors.
 --
--- Called with `raise`, which fails in the name of the script, the value that stands for null, and a
--- table whose `changed` tells whether a script has set anything.  Returns the library, what
--- forgets those settings, the settings, and what makes reading quicker once all members are of level 2.
+-- Called with `raise`, which raises an error at the script's line, the value for null, and a table
+-- whose `changed` says whether a script has changed a setting.  Returns the library, a function
+-- that resets the settings, the settings, and a function that enables the fast paths of level 2.
 
 local raise, null, state = ...
 
@@ -19,7 +19,7 @@ local DEFAULTS = {
 
 -- Reading -----------------------------------------------------------------------------------------
 
-local text, at = "", 1 -- what is read, and where
+local text, at = "", 1 -- the input, and the position in it
 
 local SPACES = {[32] = true, [9] = true, [10] = true, [13] = true}
 local TOKENS = {
@@ -47,7 +47,7 @@ local function utf8(code)
   return char(0xF0 + floor(code / 262144), 0x80 + floor(code / 4096) % 64, middle, low)
 end
 
--- Return what the escape at `place` stands for and where it ends; nothing if it is wrong.
+-- Decode the \u escape at `place`; return its UTF-8 and its end, or nothing if it is invalid.
 local function unicode(place)
   local code = tonumber(match(text, "^\\u(%x%x%x%x)", place) or "", 16)
   if code == nil or code >= 0xDC00 and code < 0xE000 then return end
@@ -57,7 +57,7 @@ local function unicode(place)
   return utf8((code - 0xD800) * 1024 + low - 0xDC00 + 0x10000), place + 12
 end
 
--- Return the string that begins at `at`; or nothing, and why.
+-- Parse the string that begins at `at`; if it is invalid, return nil and the reason.
 local function text_there()
   local from = at + 1
   local stop = find(text, '["\\%z]', from)
@@ -89,7 +89,7 @@ local function text_there()
   end
 end
 
--- Return the number that begins at `at`, in any form that C takes.
+-- Parse the number that begins at `at`, in any form that C accepts.
 local function number_there()
   local piece = match(text, "^-?%d+", at)
   if piece == nil or find(text, "^[.eExX]", at + #piece) then
@@ -243,7 +243,7 @@ for code = 0, 31 do
   WRITTEN[char(code)] = WRITTEN[char(code)] or format("\\u%04x", code)
 end
 
-local out, count = {}, 0 -- what is written, in pieces
+local out, count = {}, 0 -- the pieces of the output
 
 local function cannot(value, why)
   raise(format("Cannot serialise %s: %s", type(value), why))
@@ -439,8 +439,8 @@ end
 
 -- Level 2 -----------------------------------------------------------------------------------------
 
--- New code stands here, at the end: errors name lines, and must be the same as those of older members.
--- Shortcuts for the usual forms.  They read the same, but in other steps, which members must count alike.
+-- Add new code here, at the end: errors quote line numbers, which must match older members'.  These
+-- fast paths give the same results with other instruction counts, so they wait for level 2.
 
 local any_value = value_there
 
@@ -529,7 +529,7 @@ local function usual_value(depth)
   return any_value(depth)
 end
 
--- Use the shortcuts from here on.
+-- Enable the fast paths.
 local function hasten()
   value_there = usual_value
 end

@@ -1,6 +1,6 @@
 """Libraries of functions: FUNCTION LOAD adds them, and FCALL calls their functions.
 
-Their texts are part of the state.  Each member executes a text by itself to find its functions.
+Their source code is replicated.  Each member runs that code by itself to find the functions.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NAME = re.compile(r"\w+", re.ASCII)
 
 
 class LibraryFunction(NamedTuple):
-    """One function, as its library describes it."""
+    """A function that a library has registered."""
 
     name: bytes
     description: bytes | None
@@ -30,7 +30,7 @@ class LibraryFunction(NamedTuple):
 
 
 class Library(NamedTuple):
-    """A library whose text was executed."""
+    """A loaded function library: its source code, its compiled code and its functions."""
 
     text: bytes
     run: Any
@@ -39,7 +39,7 @@ class Library(NamedTuple):
 
 
 class LibraryRegistry:
-    """The texts of libraries by name, and their functions."""
+    """The function libraries by name: their replicated source code, loaded on demand."""
 
     def __init__(self) -> None:
         self.texts: dict[bytes, bytes] = {}
@@ -49,7 +49,7 @@ class LibraryRegistry:
         ) = {}  # by lower-case names
 
     def load(self, text: bytes, replace: bool, read: Callable[[bytes], Library]) -> bytes:
-        """Add the library in `text`, and return its name; refuse an invalid one."""
+        """Add the library in `text`, which `read` loads; return its name.  Raises CommandError."""
         name = name_of(text)
         if name in self.texts and not replace:
             raise CommandError(Failure(f"ERR Library '{text_of(name)}' already exists"))
@@ -72,18 +72,18 @@ class LibraryRegistry:
         return self.texts.pop(name, None) is not None
 
     def clear(self) -> None:
-        """Forget all."""
+        """Remove all libraries."""
         self.texts.clear()
         self._loaded.clear()
         self._owners = None
 
     def unload(self) -> None:
-        """Keep the texts only: the next engine executes them again."""
+        """Drop the compiled code but keep the source, for a new engine to load again."""
         self._loaded.clear()
         self._owners = None
 
     def all(self, read: Callable[[bytes], Library]) -> Mapping[bytes, Library]:
-        """Return every library by its name; `read` executes a text."""
+        """Return all libraries by name; `read` loads those that are not loaded yet."""
         for name, text in self.texts.items():
             if name not in self._loaded:
                 self._loaded[name] = read(text)
@@ -114,7 +114,7 @@ class LibraryRegistry:
         self.texts, self._loaded, self._owners = merged.texts, merged._loaded, None
 
     def restore(self, texts: Mapping[bytes, bytes]) -> None:
-        """Add texts of a snapshot."""
+        """Add the source code of libraries from a snapshot."""
         self.texts.update(texts)
         self._owners = None
 

@@ -1,7 +1,7 @@
 -- cmsgpack, as redis-server 7.0 has it.
 --
--- Called with `raise`, which fails in the name of the script, `orderly`, which refuses tables whose
--- order follows from addresses, and functions that write and read a number as 8 or 4 bytes.
+-- Called with `raise`, which raises an error at the script's line, `orderly`, which refuses tables
+-- whose order depends on addresses, and functions that encode and decode a float.
 
 local raise, orderly, put_float, get_float = ...
 
@@ -66,7 +66,7 @@ local function put_text(value)
   put(value)
 end
 
--- Begin something with `size` elements: a short one with `few`, others with `some` or `many`.
+-- Write the header for `size` elements, with the type byte `few`, `some` or `many` by size.
 local function put_size(size, few, some, many)
   if size <= 15 then
     put(char(few + size))
@@ -122,7 +122,7 @@ local function need(size)
   if at + size > #text + 1 then raise("Missing bytes in input.") end
 end
 
--- Return the whole number of `size` bytes behind the first, and go on behind it.
+-- Read the unsigned integer of `size` bytes after the type byte, and advance past it.
 local function number_there(size)
   need(1 + size)
   local value = 0
@@ -168,7 +168,7 @@ local function float_there(size)
   return get_float(sub(text, at - size, at - 1))
 end
 
--- A number of 8 bytes does not fit into a Lua number digit by digit: from its halves it is rounded once.
+-- Read an 8-byte integer from its two halves, so that it is rounded only once.
 local function long_there()
   local high = signed(number_there(4), 4)
   at = at - 1
@@ -275,8 +275,8 @@ end
 
 -- Level 2 -----------------------------------------------------------------------------------------
 
--- New code stands here, at the end: errors name lines, and must be the same as those of older members.
--- Shortcuts for the usual forms.  They read the same, but in other steps, which members must count alike.
+-- Add new code here, at the end: errors quote line numbers, which must match older members'.  These
+-- fast paths give the same results with other instruction counts, so they wait for level 2.
 
 local read_any, ldexp = read, math.ldexp
 
@@ -314,7 +314,7 @@ local function read_usual()
   return read_any()
 end
 
--- Use the shortcuts from here on.
+-- Enable the fast paths.
 local function hasten()
   read = read_usual
 end

@@ -1,11 +1,11 @@
--- `string.find` and its kin, bounded.
+-- `string.find`, `match`, `gmatch` and `gsub` with a bound on their running time.
 --
--- A pattern that tries every way to match may take for ever, in C, where nobody counts: each `-`, `*`,
--- `+` or `?` more multiplies the ways by the length of the text.  Whatever could take long is therefore
--- matched here, instruction by instruction, in the same way and with the same result.
+-- Backtracking can take almost for ever in C, where no instructions are counted: each further `-`,
+-- `*`, `+` or `?` multiplies the ways to match by the length of the text.  So any match that could
+-- take long runs here in Lua, with the same algorithm and the same result.
 --
--- Called with what fails in the name of the script, what takes an argument for a whole number, and the
--- limits.  Returns the functions, and what begins a new script.
+-- Called with functions that raise errors at the script's line and convert integer arguments, and
+-- the limits.  Returns the string functions, and a function that resets the budget.
 
 local raise, expected, whole, limits = ...
 
@@ -14,13 +14,13 @@ local byte, char, concat, error, min, pcall, select, sub, tonumber, tostring, ty
   tostring, type, unpack
 local find, gmatch, gsub, match = string.find, string.gmatch, string.gsub, string.match
 
-local left = limits.ways -- that the script at hand may still try in C
+local left = limits.ways -- the current script's remaining budget for matching in C
 
-local MOST = 1e7 -- ways that one call may try there: some 50 ms
+local MOST = 1e7 -- the most ways that one call may try in C: some 50 ms
 
 -- Patterns in parts ----------------------------------------------------------------------------
 
-local tests = {} -- which bytes an item stands for, as C sees it
+local tests = {} -- the set of bytes that each pattern item matches in C
 
 local function test_of(item)
   local test = tests[item]
@@ -48,7 +48,7 @@ local function item_end(pattern, at)
   return at + 1
 end
 
--- Return the parts of a pattern from `at` on; nothing if C had better say what is wrong with it.
+-- Parse a pattern from `at` on; return nothing if it is malformed, so that C reports the error.
 local function parts_of(pattern, at)
   local parts, opened = {}, 0
   while at <= #pattern do
@@ -83,7 +83,7 @@ local function parts_of(pattern, at)
   return opened <= 32 and parts or nil
 end
 
--- What is known of a pattern: how many items may be repeated, and whether it can fail.
+-- A cache of facts about patterns: the number of repeated items, and whether a match can fail.
 local patterns, known = {}, 0
 
 local function about(pattern)
@@ -105,7 +105,7 @@ local function about(pattern)
   return facts
 end
 
--- May C match this?  The number of ways is that of the places where each repeated item can end.
+-- Return whether this match is cheap enough for C, given where each repeated item could end.
 local function is_quick(given, facts)
   local size = #given + 1
   local ways = size
@@ -121,9 +121,9 @@ end
 
 local OPEN, PLACE = -1, -2
 local text, parts = "", {}
-local starts, sizes, level = {}, {}, 0 -- of what is captured
+local starts, sizes, level = {}, {}, 0 -- the captures so far
 
--- Return where a match of the parts from `number` on ends that begins at `at`, if there is one.
+-- Match the pattern's parts from `number` on at position `at`; return the end of the match.
 local function run(number, at)
   while true do
     local part = parts[number]
@@ -203,7 +203,7 @@ local function captured(number)
   return sub(text, starts[number], starts[number] + sizes[number] - 1)
 end
 
--- Return what is captured by a match from `at` to before `stop`, or the whole if nothing is.
+-- Return the captures of a match from `at` to before `stop`, or the whole match if it has none.
 local function captures(at, stop)
   if level == 0 then return stop and sub(text, at, stop - 1) end
   local found = {}
@@ -224,7 +224,7 @@ local function first_match(given, given_parts, at, anchored)
   until anchored or at > #text + 1
 end
 
--- Return a text and a pattern as strings, and what is known of the pattern.
+-- Check the arguments; return the text and the pattern as strings, and the pattern's facts.
 local function given_to(name, given, pattern)
   if type(given) ~= "string" then
     if type(given) ~= "number" then expected(1, name, "string", given) end
@@ -247,7 +247,7 @@ local function passed(ok, err, ...)
   error(err, 0)
 end
 
--- Call a function of C that may fail, in the name of the script.
+-- Call a C function; raise its errors at the script's line.
 local function guarded(f, ...)
   return passed(pcall(f, ...))
 end
@@ -315,7 +315,7 @@ function strings.gmatch(given, pattern)
   end
 end
 
--- Return what stands in place of a match.
+-- Return the replacement for one match of `gsub`.
 local function replaced(replacement, start, stop)
   local whole_match, value = sub(text, start, stop - 1), nil
   if type(replacement) == "string" then

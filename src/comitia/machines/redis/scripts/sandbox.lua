@@ -1,12 +1,12 @@
--- What scripts find around them: the globals of redis-server 7.0, made safe for replication.
+-- The environment of scripts: the globals of redis-server 7.0, made safe for replication.
 --
 -- Every member runs every script, so nothing here may depend on the process: no addresses, no state
--- of the garbage collector, no order that follows from addresses.  And nothing may outlast a script:
--- a member that was restarted would not know it.  So the tables of the libraries show through empty
--- stand-ins that cannot be written, also not by `rawset` or `table.insert`.
+-- of the garbage collector, no order that follows from addresses.  And nothing may outlast a
+-- script: a restarted member would not have it.  So scripts see the libraries through empty
+-- read-only proxies, which not even `rawset` or `table.insert` can change.
 --
--- Called once, with the functions of Python that scripts reach, the limits, and the libraries that are
--- written in Lua: see `engine.py`.
+-- Called once, with the Python functions that scripts may use, the limits, and the libraries that
+-- are written in Lua: see `engine.py`.
 
 local python, limits, json, msgpack, patterns, writers = ...
 local invoke, emit, framed, kilobytes = python.invoke, python.emit, python.framed, python.kilobytes
@@ -21,15 +21,15 @@ local byte, dump, find, format, rep =
   string.byte, string.dump, string.find, string.format, string.rep
 local concat, insert = table.concat, table.insert
 
--- Letters are those of ASCII on every member, whatever its language is.
--- In both, bytes beyond ASCII are no letters; the first lets Python go on reading text as UTF-8.
+-- Character classes must be those of ASCII on every member, whatever its locale is.  Both locales
+-- ensure that; the first also lets Python go on reading text as UTF-8.
 if not os.setlocale("C.UTF-8", "ctype") then os.setlocale("C", "ctype") end
 
 -- Limits --------------------------------------------------------------------------------------
 
-local EVERY = 10000 -- instructions between two looks at what a script has used
-local steps = 0     -- instructions that the script at hand has executed
-local over = nil    -- why it is ended
+local EVERY = 10000 -- instructions between two checks of the limits
+local steps = 0     -- instructions that the current script has executed
+local over = nil    -- the reason why the script is being aborted
 
 local function is_ours(at)
   return at and (at.source == "@sandbox" or at.source == "@library" or at.what == "tail")
@@ -40,14 +40,14 @@ local function look()
   if over == nil then
     if steps > limits.steps then
       over = limits.too_long
-    elseif kilobytes("count") > limits.kilobytes then -- see `Engine._kilobytes`
+    elseif kilobytes("count") > limits.kilobytes then -- see `LuaEngine._kilobytes`
       collectgarbage()
       if collectgarbage("count") > limits.kilobytes then over = limits.too_large end
     end
     if over == nil then return end
   end
-  -- From here each instruction fails, or a `pcall` in a loop would go on for ever.  Only what is in
-  -- this file goes on: it is short, and brings the script to its end.
+  -- From now on every instruction fails, or a `pcall` in a loop could run for ever.  Only the code
+  -- of this file continues: it is short, and ends the script.
   sethook(look, "", 1)
   if getinfo(2, "S").source ~= "@sandbox" then error(over, 0) end
 end
@@ -59,8 +59,8 @@ end
 
 -- Names -----------------------------------------------------------------------------------------
 
--- What has an address is named by a number, in the order in which a script asks.
-local null = newproxy(false) -- what stands for null in JSON
+-- Tables and functions are printed with a serial number instead of their address.
+local null = newproxy(false) -- the value of JSON's null
 local names, named = {}, 0
 
 local function name_of(value)
@@ -85,7 +85,7 @@ end
 
 local OUT_OF_MEMORY = "not enough memory"
 
--- Tell where an error came up, as redis-server does: in the script, not in what it called.
+-- Add the position of an error as redis-server does: the script's line, not a library's.
 local function blame(err)
   local level = 2
   local at = getinfo(level, "Sl")
@@ -110,7 +110,7 @@ local function fail(text)
   error({err = text}, 0)
 end
 
--- Fail with `text` in the name of the script that called a function of ours.
+-- Raise `text` as an error at the line of the script that called into the sandbox.
 local function raise(text)
   local level = 2
   local at = getinfo(level, "S")
@@ -125,7 +125,7 @@ local function expected(position, name, want, got)
   raise(format("bad argument #%d to '%s' (%s expected, got %s)", position, name, want, type(got)))
 end
 
--- Return argument `position` of function `name` as C takes a whole number.
+-- Convert argument `position` of function `name` to an integer, as C does.
 local function whole(value, position, name)
   local number = tonumber(value)
   if number == nil then expected(position, name, "number", value) end
@@ -136,7 +136,7 @@ end
 -- Tables that cannot be written ---------------------------------------------------------------
 
 local READONLY = "Attempt to modify a readonly table"
-local real = {} -- what stands behind each stand-in
+local real = {} -- the real table behind each read-only proxy
 
 local function refuse()
   error(READONLY, 2)
@@ -151,7 +151,7 @@ end
 
 -- Order -----------------------------------------------------------------------------------------
 
--- Keys that are tables or functions lie where their address says, and so may the others beside them.
+-- A key that is a table or a function is hashed by address, which can reorder all other keys.
 local ORDERLY = {string = true, number = true, boolean = true}
 
 local function orderly(t)
@@ -165,8 +165,8 @@ end
 
 -- Globals -----------------------------------------------------------------------------------------
 
-local inside = {} -- the globals of functions: filled below
-local guard = protected({}) -- what is shown of how globals are protected
+local inside = {} -- the globals that library functions see: filled below
+local guard = protected({}) -- the metatable that scripts see for the globals
 
 local globals = {
   _VERSION = _VERSION, assert = assert, error = error, ipairs = ipairs, rawequal = rawequal,
@@ -247,7 +247,7 @@ function globals.xpcall(f, handler)
   return caught(xpcall(f, handler))
 end
 
--- Bytecode that nobody checked could do anything to the process.
+-- Bytecode is refused: unverified bytecode could corrupt the process.
 function globals.loadstring(text, name)
   if type(text) == "number" then text = tostring(text) end
   if type(text) ~= "string" then expected(1, "loadstring", "string", text) end
@@ -324,7 +324,7 @@ function maths.randomseed(seed)
   python.randomseed(whole(seed, 1, "randomseed"))
 end
 
--- Hooks count for each coroutine of its own.
+-- Hooks are per coroutine, so each new one needs the hook that counts instructions.
 function threads.create(f)
   local thread = coroutine.create(f)
   sethook(thread, look, "", EVERY)
@@ -344,7 +344,7 @@ local json_settings = {changed = false}
 local cjson, forget_settings, all_settings, hasten_json = json(raise, null, json_settings)
 local cmsgpack, hasten_msgpack = msgpack(raise, orderly, python.as_float, python.from_float)
 
--- What Python returns: an error behind nil, or values.
+-- Pass on the results of a Python function, or raise its error, which follows a nil.
 local function given(first, ...)
   if first == nil then raise((...)) end
   return first, ...
@@ -370,9 +370,9 @@ local redis = {
 }
 
 local SLICE = 4000 -- values that fit on the stack
-local resp = 2 -- the version of the protocol whose types the script at hand sees
+local resp = 2 -- the RESP version that the current script has chosen
 
--- What Python returns beside a value says what it is: nothing, or one of these.
+-- Python returns a reply alone, or a text with one of these codes.
 local STATUS, FAILED, REFUSED, STOPPED = 1, 2, 3, 4
 
 local function shown(value, kind)
@@ -385,7 +385,7 @@ local function shown(value, kind)
   return {err = value, ignore_error_stats_update = kind == FAILED or nil}
 end
 
--- More arguments than fit on the stack twice.
+-- Pass the arguments in a table, since they would not fit on the stack twice.
 local function invoke_many(...)
   local count, all = select("#", ...), {...}
   for position = 1, count do
@@ -463,7 +463,7 @@ function redis.replicate_commands()
   return true
 end
 
--- Members of level 1 say that everybody may do everything.
+-- At feature level 1 this allows every known command; `check_command` replaces it at level 2.
 function redis.acl_check_cmd(...)
   local name = ...
   if select("#", ...) == 0 then
@@ -488,7 +488,7 @@ local DEEPEST = limits.deepest
 local ARRAY, MAP, SET, ERROR, OK, DOUBLE, BIG, VERBATIM, TRUE, FALSE =
   1, 2, 3, 4, 5, 6, 7, 8, 9, 10
 
--- Write `value` into `out`: plain ones as they are, others as `true`, their kind and what is in them.
+-- Flatten `value` into `out`: plain values as they are, others as `true`, a type code and contents.
 local function write(out, value, depth)
   local kind, n = type(value), #out
   if n > limits.elements then error(limits.too_large, 0) end
@@ -572,10 +572,10 @@ local function begin()
   begin_matching()
   if json_settings.changed then forget_settings() end
   if named > 0 then names, named = {}, 0 end
-  sethook(look, "", EVERY) -- the last: from here every member counts the same instructions
+  sethook(look, "", EVERY) -- last, so that every member counts the same instructions
 end
 
--- Return why the script at hand was ended, if it was.
+-- Return the reason why the current script was aborted, if it was.
 local function ended(ok, result)
   if over == nil and (ok or result ~= OUT_OF_MEMORY) then return nil end
   local why = over or limits.too_large
@@ -585,7 +585,7 @@ local function ended(ok, result)
   return why
 end
 
--- Return the result of a table that was written, or the error because it could not be.
+-- Return a flattened result, or the error that occurred while it was flattened.
 local function written(ok, ...)
   if ok then return ... end
   local err = shown_as((...))
@@ -609,7 +609,7 @@ local function finished(ok, result, name)
   return true, ERROR, text
 end
 
--- Return what `all` holds in two tables: the first `count` are keys.
+-- Split `all` into KEYS, the first `count` items, and ARGV.
 local function parted(count, all)
   if count == 0 then return {}, all end
   local keys, argv = {}, {}
@@ -623,7 +623,7 @@ local function parted(count, all)
   return keys, argv
 end
 
--- Compile a text and give it its globals; return nil and why if it is no Lua.
+-- Compile source code with these globals; return nil and the error if it is invalid.
 local function compiled(text, name, environment)
   if byte(text) == 27 then return nil, name .. ":1: unexpected symbol near 'char(27)'" end
   local f, err = loadstring(text, "@" .. name)
@@ -645,7 +645,7 @@ function engine.run(f, name, count, all)
   return finished(ok, result, name)
 end
 
--- The same, with few arguments.
+-- Like `engine.run`, but with few arguments, which are passed directly.
 function engine.quick(f, name, count, first, ...)
   if count == 1 then
     globals.KEYS, globals.ARGV = {first}, {...}
@@ -659,15 +659,15 @@ end
 
 -- Libraries of functions ----------------------------------------------------------------------
 
--- The text of a library is executed to learn its functions, and again before each call: else its own
--- variables would outlast a call, and a member that was restarted would not know them.
+-- A library's code is run to find its functions, and again before each call: otherwise its local
+-- variables would outlast a call, and a restarted member would not have them.
 
-local surroundings = {} -- what they see is not what the text around them sees
+local surroundings = {} -- a library sees other globals while it loads than when it is called
 local outside = setmetatable({}, surroundings)
 surroundings.__newindex = refuse
 real[outside] = {}
 
-local found, order -- functions that the text at hand has registered
+local found, order -- the functions that the current library has registered
 
 local function missing(_, name)
   error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
@@ -709,7 +709,7 @@ function NAMED.flags(entry, value)
   end
 end
 
--- Return what the arguments of `register_function` say; or nil, and what is wrong.
+-- Parse the arguments of `register_function`; if they are invalid, return nil and the error.
 local function described(count, first, second)
   local entry = {flags = {}}
   if count < 1 or count > 2 then
@@ -809,12 +809,12 @@ end
 
 -- Level 2 -----------------------------------------------------------------------------------------
 
--- New code stands here, at the end: errors name lines, and must be the same as those of older members.
+-- Add new code here, at the end: errors quote line numbers, which must match older members'.
 
 local KINDS = {"boolean", "function", "table", "thread", "userdata"}
 
--- Return the type of a key that is not `allowed`, if there is one.  Neither the answer nor the number of
--- instructions depends on where the keys lie.
+-- Return the type of a key that is not `allowed`, if there is one.  Neither the result nor the
+-- number of instructions depends on the order of the keys.
 local function odd_key(t, allowed)
   local found
   for key in next, t do
@@ -830,14 +830,14 @@ local function odd_key(t, allowed)
   end
 end
 
--- Replaces `orderly` at level 2: that one stops at the first odd key, sooner on some members than on others.
+-- Replaces `orderly` at level 2, whose early exit costs a different number of steps on each member.
 local function evenly_orderly(t)
   local odd = odd_key(t, ORDERLY)
   if odd then raise("no order that all members share: a key is a " .. odd) end
   return t
 end
 
--- Count steps for what a function of ours does in few instructions.
+-- Charge the script `count` steps for work that takes only few Lua instructions.
 local function charge(count)
   steps = steps + count
   if steps > limits.steps then stop(limits.too_long) end
@@ -857,7 +857,7 @@ local function check_command(...)
   return acl_check_cmd(...) and python.allows(...)
 end
 
--- From here on all members are of level 2.
+-- Switch to the behaviour of feature level 2, once all members support it.
 function engine.raised()
   cjson.encode, cmsgpack.pack, orderly = encode, pack, evenly_orderly
   hasten_json()
@@ -867,7 +867,7 @@ end
 
 -- Level 3 -----------------------------------------------------------------------------------------
 
--- From here on all members are of level 3: `server` is Valkey's second name for `redis`.
+-- Switch to feature level 3: define `server`, Valkey's alias of `redis`.
 function engine.alias()
   globals.server, inside.server, loading_globals.server = globals.redis, inside.redis, loading_globals.redis
 end

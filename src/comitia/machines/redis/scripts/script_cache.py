@@ -1,7 +1,7 @@
-"""The texts of scripts: part of the replicated state, so that every member knows the same ones.
+"""The script cache for EVALSHA; it is replicated, so that every member knows the same scripts.
 
-Texts from SCRIPT LOAD stay until SCRIPT FLUSH.  Of those from EVAL only the last used ones are
-kept: a client that calls another one by its hash gets NOSCRIPT, and sends the text again.
+Scripts from SCRIPT LOAD stay until SCRIPT FLUSH.  Of those from EVAL only the most recently used
+are kept: a client that calls an evicted one gets NOSCRIPT, and sends the script again.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from comitia.machines.redis import snapshot_chunks
 from comitia.machines.redis.scripts.libraries import LibraryRegistry
 
 EVALUATED = 500
-"""The number of texts from EVAL that are kept."""
+"""The number of scripts from EVAL that are kept."""
 
 
 class ScriptCache:
-    """Texts by their SHA-1, in lower case."""
+    """The source code of scripts by lower-case SHA-1, and the function libraries."""
 
     def __init__(self) -> None:
         self._loaded: dict[bytes, bytes] = {}
@@ -34,12 +34,12 @@ class ScriptCache:
         return self._evaluated.get(name) if text is None else text
 
     def load(self, name: bytes, text: bytes) -> None:
-        """Keep `text` until all are removed."""
+        """Cache a script from SCRIPT LOAD, until the next flush."""
         self._evaluated.pop(name, None)
         self._loaded[name] = text
 
     def add(self, name: bytes, text: bytes) -> None:
-        """Keep `text`, which was executed, for some time."""
+        """Cache a script from EVAL; if the cache is full, evict the least recently used."""
         if self.use(name) is None:
             if len(self._evaluated) >= EVALUATED:
                 del self._evaluated[next(iter(self._evaluated))]
@@ -54,14 +54,14 @@ class ScriptCache:
         return text
 
     def clear(self) -> None:
-        """Forget all."""
+        """Remove all scripts; function libraries stay."""
         self._loaded.clear()
         self._evaluated.clear()
 
-    # -- the whole: texts are stored in chunks as strings of further databases --
+    # -- snapshots: scripts are stored as the strings of three extra databases
 
     def snapshot(self, number: int) -> Iterator[bytes]:
-        """Return chunks of the present texts, numbered from `number`."""
+        """Return snapshot chunks of all source code, as the databases from `number` on."""
         shelves = [self._loaded.copy(), self._evaluated.copy(), self.libraries.texts.copy()]
         return (
             chunk
@@ -70,7 +70,7 @@ class ScriptCache:
         )
 
     def restore(self, place: int, values: Mapping[bytes, Any]) -> None:
-        """Add the contents of one chunk; `place` counts from 0."""
+        """Load one snapshot chunk; `place` is 0 for SCRIPT LOAD, 1 for EVAL, 2 for libraries."""
         if place < 2:
             (self._loaded, self._evaluated)[place].update(values)
         else:

@@ -1,4 +1,4 @@
-"""The libraries struct and bit for scripts, as in redis-server 7.0, and the encoding of numbers."""
+"""The Lua libraries `struct` and `bit` of redis-server 7.0, and number encoding for cmsgpack."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from comitia.machines.redis.scripts.conversion import whole
 
 LONGEST_INTEGER = 32
 MOST = 4000
-"""The number of values that are unpacked at a time."""
+"""The most values that one call of `struct.unpack` may return."""
 _SIZES = {"b": 1, "h": 2, "l": 8, "t": 8, "f": 4, "d": 8, "x": 1}
 
 
 class BadArgument(Exception):
-    """The function does not accept these values; the text is the error message."""
+    """A library function rejects its arguments; the text is the error message for Lua."""
 
 
 def told(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return `function` for Lua: it returns an error after None, and Lua raises it."""
+    """Wrap `function` so that BadArgument is returned as (None, message), which Lua raises."""
 
     def call(*args: Any) -> Any:
         try:
@@ -36,7 +36,7 @@ def told(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def as_float(number: float) -> bytes:
-    """Return a number in MessagePack: in 4 bytes if that loses nothing, otherwise in 8."""
+    """Encode a MessagePack float: in 4 bytes if that loses nothing, otherwise in 8."""
     try:
         short = struct.pack(">f", number)
     except OverflowError:
@@ -50,7 +50,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def numbers(*values: float) -> bytes:
-    """Return at most 65,535 numbers in MessagePack, one after the other."""
+    """Encode up to 65,535 numbers in MessagePack, without an array header."""
     items: Sequence[object] = values
     if float in set(map(type, values)):  # msgspec would give them all 8 bytes
         items = [
@@ -61,7 +61,7 @@ def numbers(*values: float) -> bytes:
 
 
 def from_float(data: bytes) -> float:
-    """Return the number in 4 or 8 bytes."""
+    """Decode a big-endian float of 4 or 8 bytes."""
     number: float = struct.unpack(">f" if len(data) == 4 else ">d", data)[0]
     return number
 
@@ -122,7 +122,7 @@ class FormatParser:
             raise BadArgument(f"bad argument #1 to '{self._name}' ({why})")
 
     def gap(self, at: int, letter: str, size: int) -> int:
-        """Return how many padding bytes lie between `at` and the value."""
+        """Return the number of padding bytes that align a value of this type at offset `at`."""
         size = min(size, self.align)
         return 0 if letter == "c" or not size else (size - (at & (size - 1))) & (size - 1)
 
@@ -134,7 +134,7 @@ def _expected(position: int, name: str, want: str, value: Any) -> BadArgument:
 
 
 def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> float:
-    """Return a number among `values`, whose first is argument `first`."""
+    """Convert `values[place]` to a number; errors count `values[0]` as argument `first`."""
     if place >= len(values):
         missing = "nil" if name == "pack" else "no value"
         raise BadArgument(
@@ -152,7 +152,7 @@ def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> fl
 
 
 def pack(form: Any, *values: Any) -> Any:
-    """struct.pack"""
+    """Implement `struct.pack`: encode `values` according to the format `form`."""
     reader, out, place = FormatParser(form, "pack"), bytearray(), 0
     while (item := reader.next()) is not None:
         letter, size = item
@@ -200,7 +200,7 @@ def _whole(number: float) -> int:
 
 
 def unpack(form: Any, data: Any, start: Any = 1) -> Any:
-    """struct.unpack"""
+    """Implement `struct.unpack`: return the values in `data`, and the position after them."""
     if not isinstance(data, bytes):
         raise _expected(2, "unpack", "string", data)
     at = 0 if start is None else whole(_numeric([start], 0, "unpack", 3)) - 1
@@ -246,7 +246,7 @@ def unpack(form: Any, data: Any, start: Any = 1) -> Any:
 
 
 def size_of(form: Any) -> Any:
-    """struct.size"""
+    """Implement `struct.size`: return the number of bytes that the format `form` describes."""
     reader, at = FormatParser(form, "size"), 0
     while (item := reader.next()) is not None:
         letter, size = item
@@ -282,11 +282,11 @@ _ALONE: dict[str, Callable[[int], int]] = {
     "bswap": lambda bits: int.from_bytes(bits.to_bytes(4, "little"), "big"),
 }
 BITS = (*_TOGETHER, *_BY, *_ALONE, "tohex")
-"""The functions of the library bit."""
+"""The names of the functions in the library `bit`."""
 
 
 def bits(name: bytes, *values: Any) -> Any:
-    """Return the result of function `name` of the library: a signed 32-bit number."""
+    """Call the function `name` of the library `bit`; numeric results are signed 32-bit."""
     operation = name.decode()
     first = _bits(values, 0, operation)
     if operation == "tohex":

@@ -1,6 +1,6 @@
 """Rewrites bytecode so that `return f()` is an ordinary call.
 
-For such a call of a Lua function, Lua 5.1 drops the caller's frame, and with it the line number for
+For a tail call of a Lua function, Lua 5.1 drops the caller's frame, and with it the line number for
 error messages.  In redis-server `redis.call` is a C function, for which Lua keeps the frame; here
 it is a Lua function.
 """
@@ -11,13 +11,13 @@ CALL, TAIL_CALL = 28, 29
 """The opcodes, in the lowest six bits of an instruction."""
 _HEADER = 12
 _FORMAT = bytes((0x1B, *b"Lua", 0x51, 0, 1, 4, 8, 4, 8, 0))
-"""Version 5.1 on a 64-bit little-endian machine."""
+"""The bytecode header of Lua 5.1 on a 64-bit little-endian processor."""
 
 
 def framed(bytecode: bytes) -> bytes:
-    """Return the output of `string.dump` for a function, without calls that drop a frame."""
+    """Return `bytecode`, from `string.dump`, with each tail call turned into an ordinary call."""
     if bytecode[:_HEADER] != _FORMAT:
-        return bytecode  # from another type of machine: errors may lack line numbers
+        return bytecode  # another architecture: errors may lack line numbers
     data = bytearray(bytecode)
     end = _function(data, _HEADER)
     assert end == len(data), "not the bytecode of one function"
@@ -34,7 +34,7 @@ def _string(data: bytearray, at: int) -> int:
 
 
 def _function(data: bytearray, at: int) -> int:
-    """Change the function at `at` and those inside it; return the position after it."""
+    """Rewrite the function at `at` and those nested in it; return the position after it."""
     at = _string(data, at) + 12  # its name, lines, and numbers of arguments, upvalues and registers
     code, at = at + 4, at + 4 + 4 * _count(data, at)
     for place in range(code, at, 4):

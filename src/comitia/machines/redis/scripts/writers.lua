@@ -1,13 +1,13 @@
--- What cjson.encode and cmsgpack.pack do once all members are of level 2: the same bytes as before, by
--- fewer and larger steps, which count towards the limit of a script.
+-- cjson.encode and cmsgpack.pack from feature level 2 on: the same bytes as before, produced in
+-- fewer and larger steps, which are charged to the script's limit.
 --
--- Called with `raise`, which fails in the name of the script, the value that stands for null, the settings
--- of cjson, `orderly`, which refuses tables whose order follows from addresses, `odd_key`, which finds keys
--- of unwanted types, `charge`, which counts steps, and a function that packs some numbers.  Returns both
--- functions.
+-- Called with `raise`, which raises an error at the script's line, the value for null, the settings
+-- of cjson, `orderly`, which refuses tables whose order depends on addresses, `odd_key`, which
+-- finds keys of unwanted types, `charge`, which counts steps, and a function that packs numbers.
+-- Returns the two encoders.
 --
--- All members must count the same steps.  So no walk through a table ends early, or writes anything, before
--- it is known that no key is a table or a function: where those lie depends on their addresses.
+-- All members must count the same steps.  So no traversal of a table ends early, or writes
+-- anything, until all keys are known to be neither tables nor functions, whose order varies.
 
 local raise, null, settings, orderly, odd_key, charge, put_numbers = ...
 
@@ -16,12 +16,12 @@ local char, concat, find, floor, format, gsub, next, rawget, select, type, unpac
   type, unpack
 local frexp, getmetatable = math.frexp, getmetatable
 
-local ELEMENT = 40 -- steps that an element counts, beside those that Lua counts
+local ELEMENT = 40 -- steps charged per element, in addition to Lua's instructions
 local TOGETHER = 1000 -- elements that are joined at a time
 local FEW = 50 -- numbers that are handed to Python at a time: more take longer each
 
-local out, count = {}, 0 -- what is written, in pieces
-local names = {} -- the keys that were met, as they are written
+local out, count = {}, 0 -- the pieces of the output
+local names = {} -- a cache of the encoded form of keys
 
 local function written()
   local text = concat(out, "", 1, count)
@@ -70,7 +70,7 @@ for code = 0, 31 do
   ESCAPED[char(code)] = ESCAPED[char(code)] or format("\\u%04x", code)
 end
 
-local form -- of numbers
+local form -- the format of numbers
 local KEYS = {string = true, number = true}
 
 local function cannot(value, why)
@@ -219,7 +219,7 @@ local DEEPEST = 16
 local HEADS = {}
 for size = 0, 31 do HEADS[size] = char(0xA0 + size) end
 
--- Return `value`, a whole number that is not negative, in 4 bytes behind `head`.
+-- Encode the non-negative integer `value` in 4 bytes, after the type byte `head`.
 local function long(head, value)
   local low, middle = value % 256, value % 65536
   local high = (value - middle) / 65536
@@ -244,7 +244,7 @@ local function integer(value)
   return long(0xD3, floor(value / 4294967296) % 4294967296) .. long(0, value % 4294967296):sub(2)
 end
 
--- Return a number that is not whole, or too large for that.  Python packs the rare ones.
+-- Encode a number as a float; rare cases are left to Python.
 local function fraction(value)
   local size = value < 0 and -value or value
   if not (size > 1e-300 and size < 1e300) then return put_numbers(value) end
@@ -264,7 +264,7 @@ local function text_head(size)
   return long(0xDB, size)
 end
 
--- Begin something with `size` elements: a short one with `few`, others with `some` or `many`.
+-- Return the header for `size` elements, with the type byte `few`, `some` or `many` by size.
 local function size_head(size, few, some, many)
   if size < 16 then return char(few + size) end
   if size < 65536 then return char(some, (size - size % 256) / 256, size % 256) end

@@ -1,4 +1,4 @@
-"""Bits of strings, counted from the highest of the first byte."""
+"""Bit operations on strings; bit 0 is the most significant bit of the first byte."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def counted(data: bytes, first: int, last: int) -> int:
 
 
 def found(data: bytes, bit: int, first: int, last: int) -> int:
-    """Return the position of the first such bit from `first` to `last`, both included, or -1."""
+    """Return the position of the first bit equal to `bit` in [`first`, `last`], or -1."""
     whole = (first + 7) >> 3
     between = data[whole : last >> 3]
     start = 8 * (whole + len(between) - len(between.lstrip(b"\0" if bit else b"\xff")))
@@ -31,7 +31,7 @@ def found(data: bytes, bit: int, first: int, last: int) -> int:
 
 
 class BitField:
-    """An integer with this number of bits, signed or unsigned."""
+    """An integer type of BITFIELD, such as i16 or u8; reads and writes it at any bit offset."""
 
     __slots__ = ("_signed", "bits", "least", "most")
 
@@ -41,7 +41,7 @@ class BitField:
         self.most = (1 << bits - signed) - 1
 
     def wrapped(self, number: int) -> int:
-        """Return `number` reduced to the field's number of bits."""
+        """Wrap `number` around into the field's range, as OVERFLOW WRAP does."""
         return (number - self.least) % (1 << self.bits) + self.least
 
     def read(self, data: bytes | bytearray, offset: int) -> int:

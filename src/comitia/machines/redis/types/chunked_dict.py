@@ -1,4 +1,4 @@
-"""Elements by name, in rows: the basis of hashes, sets and sorted sets.
+"""A dict split into copy-on-write chunks (rows): the basis of hashes, sets and sorted sets.
 
 A row is a dictionary of at most `ROW` elements, whose names have their CRC-32 in one range; a row
 that grows beyond that is split.  So operations on a whole container, however large, work row by
@@ -23,20 +23,20 @@ from comitia.machines.redis.types.container import PIECE, Container
 
 ROW = 512
 TRIES = 20
-"""The number of direct attempts to pick an element before all rows are counted."""
+"""The attempts at rejection sampling before a random pick falls back to counting all rows."""
 _END = 1 << 32
 
 V = TypeVar("V")
 
 
 class ChunkedDict(LazilyFreed, Container, Generic[V]):
-    """Values by name."""
+    """A mapping from names to values, stored in copy-on-write rows of bounded size."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts", "small")
 
     def __init__(self) -> None:
         self.small = True
-        """Would Redis still use its encoding for small values?
+        """Whether Redis would still use its compact encoding (listpack or intset).
 
         Once a value has outgrown it, it never returns to it.  Clients notice the difference by
         OBJECT ENCODING, and by the order of elements.
@@ -84,7 +84,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return self.at([dice.below(self._count)])[0]
 
     def at(self, positions: Sequence[int]) -> list[tuple[bytes, V]]:
-        """Return the elements at these positions of the order."""
+        """Return the elements at these indexes of the iteration order."""
         ends = [*accumulate(map(len, self._rows))]
         places = [(bisect_right(ends, position), position) for position in positions]
         if len(positions) > 8 * len(ends):  # then reading whole rows is faster
@@ -109,10 +109,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         rows = self._rows
         return rows[0] if len(rows) == 1 else rows[bisect_right(self._starts, crc32(name)) - 1]
 
-    # -- changing --
+    # -- writing
 
     def put(self, name: bytes, value: V) -> bool:
-        """Give an element this value; return whether the element is new."""
+        """Set the value of `name`; return whether the element is new."""
         index, row = self._own(name)
         before = len(row)
         row[name] = value
@@ -132,7 +132,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return True
 
     def _own(self, name: bytes) -> tuple[int, dict[bytes, V]]:
-        """Return the row of `name` for changes, and its index."""
+        """Return the index of the row of `name`, and that row, copied first if it is shared."""
         index = bisect_right(self._starts, crc32(name)) - 1 if len(self._rows) > 1 else 0
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
@@ -154,7 +154,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         if self._shared is not None:
             self._shared.insert(index + 1, False)
 
-    # -- the whole --
+    # -- copies and snapshots
 
     def copy(self) -> Self:
         """Return an equal copy, which shares the rows until one of the two changes them."""
@@ -166,7 +166,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return made
 
     def pieces(self) -> Iterator[Any]:
-        """Return the rows, in parts if they are large, each as (`small`, start, elements)."""
+        """Yield each row for a snapshot as (`small`, start, elements); a large one in parts."""
         for start, row in zip(self._starts, self._rows, strict=True):
             parts = -(-self._bytes(row) // PIECE)
             if parts < 2:
@@ -184,7 +184,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
                 yield self.small, start, part
 
     def add(self, piece: Sequence[Any]) -> None:
-        """Add the elements of a piece."""
+        """Add the elements of a snapshot piece that `pieces` produced."""
         self.small, start, elements = piece
         if start != self._starts[-1]:
             self._starts = (*self._starts, start)
@@ -197,6 +197,6 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return sum(map(len, row)) + 10 * len(row)
 
     def size(self) -> int:
-        """Return the approximate memory it takes, in bytes, estimated from its first elements."""
+        """Return the container's approximate memory in bytes, estimated from its first elements."""
         first = dict(islice(self.items(), 5))
         return 300 + (100 + self._bytes(first) // max(len(first), 1)) * self._count

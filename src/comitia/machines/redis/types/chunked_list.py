@@ -1,4 +1,4 @@
-"""A long sequence in which any change, and any copy, costs at most one row.
+"""A list split into copy-on-write chunks (rows), so that changes and copies stay cheap.
 
 Items are stored in rows of at most `ROW`.  A copy shares all rows with the original, and either
 of the two copies a row before it changes it for the first time: so a million items are copied
@@ -22,7 +22,7 @@ _owners = count()
 
 
 class _Row(list[Any]):
-    """Successive items, never empty; only the sequence with the number `owner` may change them."""
+    """A non-empty chunk of items; only the list whose ID is `owner` may change it in place."""
 
     __slots__ = ("owner",)
 
@@ -30,7 +30,7 @@ class _Row(list[Any]):
 
 
 class ChunkedList(LazilyFreed, Generic[T]):
-    """Items in order, by position."""
+    """A sequence that is stored in copy-on-write rows of bounded size."""
 
     __slots__ = ("_count", "_owner", "_rows")
 
@@ -64,7 +64,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
         return found
 
     def copy(self) -> Self:
-        """Return an equal sequence."""
+        """Return a copy, which shares the rows until one of the two lists changes them."""
         copied = type(self)()
         copied._rows, copied._count = self._rows.copy(), self._count
         self._owner = next(_owners)  # the rows have no owner from now on
@@ -133,7 +133,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
     # -- rows --
 
     def _find(self, index: int) -> tuple[int, int]:
-        """Return the row that holds `index`, and the place in it; after the end, the next row."""
+        """Return the row number and offset of `index`; past the end, the number of rows and 0."""
         rows = self._rows
         if index >= self._count:
             return len(rows), 0
@@ -152,7 +152,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
         return row
 
     def _writable(self, position: int) -> _Row:
-        """Return a row for changes."""
+        """Return the row at `position`, copied first if it is shared."""
         row = self._rows[position]
         if row.owner != self._owner:
             row = self._rows[position] = self._row(row)

@@ -11,16 +11,14 @@ from collections.abc import Iterator
 from typing import Any, ClassVar, Self
 
 PIECE = 1 << 17
-"""The approximate size of a piece of a container in a snapshot, in bytes: a few
-milliseconds of work.
-"""
+"""The approximate size in bytes of a container's piece in a snapshot: some milliseconds' work."""
 
 KINDS: dict[str, type[Container]] = {}
 """The types of containers, by kind."""
 
 
 class Container(ABC):
-    """A value made of elements.  A false one is not stored, usually because it is empty."""
+    """The base class of lists, hashes, sets, sorted sets and streams; a falsy one is dropped."""
 
     __slots__ = ()
 
@@ -47,7 +45,7 @@ class Container(ABC):
 
     @abstractmethod
     def pieces(self) -> Iterator[Any]:
-        """Return the whole container, in pieces of about `PIECE` bytes that MessagePack can encode.
+        """Yield the contents for a snapshot, in pieces of about `PIECE` bytes of MessagePack.
 
         Equal containers give equal pieces, whatever their history.  Containers that any command can
         distinguish give different ones, so the order of elements counts if clients can see it.
@@ -55,10 +53,10 @@ class Container(ABC):
 
     @abstractmethod
     def add(self, piece: Any) -> None:
-        """Add the next piece of another container; after all its pieces the two are equal."""
+        """Load the next piece that `pieces` produced; after the last, the containers are equal."""
 
     def settle(self) -> None:
-        """All pieces are loaded: build the derived data, which no piece contains."""
+        """Finish loading from a snapshot: rebuild the indexes that no piece contains."""
         return
 
     @abstractmethod
@@ -67,7 +65,7 @@ class Container(ABC):
 
     @abstractmethod
     def size(self) -> int:
-        """Return the approximate memory it takes, in bytes, without visiting every element."""
+        """Return the container's approximate memory in bytes, without visiting every element."""
 
 
 Value = bytes | Container

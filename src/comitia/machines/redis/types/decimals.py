@@ -36,7 +36,7 @@ def _rounded(exact: Fraction) -> Fraction:
 def decimal(
     data: bytes, invalid: Failure = NOT_A_FLOAT, infinite: Failure = NOT_FINITE
 ) -> Fraction:
-    """Return the number in `data`; refuse invalid and infinite ones."""
+    """Parse a decimal number; raise CommandError with `invalid` or `infinite` if it is either."""
     match = _FLOAT.fullmatch(data) if len(data) <= _DIGITS else None
     if match is not None and abs(int(match[3] or 0)) <= _DIGITS:
         return _rounded(Fraction(data.decode()))
@@ -44,7 +44,7 @@ def decimal(
 
 
 def both(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
-    """Return two numbers; refuse invalid ones first, and then infinite ones."""
+    """Parse two numbers; as in Redis, an invalid one is reported before an infinite one."""
     for data in (one, other):
         if not _INFINITE.fullmatch(data):
             decimal(data)

@@ -16,7 +16,7 @@ _SPACES = b" \t\n\v\f\r"
 
 
 def _number(data: bytes) -> float:
-    """Return the number as the C library parses it; NaN if it is invalid."""
+    """Parse a number like C's strtod; return NaN if it is invalid."""
     if _DECIMAL.fullmatch(data) or _INFINITE.fullmatch(data):
         return float(data)
     if _HEXADECIMAL.fullmatch(data):
@@ -28,7 +28,7 @@ def _number(data: bytes) -> float:
 
 
 def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
-    """Return the number in an argument; refuse invalid, too large and too small ones."""
+    """Parse a double; raise CommandError if it is invalid, overflows or underflows."""
     number = _number(data)
     if isnan(number) or (isinf(number) and not _INFINITE.fullmatch(data)):
         raise CommandError(failure)
@@ -38,8 +38,6 @@ def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
 
 
 def loose(data: bytes) -> float:
-    """Return the number in one end of a range, where Redis is more tolerant; NaN if
-    it is invalid.
-    """
+    """Parse a bound of a score range, for which Redis is more lenient; NaN if it is invalid."""
     text = data.partition(b"\0")[0]
     return _number(text.lstrip(_SPACES)) if text else 0.0

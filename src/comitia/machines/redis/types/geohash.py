@@ -1,6 +1,6 @@
-"""Places on earth as scores: 52 bits, which alternate between longitude and latitude.
+"""Geohashes: a location as a 52-bit score, whose bits interleave longitude and latitude.
 
-Places near each other usually begin with the same bits, so the surroundings of a place are a few
+Nearby locations usually begin with the same bits, so the surroundings of a location are a few
 ranges of scores: its own cell of a grid, and the neighbouring ones.  Grid, cells and distances are
 those of Redis, so a search finds the same members in the same order.
 """
@@ -26,14 +26,14 @@ _SPREAD = ((16, 0x0000FFFF0000FFFF), (8, 0x00FF00FF00FF00FF), (4, 0x0F0F0F0F0F0F
 
 
 def _spread(number: int) -> int:
-    """Put a zero before each of 32 bits."""
+    """Spread 32 bits over the even bit positions of a 64-bit number."""
     for shift, mask in _SPREAD:
         number = (number | number << shift) & mask
     return number
 
 
 def _gathered(number: int) -> int:
-    """Undo `_spread`, whatever bits replace the zeros."""
+    """Collect the even bits of `number`: the inverse of `_spread`."""
     number &= 0x5555555555555555
     for shift, mask in ((1, 0x3333333333333333), (2, 0x0F0F0F0F0F0F0F0F), (4, 0x00FF00FF00FF00FF),
                         (8, 0x0000FFFF0000FFFF), (16, 0x00000000FFFFFFFF)):  # fmt: skip
@@ -42,7 +42,7 @@ def _gathered(number: int) -> int:
 
 
 def cell(longitude: float, latitude: float, step: int = FINEST, north: float = NORTH) -> int:
-    """Return the cell of a place in a grid of 2**step by 2**step."""
+    """Return the geohash of a location's cell in a grid of 2**step by 2**step cells."""
     up = (latitude + north) / (north + north) * (1 << step)
     right = (longitude + EAST) / (EAST + EAST) * (1 << step)
     return _spread(int(up)) | _spread(int(right)) << 1
@@ -50,7 +50,7 @@ def cell(longitude: float, latitude: float, step: int = FINEST, north: float = N
 
 @dataclass(frozen=True, slots=True)
 class CellBounds:
-    """The area that a cell covers."""
+    """A bounding box in degrees, such as that of a geohash cell."""
 
     west: float
     east: float
@@ -59,7 +59,7 @@ class CellBounds:
 
 
 def area(bits: int, step: int) -> CellBounds:
-    """Return the area of a cell."""
+    """Return the bounding box of the cell `bits` in the grid of precision `step`."""
     size = 1 << step
     up, right = _gathered(bits), _gathered(bits >> 1)
     return CellBounds(
@@ -75,10 +75,10 @@ Place = tuple[float, float]
 
 
 def place(score: float) -> Place:
-    """Return the place that a score represents, the middle of its cell; every score has one."""
+    """Decode a score into the coordinates of its cell's center; any score is accepted."""
     if -(2.0**63) <= score < 2.0**64:
         bits = int(score) & (1 << 64) - 1
-    else:  # not a place, but x86-64 converts it like this, and Redis accepts the result
+    else:  # not a valid geohash, but x86-64 converts it like this, and Redis accepts the result
         bits = 0 if score > 0 else 1 << 63
     up, right = _gathered(bits), _gathered(bits >> 1)
     west = -EAST + right / _FINEST * (EAST + EAST)
@@ -89,7 +89,7 @@ def place(score: float) -> Place:
 
 
 def distance(one: Place, other: Place) -> float:
-    """Return the meters between two places, along a great circle."""
+    """Return the great-circle distance between two locations, in meters."""
     across = sin((other[0] * _DEGREE - one[0] * _DEGREE) / 2)
     low, high = one[1] * _DEGREE, other[1] * _DEGREE
     if across == 0:
@@ -101,7 +101,7 @@ def distance(one: Place, other: Place) -> float:
 
 @dataclass(frozen=True, slots=True)
 class SearchShape:
-    """A circle around a place, or a box, whose `radius` then reaches its corners."""
+    """The area of a geo search: a circle, or a `box` whose `radius` reaches its corners."""
 
     center: Place
     radius: float
@@ -110,7 +110,7 @@ class SearchShape:
     """Width and height."""
 
     def distance(self, other: Place) -> float | None:
-        """Return the distance of a place from the center, or None if it is outside."""
+        """Return the distance of `other` from the center, or None if it is outside the shape."""
         if self.box is None:
             far = distance(self.center, other)
             return far if far <= self.radius else None
@@ -122,9 +122,7 @@ class SearchShape:
         return distance(self.center, other)
 
     def ranges(self) -> Iterator[tuple[int, int]]:
-        """Return ranges of scores, without their upper ends, that contain every
-        place of the shape.
-        """
+        """Yield half-open ranges of scores that together cover the shape."""
         around = self._bounds()
         step = self._step()
         cells = _cells(cell(*self.center, step), step)
@@ -165,7 +163,7 @@ class SearchShape:
         return CellBounds(longitude - right, longitude + right, latitude - up, latitude + up)
 
     def _step(self) -> int:
-        """Return the finest grid whose cells are about as large as the shape."""
+        """Return the precision of the finest grid whose cells are about as large as the shape."""
         if self.radius == 0:
             return FINEST
         step, size = -1, self.radius
@@ -177,13 +175,11 @@ class SearchShape:
 
 
 _SIDES = ((), (0,), (1,), (2,), (3,), (0, 2), (0, 3), (1, 2), (1, 3))
-"""The sides of the middle cell on which the others are: north, south, east, west."""
+"""For a cell and its 8 neighbours, their directions: 0 north, 1 south, 2 east, 3 west."""
 
 
 def _cells(bits: int, step: int) -> list[int]:
-    """Return a cell and its neighbours, in the order of `_SIDES`; the grid wraps
-    around at its edges.
-    """
+    """Return a cell and its neighbours in the order of `_SIDES`; the grid wraps at its edges."""
     size = 1 << step
     up, right = _gathered(bits), _gathered(bits >> 1)
     ups = up, (up + 1) % size, (up - 1) % size

@@ -1,4 +1,4 @@
-"""Hashes: values by field."""
+"""The Redis hash type."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ SHORT = 64
 
 
 class Hash(ChunkedDict[bytes]):
-    """Values by field, in the order the fields were added, at least while it is small."""
+    """A Redis hash; while it is small, its fields keep their insertion order."""
 
     __slots__ = ()
 

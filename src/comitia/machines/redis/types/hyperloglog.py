@@ -1,5 +1,4 @@
-"""HyperLogLog: estimates the number of different elements, to 0.8 %, with 16,384
-registers of 6 bits.
+"""HyperLogLog: estimates the number of distinct elements to 0.8 %, with 16,384 6-bit registers.
 
 A sketch is a string with the same bytes as in Redis, so clients can copy it between the two: a head
 of 16 bytes, then the registers, either all of them (`DenseRegisters`) or as runs
@@ -22,7 +21,7 @@ LONGEST = 3000
 
 _MASK = (1 << 64) - 1
 _STALE = b"\0" * 7 + b"\x80"
-"""The field where Redis caches the last count, marked as invalid."""
+"""The header field in which Redis caches the last estimate, marked as stale."""
 
 _RUN = re.compile(rb"[\x40-\x7f].|[^\x40-\x7f]", re.DOTALL)
 
@@ -42,18 +41,18 @@ def murmur(data: bytes, seed: int = 0xADC83B19) -> int:
 
 
 def place(element: bytes) -> tuple[int, int]:
-    """Return the register of an element, and the value that it requires there."""
+    """Hash an element; return its register's index, and the value to raise that register to."""
     hashed = murmur(element)
     rest = hashed >> 14 | 1 << HASHED
     return hashed % REGISTERS, (rest & -rest).bit_length()
 
 
 class CorruptSketch(ValueError):
-    """The string has the head of a sketch, but is damaged."""
+    """The string has the header of a HyperLogLog, but its registers are damaged."""
 
 
 class DenseRegisters:
-    """All registers, 6 bits each, the first in the lowest bits of the first byte."""
+    """The dense HyperLogLog encoding: 6 bits per register, from the lowest bit of byte 0 on."""
 
     def __init__(self, data: bytes | bytearray) -> None:
         self._data = bytearray(data)
@@ -80,7 +79,7 @@ class DenseRegisters:
         return bytes(found)
 
     def packed(self) -> bytes:
-        """Return the whole sketch."""
+        """Return the sketch as the string that Redis stores, with its header."""
         return b"HYLL\0\0\0\0" + _STALE + self._data
 
 
@@ -98,7 +97,7 @@ def _either(one: bytes | bytearray, other: bytes | bytearray) -> bytes:
 
 
 class SparseRegisters:
-    """Runs of registers with the same value, in one or two bytes each."""
+    """The sparse HyperLogLog encoding: runs of equal registers, in one or two bytes each."""
 
     def __init__(self, data: bytes = b"\x7f\xff") -> None:
         self._runs: list[bytes] = _RUN.findall(data)
@@ -155,12 +154,12 @@ class SparseRegisters:
         return b"".join([_SHORT.get(run) or bytes(_COUNTS[run]) for run in self._runs])
 
     def packed(self) -> bytes:
-        """Return the whole sketch."""
+        """Return the sketch as the string that Redis stores, with its header."""
         return b"HYLL\1\0\0\0" + _STALE + b"".join(self._runs)
 
 
 class _RunLengths(dict[bytes, int]):
-    """The number of registers in each run, cached."""
+    """A cache that maps each encoded run to the number of registers in it."""
 
     def __missing__(self, run: bytes) -> int:
         first = run[0]
@@ -182,25 +181,25 @@ _SHORT = {
     run: bytes([_value(run)]) * _COUNTS[run]
     for run in (bytes([first]) for first in range(256) if not 0x40 <= first < 0x80)
 }
-"""The registers of each run that has a single byte."""
+"""The decoded registers of every run that is encoded in a single byte."""
 
 
 def _run(value: int, count: int) -> bytes:
-    """Return a run: of zeros, or of at most four registers with a value up to 32."""
+    """Encode a run: of zeros, or of at most four registers with a value up to 32."""
     if value:
         return bytes([0x80 | value - 1 << 2 | count - 1])
     return bytes([count - 1]) if count <= 64 else (0x4000 | count - 1).to_bytes(2)
 
 
 def is_sketch(data: bytes) -> bool:
-    """Does this string have the head of a sketch?"""
+    """Return whether `data` has a valid HyperLogLog header."""
     if len(data) < 16 or data[:4] != b"HYLL" or data[4] > 1:
         return False
     return data[4] == 1 or len(data) == DENSE
 
 
 def opened(data: bytes | None) -> DenseRegisters | SparseRegisters:
-    """Return the sketch in a string, or an empty one.  Raises Corrupted."""
+    """Decode the sketch in `data`; None gives an empty one.  Raises CorruptSketch."""
     if data is None:
         return SparseRegisters()
     return SparseRegisters(data[16:]) if data[4] else DenseRegisters(data[16:])
@@ -209,9 +208,7 @@ def opened(data: bytes | None) -> DenseRegisters | SparseRegisters:
 def raised(
     sketch: DenseRegisters | SparseRegisters, register: int, value: int
 ) -> tuple[DenseRegisters | SparseRegisters, bool]:
-    """Raise a register; return the sketch, perhaps a new one, and whether the
-    register was lower.
-    """
+    """Raise a register; return the sketch, converted to dense if needed, and whether it changed."""
     done = sketch.raised(register, value)
     if done is not None:
         return sketch, done

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 
 class Match(NamedTuple):
-    """Equal parts of the two strings, by their first positions."""
+    """A common substring: its start in `a`, its start in `b`, and its length."""
 
     a: int
     b: int
@@ -21,7 +21,7 @@ class Match(NamedTuple):
 
 
 def _rows(a: bytes, b: bytes) -> Iterator[int]:
-    """Yield the rows for 1 byte of `a`, 2, and so on."""
+    """Yield the row of the dynamic programming table for each non-empty prefix of `a`."""
     everything = (1 << len(b)) - 1
     places: dict[int, int] = {}  # the positions of each byte in `b`
     for byte in set(a) if b else ():
@@ -43,7 +43,7 @@ def length(a: bytes, b: bytes) -> int:
 
 
 def matches(a: bytes, b: bytes) -> list[Match]:
-    """Return its parts, the last first; of several possible results this is the one of Redis."""
+    """Return the substrings of the longest common subsequence, last first, as Redis picks them."""
     rows = list(_rows(a, b))
     found: list[Match] = []
     i, j = len(a), len(b)

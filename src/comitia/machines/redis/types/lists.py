@@ -1,4 +1,4 @@
-"""Lists."""
+"""The Redis list type."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.machines.redis.types.container import PIECE, Container
 
 
 class List(ChunkedList[bytes], Container):
-    """Elements in order."""
+    """A Redis list of strings."""
 
     __slots__ = ()
 
@@ -57,7 +57,7 @@ class List(ChunkedList[bytes], Container):
         self._rows = [row for row in self._rows if row]
 
     def pieces(self) -> Iterator[Any]:
-        """Return the elements, some thousands at a time."""
+        """Yield the elements for a snapshot, in lists of about `PIECE` bytes."""
         piece: list[bytes] = []
         size = 0
         for element in self:
@@ -78,6 +78,6 @@ class List(ChunkedList[bytes], Container):
         return b"quicklist"
 
     def size(self) -> int:
-        """Return an estimate from the first elements."""
+        """Return the list's approximate memory in bytes, estimated from its first elements."""
         some = list(islice(self, 8))
         return len(self) * (sum(map(len, some)) // len(some) + 41) + 200

@@ -1,4 +1,4 @@
-"""Scores and names in order: the other half of a sorted set.
+"""The index that keeps the members of a sorted set in the order of their scores.
 
 Entries are stored in rows of at most `ROW`, which copies share until one of them changes a row.
 """
@@ -19,19 +19,19 @@ _name = itemgetter(1)
 
 
 class ScoreIndex(LazilyFreed):
-    """Entries, each once, from the lowest to the highest; by name where scores are equal."""
+    """A sorted collection of unique (score, name) entries, with access by rank."""
 
     __slots__ = ("_lasts", "_rows", "_shared", "count")
 
     def __init__(self) -> None:
         self.count = 0
         self._rows: list[list[Entry]] = []  # none is empty
-        self._lasts: list[Entry] = []  # of each row
+        self._lasts: list[Entry] = []  # the last entry of each row
         self._shared: bytearray | None = None  # marks the rows that a copy may share
 
     @classmethod
     def of(cls, entries: Iterable[Entry]) -> ScoreIndex:
-        """Return an `ScoreIndex` of these entries."""
+        """Build an index of `entries`, which need not be sorted."""
         made, every = cls(), sorted_in_runs(entries)
         made.count = len(every)
         made._rows = [every[start : start + ROW] for start in range(0, len(every), ROW)]
@@ -55,14 +55,14 @@ class ScoreIndex(LazilyFreed):
         return self._before(index, bisect_left(self._rows[index], entry))
 
     def before(self, name: bytes) -> int:
-        """Return how many entries have a lower name, if names are in order as well."""
+        """Return how many entries have a name below `name`; valid if all scores are equal."""
         index = bisect_left(self._lasts, name, key=_name)
         if index == len(self._rows):
             return self.count
         return self._before(index, bisect_left(self._rows[index], name, key=_name))
 
     def _before(self, index: int, here: int) -> int:
-        """Return the number of entries before the one at place `here` of a row."""
+        """Return the rank of the entry at offset `here` in row `index`."""
         rows = self._rows
         if 2 * index < len(rows):
             return sum(map(len, rows[:index])) + here
@@ -81,7 +81,7 @@ class ScoreIndex(LazilyFreed):
         return found
 
     def _find(self, position: int) -> tuple[int, int]:
-        """Return the row of an entry, and its place there."""
+        """Return the row number and offset of the entry with the rank `position`."""
         rows = self._rows
         if 2 * position < self.count:
             index = 0
@@ -112,7 +112,7 @@ class ScoreIndex(LazilyFreed):
             self._lasts[index] = row[-1]
 
     def remove(self, entry: Entry) -> bytes:
-        """Remove an existing entry; return its name, the very object."""
+        """Remove an existing entry; return the stored name object, so that callers can share it."""
         self.count -= 1
         index = bisect_left(self._lasts, entry)
         row = self._own(index)
@@ -124,7 +124,7 @@ class ScoreIndex(LazilyFreed):
         return name
 
     def cut(self, start: int, stop: int) -> list[Entry]:
-        """Remove the entries that `part` returns; return them."""
+        """Remove and return the entries from rank `start` to just before `stop`."""
         found = self.part(start, stop)
         left = len(found)
         index, start = self._find(start) if left else (0, 0)
@@ -147,7 +147,7 @@ class ScoreIndex(LazilyFreed):
             del self._shared[index]
 
     def _own(self, index: int) -> list[Entry]:
-        """Return a row for changes."""
+        """Return the row at `index`, copied first if it is shared."""
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
             self._rows[index] = self._rows[index].copy()

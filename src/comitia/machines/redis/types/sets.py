@@ -12,7 +12,7 @@ SMALL = 512
 
 
 class Set(ChunkedDict[None]):
-    """Members of a set; a small set of integers is in numeric order."""
+    """A Redis set; a small set of integers iterates in numeric order, like an intset."""
 
     __slots__ = ()
 

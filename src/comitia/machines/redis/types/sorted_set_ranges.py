@@ -1,4 +1,4 @@
-"""Ranges of sorted sets: by rank, by score, or by name if names are in order as well."""
+"""Parses the ranges of sorted set commands: by rank, by score, or lexicographic."""
 
 from __future__ import annotations
 
@@ -11,22 +11,20 @@ from comitia.machines.redis.types.score_index import ScoreIndex
 from comitia.machines.reply import Failure
 
 Range = Callable[[ScoreIndex], tuple[int, int]]
-"""Returns the first position in an order and the one after the last; equal ones for
-an empty range.
-"""
+"""A parsed range: maps an index to the half-open range of ranks that it selects."""
 
 _NO_SCORES = Failure("ERR min or max is not a float")
 _NO_NAMES = Failure("ERR min or max not valid string range item")
 
 
 def by_rank(low: bytes, high: bytes) -> Range:
-    """Return the range of these ranks, negative ones counted from the end."""
+    """Parse an inclusive range of ranks; negative ones count from the end."""
     start, end = integer(low), integer(high)
     return lambda order: places(start, end, order.count)
 
 
 def backwards(range_: Range) -> Range:
-    """Return a range whose ranks are counted from the highest entry."""
+    """Mirror a range of ranks, so that it counts from the highest entry."""
 
     def found(order: ScoreIndex) -> tuple[int, int]:
         start, stop = range_(order)
@@ -36,7 +34,7 @@ def backwards(range_: Range) -> Range:
 
 
 def by_score(low: bytes, high: bytes) -> Range:
-    """Return the range of these scores; `(` before a score excludes it."""
+    """Parse a range of scores; `(` before a score excludes it."""
     least, most = _score(low, above=False), _score(high, above=True)
 
     def found(order: ScoreIndex) -> tuple[int, int]:
@@ -48,10 +46,9 @@ def by_score(low: bytes, high: bytes) -> Range:
 
 
 def _score(data: bytes, *, above: bool) -> float | None:
-    """Return the bound such that entries before this end of a range have lower scores; None if all
-    are before it.
+    """Parse one end of a score range into a bound of a half-open range; None is above all.
 
-    With `above` the end itself is before it, too.
+    `above` is set for the upper end.
     """
     open_ = data[:1] == b"("
     score = loose(data[open_:])
@@ -63,7 +60,7 @@ def _score(data: bytes, *, above: bool) -> float | None:
 
 
 def by_name(low: bytes, high: bytes) -> Range:
-    """Return the range of these names: `[a`, `(a` to exclude the end, `-` and `+` for all."""
+    """Parse a lexicographic range: `[a` is inclusive, `(a` exclusive, `-` and `+` unbounded."""
     least, most = _name(low, above=False), _name(high, above=True)
 
     def found(order: ScoreIndex) -> tuple[int, int]:
@@ -75,9 +72,7 @@ def by_name(low: bytes, high: bytes) -> Range:
 
 
 def _name(data: bytes, *, above: bool) -> bytes | None:
-    """Return the bound such that entries before this end have lower names; None if all
-    are before it.
-    """
+    """Parse one end of a name range into a bound of a half-open range; None is above all."""
     match data[:1]:
         case b"-" if len(data) == 1:
             return b""
@@ -91,7 +86,7 @@ def _name(data: bytes, *, above: bool) -> bytes | None:
 
 
 def limited(start: int, stop: int, offset: int, count: int, *, reverse: bool) -> tuple[int, int]:
-    """Return the part of a range that LIMIT keeps: all of it for a negative count."""
+    """Apply `LIMIT offset count` to a range of ranks; a negative count keeps all the rest."""
     if offset < 0:
         return start, start
     if reverse:

@@ -1,4 +1,4 @@
-"""Sorted sets: members with scores, which can be searched by either."""
+"""The Redis sorted set type: members with scores, indexed by both."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ SHORT = 64
 
 
 class SortedSet(ChunkedDict[float]):
-    """Scores by member, and both in order."""
+    """A Redis sorted set: a dict from member to score, and a `ScoreIndex` in `order`."""
 
     __slots__ = ("order",)
 
@@ -22,11 +22,11 @@ class SortedSet(ChunkedDict[float]):
     def __init__(self) -> None:
         super().__init__()
         self.order = ScoreIndex()
-        """For reading only."""
+        """The members in the order of their scores; callers may only read it."""
 
     @classmethod
     def of(cls, entries: Sequence[Entry], grown: bool = False) -> Self:
-        """Return the set that Redis builds from a result, at once or `grown` one by one."""
+        """Build a sorted set; `grown` picks the encoding as if entries were added one by one."""
         made = cls()
         if not grown:
             fits = all(len(member) <= SHORT for _, member in entries)
@@ -72,7 +72,7 @@ class SortedSet(ChunkedDict[float]):
         return made
 
     def settle(self) -> None:
-        """All pieces are loaded: put the members in order."""
+        """Finish loading from a snapshot: rebuild the score index."""
         self.order = ScoreIndex.of((score, member) for member, score in self.items())
 
     def encoding(self) -> bytes:
@@ -80,5 +80,5 @@ class SortedSet(ChunkedDict[float]):
         return b"listpack" if self.small else b"skiplist"
 
     def size(self) -> int:
-        """Return the approximate memory it takes, in bytes, estimated from its first members."""
+        """Return the set's approximate memory in bytes, estimated from its first members."""
         return super().size() + 100 * self._count

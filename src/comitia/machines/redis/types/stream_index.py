@@ -1,8 +1,7 @@
-"""Values by ID, in order: the entries of a stream, and its consumers' unacknowledged entries.
+"""Stream IDs, and the ordered map by ID that holds a stream's entries and pending entries.
 
-An ID is one number, milliseconds << 64 | sequence.  Values are stored in rows, so operations
-on a whole timeline, however long, work row by row: a copy shares each row until one of the
-two changes it.
+An ID is one number, milliseconds << 64 | sequence.  Values are stored in rows, so operations on a
+whole index, however long, work row by row: a copy shares each row until one of the two changes it.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ V = TypeVar("V")
 
 
 def written(id: int) -> bytes:
-    """Return an ID in the form for clients."""
+    """Format a stream ID as `milliseconds-sequence`."""
     return b"%d-%d" % (id >> 64, id & _LOW)
 
 
 def id_of(data: bytes, sequence: int = 0) -> int:
-    """Return the ID in `data`, with this `sequence` if it has none."""
+    """Parse a stream ID; `sequence` is the default for a missing second part."""
     match = _ID.fullmatch(data.partition(b"\0")[0]) if len(data) < 128 else None
     if match is not None:
         ms = int(match[1])
@@ -44,7 +43,7 @@ def id_of(data: bytes, sequence: int = 0) -> int:
 
 
 def lower_end(data: bytes) -> int:
-    """Return the first ID of a range: from `-`, `+`, an ID, or `(` and an ID that is excluded."""
+    """Parse the start of a range (`-`, `+`, an ID, or an exclusive `(ID`) into its first ID."""
     if len(data) < 2 or data[:1] != b"(":
         return bound(data, 0)
     id = id_of(data[1:])
@@ -54,7 +53,7 @@ def lower_end(data: bytes) -> int:
 
 
 def upper_end(data: bytes) -> int:
-    """Return the last ID of a range."""
+    """Parse the end of a range (`-`, `+`, an ID, or an exclusive `(ID`) into its last ID."""
     if len(data) < 2 or data[:1] != b"(":
         return bound(data, _LOW)
     id = id_of(data[1:], _LOW)
@@ -64,21 +63,21 @@ def upper_end(data: bytes) -> int:
 
 
 def bound(data: bytes, sequence: int = 0) -> int:
-    """Return the ID in `data`, which may also be `-` or `+`, the lowest and the highest."""
+    """Parse a stream ID, or `-` and `+` for the lowest and the highest possible one."""
     if data in (b"-", b"+"):
         return 0 if data == b"-" else HIGHEST
     return id_of(data, sequence)
 
 
 class StreamIndex(LazilyFreed, Generic[V]):
-    """Values by ID, from the lowest to the highest."""
+    """An ordered map from stream IDs to values, stored in copy-on-write rows."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts")
 
     def __init__(self) -> None:
         self._count = 0
         self._rows: list[dict[int, V]] = []  # none is empty
-        self._starts: list[int] = []  # of each row: it has no lower ID
+        self._starts: list[int] = []  # a lower bound of the IDs in each row
         self._shared: bytearray | None = None  # marks the rows that a copy may share
 
     def __len__(self) -> int:
@@ -113,7 +112,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
                     yield item
 
     def backwards(self, low: int, high: int) -> Iterator[tuple[int, V]]:
-        """Yield the same items, the highest first."""
+        """Like `between`, but in descending order."""
         for index in range(bisect_right(self._starts, high) - 1, -1, -1):
             for item in reversed(self._rows[index].items()):
                 if item[0] < low:
@@ -121,7 +120,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
                 if item[0] <= high:
                     yield item
 
-    # -- changing --
+    # -- writing
 
     def put(self, id: int, value: V) -> None:
         """Give an ID this value."""
@@ -169,7 +168,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
     # -- rows --
 
     def _own(self, index: int) -> dict[int, V]:
-        """Return a row for changes."""
+        """Return the row at `index`, copied first if it is shared."""
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
             self._rows[index] = self._rows[index].copy()
@@ -182,7 +181,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
             self._shared.insert(index, False)
 
     def _remove(self, start: int, stop: int | None = None) -> None:
-        """Remove one row, or the rows to just before `stop`."""
+        """Remove the row `start`, or the rows from `start` to just before `stop`."""
         part = slice(start, start + 1 if stop is None else stop)
         gone = self._rows[part]
         self._count -= sum(map(len, gone))

@@ -1,4 +1,4 @@
-"""Streams: entries by ID, and groups of consumers that share the work of reading them."""
+"""The Redis stream type: entries by ID, and consumer groups."""
 
 from __future__ import annotations
 
@@ -10,25 +10,23 @@ from comitia.machines.redis.types.container import PIECE, Container
 from comitia.machines.redis.types.stream_index import StreamIndex
 
 Fields = tuple[bytes, ...]
-"""Alternating names and values."""
+"""The fields of a stream entry: alternating names and values."""
 Pending = tuple[bytes, int, int]
-"""(the consumer that has an entry, the time of its last delivery in ms, how often it
-was delivered).
-"""
+"""A pending entry: its consumer, the time of its last delivery in ms, and its delivery count."""
 
 ROOM, LEAST = 4100, 41
-"""The approximate size of a row in bytes, and the least size that an entry counts with, so that a
-row has at most 100 entries.  As in Redis, `MAXLEN ~` removes whole rows.
+"""The approximate size of a row in bytes, and the minimum size charged for an entry, so that a row
+has at most 100 entries.  As in Redis, `MAXLEN ~` removes whole rows.
 """
 
 UNKNOWN = -1
-"""Replaces the number of entries that a group has read, if that is unknown."""
+"""The value of a group's entries-read counter if that cannot be determined."""
 
 _owners = count()
 
 
 class Consumer:
-    """One consumer; only the group with the number `owner` may change it."""
+    """A consumer of a group; only the group whose ID is `owner` may change it in place."""
 
     __slots__ = ("owner", "pending", "seen_ms")
 
@@ -38,7 +36,7 @@ class Consumer:
 
 
 class PendingEntries(StreamIndex[Pending]):
-    """The delivered entries that are not acknowledged."""
+    """A group's pending entries list: entries that were delivered but not acknowledged."""
 
     __slots__ = ()
 
@@ -57,15 +55,15 @@ class PendingEntries(StreamIndex[Pending]):
 
 
 class ConsumerGroup:
-    """Consumers that receive each entry once, and their unacknowledged entries."""
+    """A stream's consumer group: its read position, its consumers and its pending entries."""
 
     __slots__ = ("_consumers", "_owner", "last", "pending", "read")
 
     def __init__(self, last: int, read: int) -> None:
         self.last = last
-        """The last entry that was delivered."""
+        """The ID of the last entry that was delivered."""
         self.read = read
-        """The number of entries ever added up to that one, or `UNKNOWN`."""
+        """The number of entries ever added up to `last`, or `UNKNOWN`."""
         self.pending = PendingEntries()
         self._consumers: dict[bytes, Consumer] = {}
         self._owner = next(_owners)
@@ -86,13 +84,13 @@ class ConsumerGroup:
         return self._consumers.get(name)
 
     def having(self, id: int) -> Pending:
-        """Return the delivery of an entry that some consumer has."""
+        """Return the consumer, delivery time and delivery count of a pending entry."""
         pending = self.pending.get(id)
         assert pending is not None
         return pending
 
     def see(self, name: bytes, now_ms: int) -> None:
-        """Note the activity of a consumer, which may be new."""
+        """Record that a consumer is active at `now_ms`; create it if it is new."""
         if name in self._consumers:
             self._own(name).seen_ms = now_ms
         else:
@@ -107,7 +105,7 @@ class ConsumerGroup:
         return consumer
 
     def assign(self, id: int, pending: Pending) -> None:
-        """Assign a delivered entry to an existing consumer, and to no other."""
+        """Make an entry pending for an existing consumer, taking it from its previous one."""
         before = self.pending.get(id)
         self.pending.put(id, pending)
         if before is None or before[0] != pending[0]:
@@ -116,7 +114,7 @@ class ConsumerGroup:
             self._own(pending[0]).pending.put(id, None)
 
     def release(self, id: int) -> bool:
-        """Release an entry from its consumer; return whether it had one."""
+        """Remove an entry from the pending entries; return whether it was pending."""
         pending = self.pending.get(id)
         if pending is None:
             return False
@@ -125,7 +123,7 @@ class ConsumerGroup:
         return True
 
     def dismiss(self, name: bytes) -> int:
-        """Remove a consumer; return how many entries it had."""
+        """Remove a consumer and its pending entries; return how many it had."""
         consumer = self._consumers.pop(name, None)
         if consumer is None:
             return 0
@@ -141,7 +139,7 @@ class ConsumerGroup:
 
 
 class Stream(StreamIndex[Fields], Container):
-    """Entries in the order they were added.
+    """A Redis stream: its entries in the order of their IDs, and its consumer groups.
 
     An empty stream is kept, so that no ID is used twice.
     """
@@ -159,7 +157,7 @@ class Stream(StreamIndex[Fields], Container):
         self.deleted = 0
         """The highest ID that was deleted, not counting trimmed entries."""
         self.groups: dict[bytes, ConsumerGroup] = {}
-        self._room = 0  # the size of the last row
+        self._room = 0  # the bytes still free in the last row
 
     def __bool__(self) -> bool:
         return True
@@ -192,8 +190,7 @@ class Stream(StreamIndex[Fields], Container):
         return True
 
     def trim(self, most: int | None, lowest: int, exact: bool, limit: int) -> int:
-        """Remove the first entries, until `most` are left, or until the first ID is
-        `lowest` or later.
+        """Remove the oldest entries until `most` remain, or if None, those below `lowest`.
 
         If this need not be `exact`, only whole rows are removed, and at most `limit` entries,
         unless that is 0.  Returns the number of removed entries.
@@ -237,7 +234,7 @@ class Stream(StreamIndex[Fields], Container):
             return self.added - len(self) + (id == self.lowest)
         return UNKNOWN
 
-    # -- the whole --
+    # -- copies and snapshots
 
     def copy(self) -> Self:
         """Return an equal copy, which shares the rows until one of the two changes them."""
@@ -248,7 +245,7 @@ class Stream(StreamIndex[Fields], Container):
         return made
 
     def pieces(self) -> Iterator[Any]:
-        """Return lists of records: see `_records`."""
+        """Yield the stream for a snapshot, as lists of the records of `_records`."""
         piece: list[Any] = []
         size = 0
         for weight, record in self._records():
@@ -261,7 +258,9 @@ class Stream(StreamIndex[Fields], Container):
             yield piece
 
     def _records(self) -> Iterator[tuple[int, Any]]:
-        """Yield all records, each with its approximate size in bytes."""
+        """Yield a snapshot record for the header and each row, group, consumer and pending entry,
+        each after its approximate size in bytes.
+        """
         yield 50, ("stream", _packed(self.last), self.added, _packed(self.deleted), self._room)
         for start, row in zip(self._starts, self._rows, strict=True):
             entries = [(_packed(id), fields) for id, fields in row.items()]
@@ -275,7 +274,7 @@ class Stream(StreamIndex[Fields], Container):
                 yield 40, ("pending", _packed(id), pending)
 
     def add(self, piece: Any) -> None:
-        """Add the contents of a list of records."""
+        """Load a snapshot piece that `pieces` produced."""
         for kind, *record in piece:
             match kind, record:
                 case "stream", [last, added, deleted, room]:
@@ -305,7 +304,7 @@ class Stream(StreamIndex[Fields], Container):
         return b"stream"
 
     def size(self) -> int:
-        """Return the approximate memory it takes, in bytes, estimated from its first entries."""
+        """Return the stream's approximate memory in bytes, estimated from its first entries."""
         some = [fields for _, fields in islice(self.between(0), 5)]
         each = sum([150 + sum(map(len, fields)) + 41 * len(fields) for fields in some])
         waiting = sum([len(group.pending) for group in self.groups.values()])
@@ -313,7 +312,7 @@ class Stream(StreamIndex[Fields], Container):
 
 
 def _sharing(fields: Fields, like: Fields) -> tuple[Fields, Fields]:
-    """Return `fields`, with the name objects of `like` if they are equal, and the unshared part."""
+    """Reuse the field names of `like` if they are equal; return the fields and what is unshared."""
     names = like[::2]
     if fields[::2] != names:
         return fields, fields
