@@ -1,17 +1,16 @@
-"""Commands as declarations: the answers to questions about a command come from the declaration
-that also runs it.
+"""Command declarations: a command's metadata are declared together with its implementation.
 
     @commands.command("SETNX", 3, "write denyoom fast", keys=(1, 1, 1), since="1.0.0",
                       group="string", summary="Set a key that does not exist yet")
     def setnx(db, args): ...
 
 Arity errors, COMMAND and its subcommands, the choice between log and read path, the treatment in
-transactions and the page of documentation all come from this one place.
+transactions and the manual's list of commands are all derived from these declarations.
 
-**Levels.**  During an upgrade members of two versions share a log, and a command that only one of
-them knows would make their states differ.  So each command has the `level` of the version that
-added it or changed its effect.  Members execute it only after `LEVEL n` is in the log, and a member
-proposes that only once every member has reported that it knows level n.
+**Feature levels.** During an upgrade members of two versions share a log, and a command that only
+one of them knows would make their states differ.  So each command has the `level` of the version
+that added it or changed its effect.  Members execute it only after `LEVEL n` is in the log, and a
+member proposes that only once every member has reported that it supports level n.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from comitia.machines.redis.blocking import BlockingSpec
 from comitia.machines.reply import Failure, Reply
 
 Function = Callable[[Any, Sequence[bytes]], Any]
-"""Takes the target of the command, its name and its arguments; returns a reply.
+"""A command's implementation: takes its target and the command's words, and returns a reply.
 
-A machine's commands work on its state; those of a front door work on a connection and may return
-other things than replies.
+The target of a state machine's command is a `Keyspace`.  That of a front end's command is a
+connection, and such a command may return other things than replies.
 """
 
 F = TypeVar("F", bound=Function)
@@ -38,7 +37,7 @@ FindKeys = Callable[[Sequence[bytes]], Sequence[bytes]]
 
 
 def counted(position: int) -> FindKeys:
-    """Find the keys that follow the argument at `position`, which holds their number."""
+    """Return a key finder for commands whose `numkeys`, at `position`, is followed by the keys."""
 
     def find(args: Sequence[bytes]) -> Sequence[bytes]:
         try:
@@ -51,11 +50,11 @@ def counted(position: int) -> FindKeys:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command, or one subcommand when `name` has a bar, as in `OBJECT|ENCODING`."""
+    """The declaration of a command, or of a subcommand if `name` is like `OBJECT|ENCODING`."""
 
     name: str
     arity: int
-    """The number of arguments, with the name; if negative, the least number."""
+    """The number of words, including the name; a negative value -n means at least n."""
     flags: tuple[str, ...]
     keys: tuple[int, int, int]
     """The first and last position of a key, negative from the end, and the step; or zeros."""
@@ -66,31 +65,31 @@ class Command:
     categories: tuple[str, ...] = ()
     """ACL categories that follow neither from the flags nor from the group."""
     level: int = 0
-    """The first level that has the command: see the module's text."""
+    """The first feature level that has the command: see the module's docstring."""
     logged: bool = False
-    """May it change the state although Redis does not flag it as a write, such as EVAL?"""
+    """Whether it goes through the log although Redis does not flag it as a write, like EVAL."""
     local: bool = False
-    """Does the member that receives it answer by itself, without the replicated state?"""
+    """Whether the member that receives it answers it without the replicated state."""
     free: bool = False
-    """Is a local command independent of the answers to other commands?
+    """Whether this local command may run before the client's earlier commands are answered.
 
-    All other local commands wait until the commands before them are answered.
+    All other local commands wait for those replies.
     """
     at_once: bool = False
-    """Is it executed on arrival, even between MULTI and EXEC?"""
+    """Whether it is executed on arrival, even between MULTI and EXEC."""
     find: FindKeys | None = None
     """Finds the keys if `keys` cannot describe them: such a command is flagged `movablekeys`."""
     waits: BlockingSpec | None = None
-    """The waiting behaviour of a command that can wait."""
+    """How the command blocks; None if it never does."""
     subcommands: dict[bytes, Command] = field(default_factory=dict)
 
     @property
     def writes(self) -> bool:
-        """May it change the state?"""
+        """Whether the command may change the replicated state."""
         return "write" in self.flags or self.logged
 
     def fits(self, count: int) -> bool:
-        """Is `count` a legal number of arguments, the name included?"""
+        """Return whether `count` words, including the name, satisfy the command's arity."""
         return count == self.arity if self.arity >= 0 else count >= -self.arity
 
     def keys_of(self, args: Sequence[bytes]) -> list[bytes]:
@@ -105,10 +104,10 @@ class Command:
 
 
 class CommandTable:
-    """Commands by name, in lower and in upper case; other spellings are converted by upper()."""
+    """A registry of command declarations, with case-insensitive lookup by name."""
 
     def __init__(self, *tables: CommandTable, local: bool = False) -> None:
-        """Join `tables`; commands declared in a `local` table are answered without the state.
+        """Merge `tables`; `local` is the default of `Command.local` for commands declared here.
 
         The subcommands of one command may come from several tables.
         """
@@ -148,7 +147,7 @@ class CommandTable:
         find: FindKeys | None = None,
         waits: BlockingSpec | None = None,
     ) -> Callable[[F], F]:
-        """Declare the decorated function as command `name`; see the module's text."""
+        """Return a decorator that declares its function as the command `name`; see `Command`."""
 
         def declare(function: F) -> F:
             command = Command(
@@ -219,11 +218,11 @@ class CommandTable:
         return command.subcommands.get(sub) if command is not None and sub else command
 
     def quick(self) -> dict[bytes, Command]:
-        """Return the commands without subcommands by name, for quick lookups that may fail."""
+        """Return the commands without subcommands by name, in both cases, for fast paths."""
         return {name: c for name, c in self._commands.items() if not c.subcommands}
 
     def find(self, args: Sequence[bytes]) -> Command | Failure:
-        """Return the command that `args` call, or the error to answer, in the words of Redis."""
+        """Return the command that `args` call, or Redis' error for a wrong name or arity."""
         command = self._commands.get(args[0]) or self._commands.get(args[0].upper())
         if command is None:
             return unknown_command(args)
@@ -236,7 +235,7 @@ class CommandTable:
 
 
 def text_of(data: bytes) -> str:
-    """Return bytes of a client as part of an error's text: like Redis, up to a zero byte."""
+    """Decode a client's bytes for an error message; like Redis, stop at the first zero byte."""
     return data.partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 

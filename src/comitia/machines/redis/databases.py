@@ -19,6 +19,7 @@ from comitia.machines.redis.key_listeners import (
     BatchEvents,
     ChangedKeys,
     KeyListeners,
+    Place,
     Publication,
     session_key,
 )
@@ -37,13 +38,11 @@ if TYPE_CHECKING:
 
 _NUMBERS = {b"%d" % number: number for number in range(1, COUNT)}
 _COORDINATION = COUNT + 3
-"""The number of the coordination state in a snapshot, after the databases and the scripts."""
+"""The pseudo-database number under which a snapshot stores the lock state, after the scripts."""
 REMOVALS = 500
-"""The number of expired keys that one batch removes, which limits the time of a batch."""
+"""The most expired keys that one batch removes, which bounds the time of a batch."""
 FORMATS = ("comitia redis 1", "comitia redis 2")
-"""The formats of snapshots: the first is used while members that know only that one
-may take part.
-"""
+"""The snapshot formats: the first is written at feature level 0, which the first release reads."""
 
 
 NO_LIMIT = 0, "noeviction"
@@ -68,36 +67,36 @@ _decode = msgspec.msgpack.Decoder(SnapshotHeader).decode
 
 
 class Databases:
-    """All databases, by number."""
+    """The whole Redis state: the databases by number, users, scripts, locks and settings."""
 
     def __init__(self, level: int = 0) -> None:
         self.cluster = ClusterState(level)
         """Cluster time, up to which deadlines have passed, and the feature level."""
         self.origin = 0
-        """The member whose clients sent the present batch."""
+        """The member whose clients sent the current batch."""
         self.ears: KeyListeners = []
         self.watches = WatchedKeys(self.ears)
         self.news: BatchEvents | None = None
-        """Collects the effects of a batch, if anyone on this member listens."""
+        """Collects a batch's changed keys for blocked clients, if this member has any."""
         self.changes: ChangedKeys | None = None
         """Collects the keys that a batch changes, if any client of this member caches keys."""
         self.published: list[Publication] | None = None
-        """The messages of the present batch, if any client of this member subscribes."""
+        """The messages published by the current batch, if any client of this member subscribes."""
         self.events = ""
-        """The kinds of key changes that are published, in the letters of notify-keyspace-events."""
+        """The value of notify-keyspace-events: the classes of key changes that are published."""
         self.limit = NO_LIMIT
-        """The limit on stored bytes, 0 for none, and the policy beyond it: see `eviction.py`."""
+        """maxmemory in bytes, 0 for none, and the eviction policy: see `eviction.py`."""
         self.uses: LruTracker | None = None
-        """The recently used keys, if the policy depends on them."""
+        """The recently used keys, if the eviction policy is LRU."""
         self.most_elements = 0
         """The limit on a value's elements, 0 for none: see `element_limit.py`."""
         self.notices: KeyspaceNotifier | None = None
-        """Publishes key changes, if any client of this member subscribes."""
+        """Publishes keyspace events, if they are enabled and a client of this member subscribes."""
         self.dice = self._dice = DeterministicRng()
-        """Picks random elements: part of the state, except during reads."""
+        """The generator for random picks: the replicated one for writes, a local one for reads."""
         self._others_dice = DeterministicRng()
         self.texts = ScriptCache()
-        """The texts of scripts."""
+        """The script cache and the function libraries."""
         self.coordination = LockMachine()
         """The state of locks and related objects, separate from all keys."""
         self.coordination.listen(self._wake)
@@ -107,17 +106,17 @@ class Databases:
         The mapping is replaced, never changed in place.
         """
         self.caller: AclUser | None = None
-        """The user who runs the present script, unless that user may do everything."""
+        """The user who runs the current script; None if that user may do everything."""
         self.tight = False
-        """Is the memory limit reached, so that the present script may not write?"""
+        """Whether maxmemory is reached, so that the current script may not add data."""
         self.calls: ScriptCallStats | None = None
-        """Records the commands of scripts, while those of this member's clients run."""
+        """Records the commands of scripts, while a batch of this member's clients runs."""
         self.engine: LuaEngine | None = None
-        """Runs scripts; created with the first one, and without state."""
+        """The Lua engine, created for the first script; it holds no replicated state."""
         self._used: dict[int, Keyspace] = {}  # ordered by number, on all members
 
     def __getitem__(self, number: int) -> Keyspace:
-        """Return a database, which may be empty."""
+        """Return the database `number`, which is created on first use."""
         found = self._used.get(number)
         if found is None:
             if not 0 <= number < COUNT:
@@ -127,12 +126,12 @@ class Databases:
         return found
 
     def __iter__(self) -> Iterator[Keyspace]:
-        """Iterate over the databases that were ever used, and perhaps some others."""
+        """Iterate over the databases that this member has created, by number; some may be empty."""
         return iter(self._used.values())
 
     @property
     def count(self) -> int:
-        """The number of usable databases: members of the first version know only one."""
+        """The number of usable databases: only one at feature level 0."""
         return COUNT if self.cluster.level else 1
 
     def advance(self, time_ms: int) -> None:
@@ -148,7 +147,7 @@ class Databases:
         lazy_free.free()
 
     def count_from(self, now_ms: int) -> None:
-        """Set the time from which reads count down the remaining time to live."""
+        """Prepare for reads: compute TTLs against `now_ms`, and use the local random generator."""
         self.dice = self._others_dice
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
@@ -158,8 +157,7 @@ class Databases:
         return min(map(Keyspace.next_deadline, self._used.values()), default=math.inf)
 
     def raise_to(self, level: int) -> None:
-        """All members know the features of `level`.  Raises UnsupportedLevel if this member does
-        not."""
+        """Raise the feature level.  Raises UnsupportedLevel if this version lacks `level`."""
         before = self.cluster.level
         self.cluster.raise_level(level)
         if before < 3 <= level:  # scripts get another global, whatever this member has run
@@ -167,10 +165,18 @@ class Databases:
             self.texts.libraries.unload()
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
-        """Inform listeners that these sessions have news."""
+        """Wake the blocked clients of these lock sessions, by touching their pseudo-keys."""
         for ear in self.ears:
             for name in sessions:
                 ear.on_touch((0, session_key(name)))
+
+    def exists(self, place: Place) -> bool:
+        """Return whether the key at `place` exists."""
+        return self[place[0]].value(place[1]) is not None
+
+    def has_deadline(self, place: Place) -> bool:
+        """Return whether the key at `place` will expire."""
+        return self[place[0]].deadline(place[1]) is not None
 
     def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> None:
         """Send a message to the subscribers on this member."""
@@ -178,7 +184,7 @@ class Databases:
             self.published.append(Publication(channel, message, sharded))
 
     def notice(self) -> None:
-        """Start or stop publishing key changes, after a change of subscribers or settings."""
+        """Start or stop the keyspace notifier, after a change of subscribers or settings."""
         if self.notices is not None:
             self.ears.remove(self.notices)
             self.notices = None
@@ -187,7 +193,7 @@ class Databases:
             self.ears.append(self.notices)
 
     def note_uses(self) -> None:
-        """Start or stop recording the use of keys, after a change of the limit."""
+        """Start or stop the LRU tracker, after a change of maxmemory or its policy."""
         if self.uses is not None:
             self.ears.remove(self.uses)
             self.uses = None
@@ -195,10 +201,10 @@ class Databases:
             self.uses = LruTracker()
             self.ears.append(self.uses)
 
-    # -- the whole --
+    # -- snapshots and digests
 
     def _head(self) -> bytes:
-        # A member of the first version must find here exactly what it would write itself.
+        # At feature level 0, the header must be byte for byte that of the first release.
         head: tuple[object, ...] = (
             FORMATS[self.cluster.level > 0],
             self.cluster.time_ms,
@@ -214,14 +220,12 @@ class Databases:
         return self.events, users, self.limit, self.most_elements
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks; one snapshot at a time."""
+        """Return a snapshot of the current state as chunks; only one at a time."""
         rest = [self.texts.snapshot(COUNT), self._coordination()]
         return _chained(self._head(), [*(db.snapshot() for db in self._used.values()), *rest])
 
     def _coordination(self) -> Iterator[bytes]:
-        """Return the coordination state in the form of database chunks; none if it
-        was never used.
-        """
+        """Return the lock state as chunks of a pseudo-database; none if locks were never used."""
         if not self.coordination.used:
             return iter(())
         parts = self.coordination.snapshot()
@@ -262,7 +266,7 @@ class Databases:
         return made
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share."""
+        """Return a 32-byte hash of the replicated state."""
         digest = blake2b(self._head(), digest_size=32)
         for db in self._used.values():
             if db.number == 0 or len(db):
@@ -282,7 +286,7 @@ def _chained(head: bytes, rest: Iterable[Iterator[bytes]]) -> Iterator[bytes]:
 
 
 def addressed(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[bytes]]:
-    """Return the database of a command, and the command without it.
+    """Split off a command's database prefix; return that database (default `db`) and the rest.
 
     In the log, a command for a database other than 0 begins with its number.
     """
@@ -293,10 +297,10 @@ def addressed(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[b
 
 
 def addressing(number: int, args: Sequence[bytes]) -> list[bytes]:
-    """Return the command `args` for a database, in the form that `addressed` reads."""
+    """Prefix the command `args` with its database number, unless that is 0."""
     return [b"%d" % number, *args] if number else list(args)
 
 
 def bare(args: Sequence[bytes]) -> Sequence[bytes]:
-    """Return the command `args` without its database."""
+    """Return the command `args` without its database prefix."""
     return args[1:] if args[0] in _NUMBERS and len(args) > 1 else args

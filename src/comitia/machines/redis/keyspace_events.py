@@ -8,14 +8,11 @@ order.  The log contains none of them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.key_listeners import Place
 from comitia.machines.reply import Failure
-
-if TYPE_CHECKING:
-    from comitia.machines.redis.databases import Databases
 
 Event = tuple[str, str, Place]
 """An event: the letter of its class, its name, and the database and key."""
@@ -69,10 +66,23 @@ def flags_of(text: bytes) -> str:
     return "".join(flag for flag in _SHOWN if flag in wanted).replace(ALL, "A")
 
 
+class EventSource(Protocol):
+    """The part of `Databases` that a notifier uses."""
+
+    def exists(self, place: Place) -> bool:
+        """Return whether the key at `place` exists."""
+
+    def has_deadline(self, place: Place) -> bool:
+        """Return whether the key at `place` will expire."""
+
+    def publish(self, channel: bytes, message: bytes) -> None:
+        """Send a message to the subscribers on this member."""
+
+
 class KeyspaceNotifier:
     """A `KeyListener` that publishes the keyspace events of each command when it is done."""
 
-    def __init__(self, databases: Databases, flags: str) -> None:
+    def __init__(self, databases: EventSource, flags: str) -> None:
         self._databases = databases
         self._wanted = flags.replace("A", ALL)
         self._touched: list[Place] = []
@@ -115,9 +125,6 @@ class KeyspaceNotifier:
         if "E" in self._wanted:
             self._databases.publish(b"__keyevent@%d__:%b" % (number, event.encode()), key)
 
-    def _there(self, place: Place) -> bool:
-        return self._databases[place[0]].value(place[1]) is not None
-
     def _events(self, args: Sequence[bytes], touched: list[Place]) -> Iterator[Event]:
         """Return the events that Redis reports for a command, in its order."""
         name = args[0].upper()
@@ -148,17 +155,16 @@ class KeyspaceNotifier:
                 if name == b"ZADD" and b"INCR" in map(bytes.upper, args[2:-2]):
                     event = "zincr"
                 for at, place in enumerate(touched):
-                    if (name in _EXPIRES and at) or (name == b"GETEX" and self._dies(place)):
+                    if (name in _EXPIRES and at) or (
+                        name == b"GETEX" and self._databases.has_deadline(place)
+                    ):
                         yield "g", "expire", place
                     elif at == 0 or name.startswith(b"M") or place not in touched[:at]:
                         yield from self._with_end(kind, event, place)
 
-    def _dies(self, place: Place) -> bool:
-        return self._databases[place[0]].deadline(place[1]) is not None
-
     def _with_end(self, kind: str, event: str, place: Place) -> Iterator[Event]:
         """Yield the event of a key, and `del` if the command has removed the key."""
-        there = self._there(place)
+        there = self._databases.exists(place)
         if there or not (event.endswith("store") or kind in "$g"):
             yield kind, event, place
         if not there:

@@ -1,4 +1,4 @@
-"""A Redis server as a machine: batches of commands in, replies out, the same everywhere."""
+"""The Redis state machine: executes batches of commands, with the same result on every member."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
 
 PIECE = 8
-"""The commands executed before their clients get the replies; an eighth of a large batch."""
+"""Replies are flushed every `PIECE` commands, or `PIECE` times per batch if that is rarer."""
 
 Execute = Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]]
 
@@ -31,14 +31,12 @@ _name = itemgetter(0)
 
 
 def piece_of(count: int) -> int:
-    """Return how many of `count` commands are executed before their clients get the replies."""
+    """Return how many commands to execute between two flushes of replies, in a batch of `count`."""
     return max(PIECE, count // PIECE)
 
 
 def _bounds(level: int) -> dict[bytes, tuple[Function, int, int]]:
-    """Return, by name, the function and the least and most arguments of commands without
-    special cases.
-    """
+    """Build the dispatch table of a feature level: by name, function and least and most words."""
     bounds = {}
     for name, command in DATA.quick().items():
         if command.level <= level:
@@ -57,16 +55,15 @@ def only_reads(args: Sequence[bytes]) -> bool:
 
 
 class Redis:
-    """16 databases.  See `comitia.machines.state_machine.StateMachine` for the meaning of each
-    call."""
+    """The Redis state machine, with 16 databases.  `StateMachine` documents its methods."""
 
     knows = LEVEL
     """The newest feature level of this version: see `comitia.machines.cluster_state`."""
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:
-        """All members that replicate this machine know the features of `level`.
+        """`level` is the initial feature level, which all members must support.
 
-        `timed`: does an observer end expired sessions of `comitia.machines.locks`?
+        `timed` says whether a timer ends the expired sessions of `comitia.machines.locks`.
         """
         self._timed = timed
         self._databases = Databases(level)
@@ -82,12 +79,12 @@ class Redis:
 
     @property
     def time_ms(self) -> int:
-        """The latest time that a batch carried: deadlines up to it have passed."""
+        """Cluster time, as of the latest batch: deadlines up to it have passed."""
         return self._databases.cluster.time_ms
 
     @property
     def level(self) -> int:
-        """The feature level that commands may use: a member that knows fewer cannot take part."""
+        """The feature level in use; a member that does not support it cannot take part."""
         return self._databases.cluster.level
 
     def store_cluster_state(self, state: ClusterState) -> None:
@@ -151,9 +148,7 @@ class Redis:
                     yield db.number, key
 
     def untold(self) -> list[Sequence[bytes]]:
-        """Return commands for the log that name the keys that this member's clients
-        read recently.
-        """
+        """Return USED commands for the log, which report the keys that clients here have read."""
         uses = self._databases.uses
         found: dict[int, list[bytes]] = {}
         for number, key in uses.untold() if uses is not None else ():
@@ -187,7 +182,7 @@ class Redis:
         return replies
 
     def _quickest(self, commands: Sequence[Sequence[bytes]]) -> Execute:
-        """Return the fastest function for `commands`, which are often all of one kind."""
+        """Choose how to execute `commands`: a run of plain SETs or GETs has a faster function."""
         words, function = ALIKE.get(commands[0][0], (0, None)) if commands else (0, None)
         if function is None or set(map(len, commands)) != {words}:
             return self._execute
@@ -222,7 +217,7 @@ class Redis:
         return replies
 
     def _execute_other(self, args: Sequence[bytes]) -> Reply:
-        """Execute a command for another database, or one that needs a closer look."""
+        """Execute a command that missed the dispatch table, such as one with a database prefix."""
         db, rest = addressed(self._db, args)
         found = _BOUNDS[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
@@ -231,7 +226,7 @@ class Redis:
         return run(self._db, args)
 
     def due(self, now_ms: int) -> bool:
-        """Has a key's deadline come by `now_ms`?"""
+        """Return whether a key expires by `now_ms`, so that a batch is needed to remove it."""
         return self._databases.next_deadline() <= now_ms
 
     def forget(self, origin: int) -> None:
@@ -255,7 +250,7 @@ class Redis:
 
     @property
     def coordination(self) -> LockMachine:
-        """Return the machine of the sessions and locks, which the caller may only read."""
+        """The state machine of sessions and locks, which the caller may only read."""
         return self._databases.coordination
 
     def renewed(self) -> Sequence[tuple[bytes, int, int]]:
@@ -274,7 +269,7 @@ class Redis:
     # -- listening: see `key_listeners.py` --
 
     def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
-        """Call `hear` after each batch with its effects: see `key_listeners.py`."""
+        """Register a callback that receives each batch's `BatchEvents`; None removes it."""
         databases, self._hear = self._databases, hear
         if databases.news is not None:
             databases.ears.remove(databases.news)
@@ -284,17 +279,16 @@ class Redis:
             databases.ears.append(databases.news)
 
     def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
-        """Call `deliver` after each batch with the messages that it published; None ends this.
+        """Register a callback that receives each batch's published messages; None removes it.
 
-        `deliver` receives None if the state came as a snapshot: the messages in between are lost.
+        It receives None if the state was replaced by a snapshot: the messages in between are lost.
         """
         self._deliver = deliver
         self._databases.published = None if deliver is None else []
         self._databases.notice()
 
     def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
-        """Call `warn` after each batch with the keys it changed, before its clients get
-        their replies.
+        """Register a callback for each batch's changed keys, called before the batch's replies.
 
         None ends this.
         """
@@ -308,7 +302,7 @@ class Redis:
 
     @property
     def is_heard(self) -> bool:
-        """Does a listener need the effects of batches as soon as they are applied?"""
+        """Whether a callback is registered that needs each batch to be applied without delay."""
         return any(each is not None for each in (self._hear, self._deliver, self._warn))
 
     def _warn_of(self, changes: ChangedKeys) -> None:
@@ -322,7 +316,7 @@ class Redis:
 
     @property
     def limit(self) -> tuple[int, str]:
-        """The limit on stored bytes, 0 for none, and the policy beyond it."""
+        """maxmemory in bytes, 0 for none, and the eviction policy."""
         return self._databases.limit
 
     @property
@@ -332,11 +326,11 @@ class Redis:
 
     @property
     def events(self) -> str:
-        """The kinds of key changes that are published, in the letters of notify-keyspace-events."""
+        """The value of notify-keyspace-events: the classes of key changes that are published."""
         return self._databases.events
 
     def admit(self, users: Callable[[Users], None]) -> None:
-        """Call `users` with all users, now and after each change."""
+        """Register a callback that receives all ACL users, now and after each change."""
         self._admit = users
         users(self._users)
 
@@ -355,22 +349,22 @@ class Redis:
         self.listen(hear)  # for the next batch
         hear(news)
 
-    # -- the whole --
+    # -- snapshots and digests
 
     def resume(self) -> None:
-        """Go on from a backup: see `Restorable`.  Keys stay as they are."""
+        """Prepare a state restored from a backup: see `Restorable`.  Keys stay as they are."""
         self._databases.coordination.resume()
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal databases share."""
+        """Return a 32-byte hash of the replicated state."""
         return self._databases.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks, while `apply` goes on; one snapshot at a time."""
+        """Return a snapshot as chunks, between which `apply` may run; only one at a time."""
         return self._databases.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
+        """Replace the state with the snapshot in `chunks`; raises DecodeError if it is invalid."""
         shared, self._databases = self._databases.cluster, Databases.of(chunks)
         self.store_cluster_state(shared)
         self._databases.coordination.timed = self._timed
