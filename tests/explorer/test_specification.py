@@ -15,7 +15,7 @@ from comitia.explorer.session import Scenario, Session
 from comitia.explorer.specification_page import SpecificationPage, WalkRequest
 from comitia.protocols.raft import PROTOCOL as RAFT
 from comitia.tla.checking.refinement import refining
-from comitia.tla.step_navigation import Recording
+from comitia.tla.step_navigation import SavedBehaviour
 
 __all__ = ["browser", "tab"]
 
@@ -42,7 +42,7 @@ def path(tmp_path: Path) -> str:
 
 
 def told(path: str, **where: Any) -> dict[str, Any]:
-    wanted = Recording(specification=path)
+    wanted = SavedBehaviour(specification=path)
     return SpecificationPage(wanted, wanted.load()).told(WalkRequest(**where))
 
 

@@ -17,7 +17,7 @@ from comitia.protocols.multipaxos.specification import SPECIFICATION as MULTIPAX
 from comitia.protocols.paxos import FAST_PAXOS
 from comitia.sim.run import Settings, simulate
 from comitia.tla import load
-from comitia.tla.checking.refinement import path_of, refining, told
+from comitia.tla.checking.refinement import describe_changes, path_of, refining
 
 SPECIFIED = {name: protocols.load(name) for name in protocols.names()} | {"fast_paxos": FAST_PAXOS}
 FILES = {
@@ -150,7 +150,10 @@ def test_the_page_of_a_protocol_shows_its_specification_as_it_is(path: Path) -> 
 def test_a_refusal_shows_only_the_changes_of_a_large_value(old, new, shown) -> None:
     spec = load(FILES["TwoGenerals.tla"])
     rest = spec.first()[0][1:]
-    assert told(spec, 20, (old, *rest), (new, *rest)) == f"    {spec.variables[0]}: {shown}"
+    assert (
+        describe_changes(spec, 20, (old, *rest), (new, *rest))
+        == f"    {spec.variables[0]}: {shown}"
+    )
 
 
 CHANGING = {

@@ -1,6 +1,6 @@
 """The caches of the generated code change no result."""
 
-from comitia.tla import caches
+from comitia.tla.compiler import caches
 
 CONFIG = "INIT Init NEXT Next CHECK_DEADLOCK FALSE"
 

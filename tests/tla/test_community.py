@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.tla import ModelValue, SpecError, load
-from comitia.tla.errors import BeyondLimit
+from comitia.tla.errors import CheckerLimitError
 
 TRUE = {
     "Functions": r"""
@@ -176,12 +176,12 @@ Lost == IOExec(<<"/no/such/program">>)"""
     ],
 )
 def test_an_assumption_about_a_text_that_TLC_writes_otherwise_is_not_called_false(write, text):
-    with pytest.raises(BeyondLimit, match="may hold in TLC"):
+    with pytest.raises(CheckerLimitError, match="may hold in TLC"):
         load(write(f'ASSUME {text} = "as TLC writes it"', head="EXTENDS SVG, GraphViz\n"))
 
 
 def test_real_time_is_refused_as_a_limit(write):
-    with pytest.raises(BeyondLimit, match="RealTime ranges over all real numbers"):
+    with pytest.raises(CheckerLimitError, match="RealTime ranges over all real numbers"):
         load(write("", head="EXTENDS RealTime\n"))
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from comitia.check import Limits
 from comitia.tla import SpecError
-from comitia.tla.errors import BeyondLimit
+from comitia.tla.errors import CheckerLimitError
 
 CYCLE = """
 CONSTANT N
@@ -57,7 +57,7 @@ def test_an_operator_of_a_standard_module_is_replaced_there(spec):
 
 @pytest.mark.parametrize("word", ["_PERIODIC", "_RL_REWARD"])
 def test_a_statement_that_steers_TLC_is_refused_as_a_limit(spec, word):
-    with pytest.raises(BeyondLimit, match=f"does not support {word}"):
+    with pytest.raises(CheckerLimitError, match=f"does not support {word}"):
         spec(CYCLE, f"CONSTANT N = 5 INVARIANT Below {word} Five")
 
 

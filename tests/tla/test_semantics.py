@@ -3,7 +3,7 @@
 import pytest
 
 from comitia.tla import SpecError, load
-from comitia.tla.compiler.infinite_sets import Occurring
+from comitia.tla.checking.witness_sets import WitnessSet
 
 COUNTER = """VARIABLE x
 Init == x = 0
@@ -159,4 +159,4 @@ def test_constants_that_stand_for_each_other_are_refused(spec):
 def test_a_set_made_of_all_ballots_is_not_enumerated_as_those_that_occur(write, endless):
     path = write(f"CONSTANT Ballot\nV == \\A b \\in {endless} : b < 2")
     with pytest.raises(SpecError, match="is infinite"):
-        load(path, constants={"Ballot": Occurring(int)}).value("V")
+        load(path, constants={"Ballot": WitnessSet(int)}).value("V")

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from comitia.cli import main
 from comitia.tla import SpecError, load
-from comitia.tla.checking.tlc import Findings, findings
+from comitia.tla.checking.tlc import TlcResult, parse_output
 from comitia.tla.syntax.config import read_config
 
 BODY = """
@@ -73,11 +73,11 @@ def test_broken_properties_are_compared_by_their_names(check):
 
 
 def test_what_TLC_prints_is_understood():
-    assert findings("Error: Deadlock reached.") == Findings("broken", property="Deadlock")
-    assert findings("Error: Temporal properties were violated.") == Findings("broken")
-    assert findings("Error: Action property Same is violated.").property == "Same"
+    assert parse_output("Error: Deadlock reached.") == TlcResult("broken", property="Deadlock")
+    assert parse_output("Error: Temporal properties were violated.") == TlcResult("broken")
+    assert parse_output("Error: Action property Same is violated.").property == "Same"
     with pytest.raises(SpecError, match="TLC cannot check it: Parsing or semantic error"):
-        findings("Parsing or semantic error in M.tla")
+        parse_output("Parsing or semantic error in M.tla")
 
 
 def test_the_configuration_for_TLC_says_the_same(write):

@@ -12,9 +12,9 @@ from click.testing import CliRunner
 
 from comitia import tla
 from comitia.cli import main
-from comitia.tla.compiler.explanations import Reasons
+from comitia.tla.checking.step_explanations import StepExplainer
 from comitia.tla.trace_validation.json_values import equals
-from comitia.tla.trace_validation.program_traces import Followed, follow, read_trace
+from comitia.tla.trace_validation.program_traces import TraceResult, follow, read_trace
 from comitia.tla.values import Function, ModelValue, value_of
 
 PAGE = (Path(__file__).parents[2] / "docs/tla.md").read_text()
@@ -144,7 +144,7 @@ def test_a_long_trace_takes_time_in_proportion(spec) -> None:
 )
 def test_a_false_part_is_quoted_alone_wherever_it_stands(spec, action: str) -> None:
     found = spec(f"VARIABLE x\nInit == x = 1\nReset == {action}\nNext == Reset")
-    (refusal,) = Reasons(found).of((1,), (0,))
+    (refusal,) = StepExplainer(found).of((1,), (0,))
     assert [text for text, _ in refusal.false] == ["x > 1"]
 
 
@@ -204,7 +204,7 @@ Covered == stock >= 0
 """
 
 
-def followed(spec, next_: str, *lines: dict[str, object], config: str = "") -> Followed:
+def followed(spec, next_: str, *lines: dict[str, object], config: str = "") -> TraceResult:
     made = spec(f"{STOCK}{next_}", f"INIT Init NEXT Next {config}")
     return follow(made, read_trace(map(json.dumps, lines)))
 

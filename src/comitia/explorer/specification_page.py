@@ -49,7 +49,7 @@ class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 class SpecificationPage:
     """Answers the page of one specification."""
 
-    def __init__(self, recording: step_navigation.Recording, spec: Spec) -> None:
+    def __init__(self, recording: step_navigation.SavedBehaviour, spec: Spec) -> None:
         """`recording` says what `spec` was loaded from, and with which run the page opens."""
         self._recording, self.spec = recording, spec
         self._specs: OrderedDict[bytes, Spec] = OrderedDict()
@@ -126,7 +126,7 @@ class SpecificationPage:
         """Return the steps that are possible in `state`, or the initial states."""
         try:
             found = (
-                step_navigation.begins(spec)
+                step_navigation.initial_states(spec)
                 if state is None
                 else step_navigation.steps(spec, state)
             )

@@ -12,8 +12,8 @@ Values of TLA+ are Python's own: numbers, `str`, `bool`, `frozenset`, `tuple` fo
 
 from __future__ import annotations
 
+from comitia.tla.compiler.subactions import Step
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.named_steps import Step
 from comitia.tla.spec import Spec, load
 from comitia.tla.values import Function, ModelValue
 

@@ -24,5 +24,5 @@ class SpecError(ValueError):
         self.text, self.place = text, place
 
 
-class BeyondLimit(SpecError):
+class CheckerLimitError(SpecError):
     """The specification may be right, but the checker cannot evaluate this part of it."""

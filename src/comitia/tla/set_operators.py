@@ -14,15 +14,15 @@ SMALL = 1 << 12
 
 def is_large(value: Any) -> bool:
     """Is this a set that is only described, and may have many elements?  Raises EvalError."""
-    while type(value) is v.Filtered:
+    while type(value) is v.FilteredSet:
         value = value.of
-    return type(value) is not frozenset and v.most(v.as_set(value)) > SMALL
+    return type(value) is not frozenset and v.size_bound(v.as_set(value)) > SMALL
 
 
 def held(value: Any) -> Any:
     """Return `value` as a name holds it: plain, unless it would be much work to write it out."""
     kind = type(value)
-    if kind in v.PLAIN or kind is v.Computed or (v.is_set(value) and is_large(value)):
+    if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):
         return value
     return v.plain(value)
 
@@ -43,7 +43,7 @@ def union_of(sets: Iterable[Any]) -> Any:
         else:
             small.append(v.elements(part))
     written = frozenset[Any]().union(*small)
-    return v.Union([*large, written] if written else large) if large else written
+    return v.UnionSet([*large, written] if written else large) if large else written
 
 
 def big_union(sets: Any) -> Any:
@@ -58,7 +58,7 @@ def intersection(one: Any, other: Any) -> Any:
         return found
     if not is_large(one) and not is_large(other):
         return intersection(v.plain(one), v.plain(other))
-    if v.most(v.as_set(other)) < v.most(v.as_set(one)):
+    if v.size_bound(v.as_set(other)) < v.size_bound(v.as_set(one)):
         one, other = other, one
     return _part(one, other, True)
 
@@ -79,9 +79,9 @@ def _part(whole: Any, other: Any, inside: bool) -> Any:
 
     def written() -> frozenset[Any]:
         if v.is_infinite(whole):
-            v.beyond(f"{v.show(whole)} is infinite and cannot be enumerated")
+            v.beyond_limit(f"{v.show(whole)} is infinite and cannot be enumerated")
         return frozenset([item for item in v.elements(whole) if member(item, other) == inside])
 
     if is_large(whole):
-        return v.Filtered(whole, lambda item: (item in other) == inside, written)
+        return v.FilteredSet(whole, lambda item: (item in other) == inside, written)
     return written()

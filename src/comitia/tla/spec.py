@@ -19,39 +19,39 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from comitia.tla.compiler.actions import Actions
 from comitia.tla.compiler.expressions import (
     ACTION,
+    CURRENT,
     IMPURE,
-    NOW,
+    NEXT,
     STATE,
     TEMPORAL,
-    THEN,
-    Around,
     Compiler,
+    Environment,
 )
-from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.named_steps import Named, Step, by_variables
-from comitia.tla.notes import Topic
-from comitia.tla.programs import ALLOWED
+from comitia.tla.compiler.subactions import NamedActions, Step, by_variables
+from comitia.tla.errors import CheckerLimitError, SpecError
+from comitia.tla.evaluation_notes import NoteTopic
 from comitia.tla.stdlib.catalog import MODULES
-from comitia.tla.stdlib.standard import NoSearchYet, Running
+from comitia.tla.stdlib.io_exec import ALLOWED
+from comitia.tla.stdlib.standard import SearchContext, SearchNotStarted
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.config import Config, read_config
 from comitia.tla.syntax.parser import parse
 from comitia.tla.syntax.scopes import (
-    Assembly,
-    ByName,
-    Library,
+    Closure,
+    ModuleLibrary,
+    ModuleLinker,
     Operator,
     Scope,
-    Unknown,
+    UnsetConstant,
     Value,
     Variable,
     read,
     source_in,
 )
-from comitia.tla.syntax.semantics import Level, Semantics
+from comitia.tla.syntax.semantics import Level, SemanticChecker
 from comitia.tla.values import (
-    FAILS,
-    LIMITS,
+    EVALUATION_ERRORS,
+    LIMIT_ERRORS,
     EvalError,
     Function,
     ModelValue,
@@ -77,13 +77,13 @@ HINTS = {
 
 
 @dataclass
-class Behaviour:
+class BehaviourSpec:
     """A temporal formula taken apart: `Init /\\ [][Next]_v /\\ fairness`, or claims about runs."""
 
-    initial: list[ByName] = field(default_factory=list)
-    steps: list[tuple[ByName, ByName]] = field(default_factory=list)
+    initial: list[Closure] = field(default_factory=list)
+    steps: list[tuple[Closure, Closure]] = field(default_factory=list)
     """[][A]_v: the action and the subscript"""
-    rest: list[ByName] = field(default_factory=list)
+    rest: list[Closure] = field(default_factory=list)
     """Fairness, and other formulas about runs."""
 
 
@@ -91,16 +91,16 @@ class Spec:
     """One specification with one configuration."""
 
     def __init__(
-        self, module: s.Module, config: Config, library: Library, allow_exec: bool = False
+        self, module: s.Module, config: Config, library: ModuleLibrary, allow_exec: bool = False
     ) -> None:
         self.module, self.config = module, config
         self.folders, self._library = library.folders, library
         if module.algorithm is not None:
             config.properties += sorted({*module.algorithm.properties} - {*config.properties})
         library.add_appended(module)
-        self._semantics = Semantics(module, library)
+        self._semantics = SemanticChecker(module, library)
         constants = {name: Value(value) for name, value in config.values.items()}
-        assembly = Assembly(module, library, constants | config.replaced, config.overrides)
+        assembly = ModuleLinker(module, library, constants | config.replaced, config.overrides)
         self.variables, self.scope = assembly.variables, assembly.scope
         self.compiler = Compiler()
         self.compiler.inner = assembly.inner
@@ -111,7 +111,7 @@ class Spec:
         for name in sorted({*config.replaced, *constants} - assembly.unknown.keys()):
             self._replace(name)
         self._replace_in_modules()
-        missing = [n for n in assembly.unknown if isinstance(self.scope.get(n), Unknown)]
+        missing = [n for n in assembly.unknown if isinstance(self.scope.get(n), UnsetConstant)]
         if missing:
             raise SpecError(
                 f"constant {', '.join(missing)} has no value: write CONSTANT {missing[0]} = ... in "
@@ -120,9 +120,9 @@ class Spec:
             )
         self._check_replacements(assembly.unknown)
         self.actions = Actions(self.compiler, self.variables)
-        self.running = Running()
+        self.running = SearchContext()
         """The values that TLCGet returns."""
-        self._postponed: list[ByName] = []
+        self._postponed: list[Closure] = []
         """The assumptions that ask for the settings of the search."""
         self.has_assumptions = bool(assembly.assumptions)
         with self.running:
@@ -136,7 +136,7 @@ class Spec:
             self.predicate(name)
         self._alias: Callable[[State, State], Any] | None = None
         self._first: Callable[[], list[State]] | None = None
-        self._named: Named | None = None
+        self._named: NamedActions | None = None
         self._allows: list[Callable[[State, State], Any]] | None = None
 
     @property
@@ -175,7 +175,7 @@ class Spec:
             # Within the replacement, the name keeps its former meaning.
             kept = found.scope.within({name: Operator(copy(former.definition), former.scope)})
             scope = scope.within({other.name: Operator(found.definition, kept)})
-        self.compiler.replaced[key] = ByName(other, scope)
+        self.compiler.replaced[key] = Closure(other, scope)
 
     def _replace_in_modules(self) -> None:
         """Check each `Name <- [Module] Other`, and follow it if the module is built in."""
@@ -222,13 +222,13 @@ class Spec:
         place = found.definition.place if isinstance(found, Operator) else self.module.place
         return s.Apply(place, last, [], tuple((step, []) for step in path))
 
-    def named(self, name: str) -> ByName:
+    def named(self, name: str) -> Closure:
         """Return a definition by its name, or what an expression says.  Raises SpecError."""
         if re.fullmatch(r"[\w!]+", name):
-            return ByName(self._name(name), self.scope)
+            return Closure(self._name(name), self.scope)
         node = _expression(name)
         self._semantics.level(node)
-        return ByName(node, self.scope)
+        return Closure(node, self.scope)
 
     def _check_levels(self) -> None:
         """Refuse a formula that speaks of more than its statement in the configuration allows."""
@@ -252,10 +252,10 @@ class Spec:
                     hint = HINTS.get((statement, level), f"it must be {most!s}")
                     raise SpecError(f"{statement} {name} is {level!s}: {hint}", node.place)
 
-    def predicate(self, what: str | ByName) -> Callable[[State], Any]:
+    def predicate(self, what: str | Closure) -> Callable[[State], Any]:
         """Return a function of a state."""
         formula = self.named(what) if isinstance(what, str) else what
-        found = self.compiler.expression(formula.node, Around(formula.scope, NOW, None))
+        found = self.compiler.expression(formula.node, Environment(formula.scope, CURRENT, None))
         function: Callable[[State], Any] = self.compiler.globals[self.compiler.code(["s"], found)]
         return function
 
@@ -263,30 +263,30 @@ class Spec:
         """Return the value of a definition that speaks of no variable."""
         return as_python(self.run(lambda: plain(self.predicate(name)(()))))
 
-    def relation(self, what: str | ByName) -> Callable[[State, State], Any]:
+    def relation(self, what: str | Closure) -> Callable[[State, State], Any]:
         """Return a function of two states: is this a step that the action allows?"""
         formula = self.named(what) if isinstance(what, str) else what
-        found = self.compiler.expression(formula.node, Around(formula.scope, NOW, THEN))
+        found = self.compiler.expression(formula.node, Environment(formula.scope, CURRENT, NEXT))
         code = self.compiler.code(["s", "t"], found)
         function: Callable[[State, State], Any] = self.compiler.globals[code]
         return function
 
-    def _check_assumptions(self, assumptions: list[ByName]) -> None:
+    def _check_assumptions(self, assumptions: list[Closure]) -> None:
         try:
             for assumption in assumptions:
                 try:
                     self._check_assumption(assumption)
-                except NoSearchYet:
+                except SearchNotStarted:
                     self._postponed.append(assumption)
         finally:
             self.running.settings = self._settings()
 
-    def _check_assumption(self, assumption: ByName) -> None:
+    def _check_assumption(self, assumption: Closure) -> None:
         if self.run(lambda: true(self.predicate(assumption)(()))):
             return
         place = assumption.node.place
-        if unlike := self.running.notes.get(Topic.TEXT):
-            raise BeyondLimit(
+        if unlike := self.running.notes.get(NoteTopic.TEXT):
+            raise CheckerLimitError(
                 f"this assumption is false here, and may hold in TLC: {unlike}", place
             )
         raise SpecError("this assumption is false", place)
@@ -314,8 +314,8 @@ class Spec:
 
     # Formulas about runs.
 
-    def _behaviour(self) -> Behaviour:
-        config, found = self.config, Behaviour()
+    def _behaviour(self) -> BehaviourSpec:
+        config, found = self.config, BehaviourSpec()
         if not config.specification and not config.init and not config.next:
             # People who have no configuration mostly use these names.
             if self.scope.get("Spec") is not None:
@@ -333,7 +333,7 @@ class Spec:
                 everything = s.TupleOf(
                     self.module.place, [s.Apply(self.module.place, v) for v in self.variables]
                 )
-                found.steps.append((self.named(config.next), ByName(everything, self.scope)))
+                found.steps.append((self.named(config.next), Closure(everything, self.scope)))
         # The Toolbox writes a model that only prints an expression, in an assumption.
         prints = any(self.compiler.traits(a, self.scope) & IMPURE for a in self.module.assumptions)
         evaluates = prints and not (
@@ -346,7 +346,7 @@ class Spec:
             )
         return found
 
-    def take_apart(self, formula: ByName, into: Behaviour) -> None:
+    def take_apart(self, formula: Closure, into: BehaviourSpec) -> None:
         """Sort the parts of a conjunction by what they speak of."""
         formula = self.followed(formula)
         node, scope = formula.node, formula.scope
@@ -354,54 +354,54 @@ class Spec:
         match node:
             case s.Junction(conjunction=True):
                 for item in node.items:
-                    self.take_apart(ByName(item, scope), into)
+                    self.take_apart(Closure(item, scope), into)
                 return
-            case s.Apply(name="[]", arguments=[s.Subscripted(kind="[]") as step]):
-                into.steps.append((ByName(step.action, scope), ByName(step.subscript, scope)))
+            case s.Apply(name="[]", arguments=[s.SubscriptedAction(kind="[]") as step]):
+                into.steps.append((Closure(step.action, scope), Closure(step.subscript, scope)))
                 return
-            case s.Quantified(universal=True) if traits & TEMPORAL:
+            case s.Quantifier(universal=True) if traits & TEMPORAL:
                 for inner in self.instances(formula):
                     self.take_apart(inner, into)
                 return
         (into.rest if traits & (TEMPORAL | ACTION) else into.initial).append(formula)
 
-    def followed(self, formula: ByName) -> ByName:
+    def followed(self, formula: Closure) -> Closure:
         """Follow the names and the LETs around a temporal formula to what they stand for."""
         while (inner := self.opened(formula.node, formula.scope)) is not None:
             formula = inner
         return formula
 
-    def opened(self, node: s.Node, scope: Scope) -> ByName | None:
+    def opened(self, node: s.Node, scope: Scope) -> Closure | None:
         """Return the body of a definition or a LET that speaks of whole runs."""
         compiler = self.compiler
         if not compiler.traits(node, scope) & TEMPORAL:
             return None
         if isinstance(node, s.Let):
-            return ByName(node.body, compiler.within(node, scope))
+            return Closure(node.body, compiler.within(node, scope))
         if not isinstance(node, s.Apply) or node.name in s.OPERATORS:
             return None
         meaning, _ = compiler.meaning(node, scope)
-        if isinstance(meaning, ByName) and not node.arguments:
+        if isinstance(meaning, Closure) and not node.arguments:
             return meaning
         called = compiler.resolved(meaning)
         if called is None or compiler.is_recursive(called):
             return None
-        body, inner = compiler.inlined(called, node.arguments, Around(scope, NOW, THEN))
-        return ByName(body, inner.scope)
+        body, inner = compiler.inlined(called, node.arguments, Environment(scope, CURRENT, NEXT))
+        return Closure(body, inner.scope)
 
-    def instances(self, formula: ByName) -> Iterator[ByName]:
+    def instances(self, formula: Closure) -> Iterator[Closure]:
         """Yield the body of a quantifier around a temporal formula for each choice of values."""
         node, names = formula.node, list[str]()
-        assert isinstance(node, s.Quantified)
+        assert isinstance(node, s.Quantifier)
         for bound, over in s.bound(node):
             if over is not None and self.compiler.traits(over, formula.scope) & (STATE | ACTION):
                 raise SpecError("around a temporal formula, a set must be constant", node.place)
             names += bound
         chosen = s.TupleOf(node.place, [s.Apply(node.place, name) for name in names])
-        choices = self.predicate(ByName(s.Image(node.place, chosen, node.bounds), formula.scope))
+        choices = self.predicate(Closure(s.SetMap(node.place, chosen, node.bounds), formula.scope))
         for values in ordered(self.run(choices, ())):
             given = dict(zip(names, map(Value, values), strict=True))
-            yield ByName(node.body, formula.scope.within(given))
+            yield Closure(node.body, formula.scope.within(given))
 
     # Runs, with states as tuples: what the model checker works with.
 
@@ -420,7 +420,7 @@ class Spec:
         """Return the successors of `state`, one for every way in which the action is true."""
         try:
             return [after for _, steps in self.parts for after in steps(state)]
-        except FAILS as error:
+        except EVALUATION_ERRORS as error:
             self.explain(error)
 
     @cached_property
@@ -436,7 +436,7 @@ class Spec:
         if not self.behaviour.steps:
             return
         if self._named is None:
-            self._named = Named(self.actions, self.behaviour.steps[0][0])
+            self._named = NamedActions(self.actions, self.behaviour.steps[0][0])
         named = self._named
         for action, arguments, chosen, after in self.run(lambda: list(named.steps(state))):
             step = Step(action, as_python(arguments), as_python(chosen), self.shown(after))
@@ -466,16 +466,16 @@ class Spec:
             self._allows = [self.step(*part) for part in self.behaviour.steps]
         return all(self.run(test, before, after) for test in self._allows)
 
-    def step(self, action: ByName, subscript: ByName) -> Callable[[State, State], Any]:
+    def step(self, action: Closure, subscript: Closure) -> Callable[[State, State], Any]:
         """Return a function of two states: does `[action]_subscript` allow the step?"""
         return self.relation(self.stuttering(action, subscript))
 
-    def stuttering(self, action: ByName, subscript: ByName) -> ByName:
+    def stuttering(self, action: Closure, subscript: Closure) -> Closure:
         """Return the formula `[action]_subscript`."""
         place = action.node.place
         scope = action.scope.within({"step": action, "subscript": subscript})
         parts = s.Apply(place, "step"), s.Apply(place, "subscript")
-        return ByName(s.Subscripted(place, "[]", *parts), scope)
+        return Closure(s.SubscriptedAction(place, "[]", *parts), scope)
 
     def check(
         self,
@@ -519,7 +519,7 @@ class Spec:
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         try:
             return function(*arguments)
-        except FAILS as error:
+        except EVALUATION_ERRORS as error:
             self.explain(error)
 
     def explain(self, error: BaseException) -> NoReturn:
@@ -527,9 +527,9 @@ class Spec:
         if isinstance(error, SpecError):
             raise error
         place, text = self.compiler.place_of(error), str(error)
-        if isinstance(error, LIMITS):
+        if isinstance(error, LIMIT_ERRORS):
             text = "too deep a recursion" if isinstance(error, RecursionError) else text
-            raise BeyondLimit(text or "there is not memory enough", place) from error
+            raise CheckerLimitError(text or "there is not memory enough", place) from error
         if not isinstance(error, EvalError):
             if place is None:  # no operator has raised it
                 raise error
@@ -581,10 +581,10 @@ def load(
     config.properties += [name for name in properties if name not in config.properties]
     module = read(path)
     try:
-        return Spec(module, config, Library([path.parent]), allow_exec)
+        return Spec(module, config, ModuleLibrary([path.parent]), allow_exec)
     except RecursionError:
         text = "an expression is nested too deeply, or the configuration replaces names in a circle"
-        raise BeyondLimit(text, module.place) from None
+        raise CheckerLimitError(text, module.place) from None
     except SpecError as error:  # a stale translation may hold what is missing
         if module.algorithm is None or not module.algorithm.notes:
             raise
@@ -602,6 +602,6 @@ def constant(text: str) -> Any:
             raise SpecError(f"{text} is no value: {unread.text}") from unread
         whole = f"---- MODULE Constant ----\nEXTENDS Integers, Sequences, TLC\nx == {text}\n===="
         try:
-            return Spec(parse(whole, "Constant"), Config(), Library([])).value("x")
+            return Spec(parse(whole, "Constant"), Config(), ModuleLibrary([])).value("x")
         except SpecError as error:
             raise SpecError(f"{text} is no value: {error.text}") from error

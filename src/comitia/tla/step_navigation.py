@@ -16,11 +16,11 @@ from comitia.tla.values import Function, show
 if TYPE_CHECKING:
     from comitia.check import Report
 
-STILL = "nothing changes"
+STUTTERING_STEP = "nothing changes"
 """The name of a step that `[Next]_vars` allows in every state."""
 
 
-def begins(spec: Spec) -> dict[str, State]:
+def initial_states(spec: Spec) -> dict[str, State]:
     """Return the initial states by their numbers."""
     return {str(number): state for number, state in enumerate(dict.fromkeys(spec.first()), 1)}
 
@@ -44,8 +44,8 @@ def follow(spec: Spec, names: Iterable[str]) -> list[State]:
     """Return the states of a run, given the names of its steps.  Raises SpecError."""
     run: list[State] = []
     for name in names:
-        known = steps(spec, run[-1]) if run else begins(spec)
-        if run and name == STILL:
+        known = steps(spec, run[-1]) if run else initial_states(spec)
+        if run and name == STUTTERING_STEP:
             known[name] = run[-1]
         if name not in known:
             where = f"after {len(run)} states" if run else "among the initial states"
@@ -54,17 +54,17 @@ def follow(spec: Spec, names: Iterable[str]) -> list[State]:
     return run
 
 
-def named(spec: Spec, run: Sequence[State]) -> list[str]:
+def step_names(spec: Spec, run: Sequence[State]) -> list[str]:
     """Return the names of the steps of a run, for `follow`."""
-    first = next(name for name, state in begins(spec).items() if state == run[0])
+    first = next(name for name, state in initial_states(spec).items() if state == run[0])
     found = [first]
     for before, after in pairwise(run):
         known = steps(spec, before).items()
-        found.append(next((name for name, state in known if state == after), STILL))
+        found.append(next((name for name, state in known if state == after), STUTTERING_STEP))
     return found
 
 
-class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
+class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
     """A run in a file, with all that is needed to walk through it again."""
 
     specification: str
@@ -88,14 +88,14 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
         checked = self.invariants, self.properties
         return load(self.specification, self.config, values, *checked, allow_exec=allow_exec)
 
-    def of(self, spec: Spec, report: Report) -> Recording:
+    def of(self, spec: Spec, report: Report) -> SavedBehaviour:
         """Return the same with the run of `report`, for readers in any folder."""
         run = [spec.state(state) for _, state in report.story]
         return msgspec.structs.replace(
             self,
             specification=str(Path(self.specification).resolve()),
             config=self.config and str(Path(self.config).resolve()),
-            steps=named(spec, run),
+            steps=step_names(spec, run),
             property=report.property,
             reason=report.reason,
             again=report.story.again,
@@ -105,10 +105,10 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
         path.write_bytes(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
 
 
-def recorded(text: bytes) -> Recording:
-    """Return what `Recording.write` wrote.  Raises SpecError."""
+def decode_behaviour(text: bytes) -> SavedBehaviour:
+    """Return what `SavedBehaviour.write` wrote.  Raises SpecError."""
     try:
-        return msgspec.json.decode(text, type=Recording)
+        return msgspec.json.decode(text, type=SavedBehaviour)
     except msgspec.MsgspecError as error:
         raise SpecError(f"this is no recorded run of a specification: {error}") from error
 

@@ -136,17 +136,17 @@ def is_outside(item: Any, whole: Any) -> bool:
     match whole:
         case range():
             return kind is int or not whole
-        case v.Infinite():
+        case v.InfiniteSet():
             return whole.of is None or kind is whole.of
         case v.Subsets():
             return v.is_set(item) and _exceeds(item, whole.of)
-        case v.Filtered():
+        case v.FilteredSet():
             return item in whole.of or is_outside(item, whole.of)
-        case v.Union():
+        case v.UnionSet():
             return all(is_outside(item, part) for part in whole.parts)
         case v.Functions() | v.Records() | v.Tuples() | v.Sequences():
             if kind is not tuple and kind is not Function:
-                return kind is v.Computed
+                return kind is v.LazyFunction
             pairs = whole.demands(item)
             return pairs is None or any(i not in s and is_outside(i, s) for i, s in pairs)
     return True

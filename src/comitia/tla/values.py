@@ -3,7 +3,7 @@
 TRUE and FALSE are `Truth`, because Python takes True for 1; `as_python` turns them into `bool`.
 
 A function on 1..n is a tuple, however it was written, so equal functions are equal and have one
-hash.  Large or infinite sets (`Nat`, `SUBSET S`, `[S -> T]`) are `Described`: asked for members,
+hash.  Large or infinite sets (`Nat`, `SUBSET S`, `[S -> T]`) are `SymbolicSet`: asked for members,
 they need not be written out.  `plain` writes one out; whatever becomes part of another value is
 plain.
 """
@@ -17,12 +17,12 @@ from itertools import combinations, product, repeat
 from operator import contains
 from typing import Any, ClassVar, NoReturn
 
-from comitia.tla.notes import Topic, note
+from comitia.tla.evaluation_notes import NoteTopic, note
 
-MOST = 20_000_000
+MAX_ENUMERATED = 20_000_000
 """A larger set is not written out."""
-REMEMBERED = 1 << 16
-LISTED = 12
+MAX_CACHED_MEMBERS = 1 << 16
+MAX_LISTED = 12
 """A message does not list the values of a larger function."""
 
 
@@ -34,10 +34,10 @@ class LimitError(EvalError):
     """An expression may have a value, but the checker cannot compute it."""
 
 
-MISUSE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+OPERAND_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that the operators raise when they get values that they cannot take."""
-LIMITS = (LimitError, RecursionError, MemoryError, OverflowError)
-FAILS = (*MISUSE, *LIMITS)
+LIMIT_ERRORS = (LimitError, RecursionError, MemoryError, OverflowError)
+EVALUATION_ERRORS = (*OPERAND_ERRORS, *LIMIT_ERRORS)
 
 
 class Truth(bytes):
@@ -153,7 +153,7 @@ Demands = Iterable[tuple[Any, Any]] | None
 set of functions; None if it has another domain."""
 
 
-class Described:
+class SymbolicSet:
     """A set that is known by its description."""
 
     infinite = False
@@ -185,7 +185,9 @@ class Described:
             return bool(self.plain == plain(other))
         if self is other or not is_set(other):
             return self is other
-        if isinstance(self, Infinite) and (isinstance(other, Infinite) or not is_infinite(other)):
+        if isinstance(self, InfiniteSet) and (
+            isinstance(other, InfiniteSet) or not is_infinite(other)
+        ):
             return repr(self) == repr(other)
         if type(self) is type(other) and self._description() == other._description():
             return True
@@ -198,7 +200,7 @@ class Described:
         return 0 if self.infinite else hash(self.plain)
 
 
-class Infinite(Described):
+class InfiniteSet(SymbolicSet):
     """`Nat`, `Int`, `Real`, `STRING`."""
 
     infinite = True
@@ -214,15 +216,15 @@ class Infinite(Described):
         return self.name
 
 
-NAT = Infinite("Nat", lambda value: type(value) is int and value >= 0, int)
-INT = Infinite("Int", lambda value: type(value) is int, int)
-REAL = Infinite("Real", INT.has, int)
+NAT = InfiniteSet("Nat", lambda value: type(value) is int and value >= 0, int)
+INT = InfiniteSet("Int", lambda value: type(value) is int, int)
+REAL = InfiniteSet("Real", INT.has, int)
 """Comitia has no other numbers than whole ones."""
-STRING = Infinite("STRING", lambda value: type(value) is str, str)
+STRING = InfiniteSet("STRING", lambda value: type(value) is str, str)
 BOOLEAN = frozenset((FALSE, TRUE))
 
 
-class Subsets(Described):
+class Subsets(SymbolicSet):
     """`SUBSET S`"""
 
     def __init__(self, of: Any) -> None:
@@ -236,7 +238,7 @@ class Subsets(Described):
         return 1 << size(self.of)
 
     def most(self) -> float:
-        return _power(2, most(self.of))
+        return _power(2, size_bound(self.of))
 
     def each(self) -> Iterable[Any]:
         check_size(self.size(), self)
@@ -248,7 +250,7 @@ class Subsets(Described):
         return f"SUBSET {show(self.of)}"
 
 
-class Functions(Described):
+class Functions(SymbolicSet):
     """`[S -> T]`"""
 
     def __init__(self, domain: Any, range_: Any) -> None:
@@ -256,7 +258,7 @@ class Functions(Described):
         self.infinite = is_infinite(domain) or is_infinite(range_)
 
     def __contains__(self, value: Any) -> bool:
-        if not isinstance(value, (tuple, Function, Computed)):
+        if not isinstance(value, (tuple, Function, LazyFunction)):
             return False
         if plain(domain(value)) != plain(self.domain):
             return False
@@ -267,7 +269,7 @@ class Functions(Described):
         return int(size(self.range) ** size(self.domain))
 
     def most(self) -> float:
-        return _power(most(self.range), most(self.domain))
+        return _power(size_bound(self.range), size_bound(self.domain))
 
     def demands(self, value: Any) -> Demands:
         if domain(value) != plain(self.domain):
@@ -284,7 +286,7 @@ class Functions(Described):
         return f"[{show(self.domain)} -> {show(self.range)}]"
 
 
-class Records(Described):
+class Records(SymbolicSet):
     """`[a : S, b : T]`"""
 
     def __init__(self, fields: Mapping[str, Any]) -> None:
@@ -302,7 +304,7 @@ class Records(Described):
         return math.prod(map(size, self.fields.values()))
 
     def most(self) -> float:
-        return math.prod(max(most(kind), 1.0) for kind in self.fields.values())
+        return math.prod(max(size_bound(kind), 1.0) for kind in self.fields.values())
 
     def demands(self, value: Any) -> Demands:
         if type(value) is not Function or value.keys() != self.fields.keys():
@@ -318,7 +320,7 @@ class Records(Described):
         return f"[{', '.join(f'{name}: {show(kind)}' for name, kind in self.fields.items())}]"
 
 
-class Tuples(Described):
+class Tuples(SymbolicSet):
     """`S \\X T`"""
 
     def __init__(self, *factors: Any) -> None:
@@ -336,7 +338,7 @@ class Tuples(Described):
         return math.prod(map(size, self.factors))
 
     def most(self) -> float:
-        return math.prod(max(most(kind), 1.0) for kind in self.factors)
+        return math.prod(max(size_bound(kind), 1.0) for kind in self.factors)
 
     def demands(self, value: Any) -> Demands:
         fits = type(value) is tuple and len(value) == len(self.factors)
@@ -350,7 +352,7 @@ class Tuples(Described):
         return " \\X ".join(map(show, self.factors))
 
 
-class Sequences(Described):
+class Sequences(SymbolicSet):
     """`Seq(S)`"""
 
     infinite = True
@@ -368,7 +370,7 @@ class Sequences(Described):
         return f"Seq({show(self.of)})"
 
 
-class Filtered(Described):
+class FilteredSet(SymbolicSet):
     """`{x \\in S : P(x)}`, which need not be written out to ask whether something is in it."""
 
     def __init__(
@@ -390,13 +392,13 @@ class Filtered(Described):
         return self.plain
 
     def most(self) -> float:
-        return most(self.of)
+        return size_bound(self.of)
 
     def __repr__(self) -> str:
         return f"a part of {show(self.of)}"
 
 
-class Union(Described):
+class UnionSet(SymbolicSet):
     """A union in which a large set takes part."""
 
     def __init__(self, parts: list[Any]) -> None:
@@ -409,7 +411,7 @@ class Union(Described):
         if value not in self.found:
             if not any(value in part for part in self.parts):
                 return False
-            if len(self.found) < REMEMBERED:
+            if len(self.found) < MAX_CACHED_MEMBERS:
                 self.found.add(value)
         return True
 
@@ -419,7 +421,7 @@ class Union(Described):
         return frozenset[Any]().union(*map(elements, self.parts))
 
     def most(self) -> float:
-        return sum(map(most, self.parts))
+        return sum(map(size_bound, self.parts))
 
     def _description(self) -> dict[str, Any]:
         return {"parts": self.parts}
@@ -428,7 +430,7 @@ class Union(Described):
         return "({})".format(" \\cup ".join(map(show, self.parts)))
 
 
-class Computed:
+class LazyFunction:
     """A function with an infinite domain, or one that is defined by itself."""
 
     def __init__(self, domain: Any, rule: Callable[[Any], Any]) -> None:
@@ -451,7 +453,7 @@ class Computed:
         return whole if isinstance(whole, tuple) else whole.values()
 
 
-SETS = (frozenset, range, Described)
+SETS = (frozenset, range, SymbolicSet)
 PLAIN = frozenset([frozenset, int, tuple, Function, str, ModelValue, Truth])
 
 
@@ -464,9 +466,9 @@ def plain(value: Any) -> Any:
         return TRUE if value else FALSE
     if kind is range:
         return frozenset(elements(value))
-    if isinstance(value, Described):
+    if isinstance(value, SymbolicSet):
         return value if value.infinite else value.plain
-    return value.plain if isinstance(value, Computed) else value
+    return value.plain if isinstance(value, LazyFunction) else value
 
 
 def true(value: Any) -> bool:
@@ -498,7 +500,7 @@ def value_of(value: Any) -> Any:
         return tuple(map(value_of, value))
     if isinstance(value, set | frozenset):
         return frozenset(map(value_of, value))
-    if isinstance(value, bool | Truth | ModelValue | Described | Computed | range):
+    if isinstance(value, bool | Truth | ModelValue | SymbolicSet | LazyFunction | range):
         return plain(value)
     if isinstance(value, int | str):
         return int(value) if isinstance(value, int) else str(value)  # an Enum becomes its value
@@ -514,9 +516,9 @@ def as_set(value: Any) -> Any:
     return value if isinstance(value, SETS) else no_value(f"{show(value)} is no set")
 
 
-def most(value: Any) -> float:
+def size_bound(value: Any) -> float:
     """Return a number of elements that a set does not exceed."""
-    return value.most() if isinstance(value, Described) else float(size(value))
+    return value.most() if isinstance(value, SymbolicSet) else float(size(value))
 
 
 def _power(base: float, exponent: float) -> float:
@@ -524,11 +526,11 @@ def _power(base: float, exponent: float) -> float:
 
 
 def is_infinite(value: Any) -> bool:
-    return isinstance(value, Described) and value.infinite
+    return isinstance(value, SymbolicSet) and value.infinite
 
 
 def check_size(count: int, what: Any) -> None:
-    if count > MOST:
+    if count > MAX_ENUMERATED:
         many = f"{count:,}" if count < 10**18 else f"about 2^{count.bit_length() - 1}"
         raise LimitError(f"{show(what):.200} has {many} elements, too many to enumerate")
 
@@ -547,7 +549,7 @@ def no_value(text: str) -> NoReturn:
     raise EvalError(text)
 
 
-def beyond(text: str) -> NoReturn:
+def beyond_limit(text: str) -> NoReturn:
     raise LimitError(text)
 
 
@@ -555,11 +557,11 @@ def included(value: Any, whole: Any) -> bool:
     """`value \\subseteq whole`"""
     if type(value) is frozenset and type(whole) is frozenset:
         return value <= whole
-    if value is whole or (isinstance(value, Infinite) and value == whole):
+    if value is whole or (isinstance(value, InfiniteSet) and value == whole):
         return True
     if (value is NAT or value is INT) and (whole is INT or whole is REAL):
         return True
-    if type(whole) is Union and type(value) is frozenset and value <= whole.found:
+    if type(whole) is UnionSet and type(value) is frozenset and value <= whole.found:
         return True
     return all(map(whole.__contains__, elements(value)))
 
@@ -569,10 +571,10 @@ def elements(value: Any) -> Iterable[Any]:
     if type(value) is frozenset:
         return value
     if type(value) is range:
-        if value.stop - value.start > MOST:
+        if value.stop - value.start > MAX_ENUMERATED:
             check_size(size(value), value)
         return value
-    if isinstance(value, Described):
+    if isinstance(value, SymbolicSet):
         return value.each() if value.infinite else value.plain
     return no_value(f"{show(value)} is no set")
 
@@ -630,11 +632,11 @@ def apply(what: Any, argument: Any) -> Any:
     elif kind is tuple:
         if type(argument) is int and 0 < argument <= len(what):
             return what[argument - 1]
-    elif kind is Computed:
+    elif kind is LazyFunction:
         return what(argument)
     else:
         raise EvalError(f"{show(what)} is no function, and is applied to {show(argument)}")
-    shown = show(what) if len(what) <= LISTED else f"a function on {show(domain(what))}"
+    shown = show(what) if len(what) <= MAX_LISTED else f"a function on {show(domain(what))}"
     raise EvalError(f"{show(argument)} is outside the domain of {shown}")
 
 
@@ -644,7 +646,7 @@ def domain(what: Any) -> Any:
         return frozenset(range(1, len(what) + 1))
     if type(what) is Function:
         return frozenset(what)
-    if type(what) is Computed:
+    if type(what) is LazyFunction:
         return what.domain
     return no_value(f"{show(what)} is no function")
 
@@ -652,8 +654,8 @@ def domain(what: Any) -> Any:
 def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
     """`[what EXCEPT !path = new(@)]`; what is outside the domain stays away, as in TLA+."""
     key = path[0]
-    if type(what) is Computed:
-        return _changed_when_asked(what, path, new)
+    if type(what) is LazyFunction:
+        return _changed_lazily(what, path, new)
     if type(what) is tuple:
         if type(key) is not int or not 0 < key <= len(what):
             return _unchanged(what, key)
@@ -674,7 +676,7 @@ def _unchanged(what: Any, key: Any) -> Any:
     if type(key) is not ModelValue and len(kinds) > 1 and kinds != {tuple, Function}:
         return no_value(f"{show(key)} cannot be compared with the domain of this EXCEPT")
     note(
-        Topic.EXCEPT,
+        NoteTopic.EXCEPT,
         lambda: (
             f"an EXCEPT changed nothing, because {show(key):.60} is outside the domain "
             f"{show(domain(what)):.100}"
@@ -683,13 +685,13 @@ def _unchanged(what: Any, key: Any) -> Any:
     return what
 
 
-def _changed_when_asked(what: Computed, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
+def _changed_lazily(what: LazyFunction, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
     def rule(key: Any) -> Any:
         if key != path[0]:
             return what(key)
         return changed(what(key), path[1:], new) if len(path) > 1 else plain(new(what(key)))
 
-    return Computed(what.domain, rule)
+    return LazyFunction(what.domain, rule)
 
 
 ESCAPES = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))}
@@ -714,7 +716,7 @@ def show(value: Any) -> str:
         return f"{{{', '.join(map(show, ordered(value)))}}}"
     if isinstance(value, range):
         return f"{value.start}..{value.stop - 1}"
-    if isinstance(value, Computed):
+    if isinstance(value, LazyFunction):
         return f"a function on {show(value.domain)}"
     if isinstance(value, int) and value.bit_length() > 14_000:  # Python refuses so many digits
         return f"{value:#x}".replace("0x", "\\h")

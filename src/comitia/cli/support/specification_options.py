@@ -12,7 +12,7 @@ import click
 
 if TYPE_CHECKING:
     from comitia.tla import Spec, SpecError
-    from comitia.tla.step_navigation import Recording
+    from comitia.tla.step_navigation import SavedBehaviour
 
 F = TypeVar("F", bound=Callable[..., None])
 
@@ -58,9 +58,9 @@ def specification_settings(
     constants: tuple[str, ...],
     invariants: tuple[str, ...],
     properties: tuple[str, ...],
-) -> Recording:
+) -> SavedBehaviour:
     """Return what the options say of a specification.  Raises UsageError."""
-    from comitia.tla.step_navigation import Recording
+    from comitia.tla.step_navigation import SavedBehaviour
 
     values = {}
     for text in constants:
@@ -68,7 +68,7 @@ def specification_settings(
         if not equals:
             raise click.UsageError(f"--constant wants NAME=VALUE, not {text}")
         values[name.strip()] = value.strip()
-    return Recording(
+    return SavedBehaviour(
         specification=path,
         config=config,
         constants=values,
@@ -85,12 +85,12 @@ class LimitReached(click.ClickException):
 
 def refusal(error: SpecError) -> click.ClickException:
     """Return the error with the exit status of a limit, or with that of a mistake."""
-    from comitia.tla.errors import BeyondLimit
+    from comitia.tla.errors import CheckerLimitError
 
-    return (LimitReached if isinstance(error, BeyondLimit) else click.UsageError)(str(error))
+    return (LimitReached if isinstance(error, CheckerLimitError) else click.UsageError)(str(error))
 
 
-def load_specification(wanted: Recording, allow_exec: bool = False) -> Spec:
+def load_specification(wanted: SavedBehaviour, allow_exec: bool = False) -> Spec:
     """Return the specification, ready to use.  Raises ClickException."""
     from comitia.tla import SpecError
 

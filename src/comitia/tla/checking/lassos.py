@@ -127,15 +127,17 @@ class Product:
         states, obligations, found = self.states, self.obligations, [min(edges)]
         for _, must in self.tableau.pairs(obligations[found[0]]):
             if must and not any(must(states[a], states[b]) for a, b in pairwise(found)):
-                found += _way(edges, found[-1], lambda a, b, must=must: must(states[a], states[b]))
+                found += _shortest_path(
+                    edges, found[-1], lambda a, b, must=must: must(states[a], states[b])
+                )
         while due := reduce(and_, map(obligations.__getitem__, found), self.tableau.promises):
-            found += _way(edges, found[-1], lambda _, b, due=due: due & ~obligations[b])
+            found += _shortest_path(edges, found[-1], lambda _, b, due=due: due & ~obligations[b])
         if len(found) == 1 or found[-1] != found[0]:
-            found += _way(edges, found[-1], lambda _, b: b == found[0])
+            found += _shortest_path(edges, found[-1], lambda _, b: b == found[0])
         return found[:-1]
 
 
-def _way(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list[int]:
+def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list[int]:
     """Return the nodes after `begin` on a shortest way that ends with a wanted step, if any."""
     parents, level = {begin: begin}, [begin]
     for node in level:  # grows while it is read

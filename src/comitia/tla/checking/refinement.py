@@ -19,15 +19,15 @@ from typing import Any, ClassVar
 from comitia.kernel import Broken, Invariant, Node, NodeId, Protocol
 from comitia.kernel.invariant import Addressed, Sent
 from comitia.kernel.specification import Exchange, Specification, Through
-from comitia.tla.checking.refinement_coverage import Untaken
-from comitia.tla.compiler.explanations import Reasons
-from comitia.tla.compiler.infinite_sets import Occurring, must_be_witnessed, news
+from comitia.tla.checking.refinement_coverage import RefinementCoverage
+from comitia.tla.checking.step_explanations import StepExplainer
+from comitia.tla.checking.witness_sets import WitnessSet, introduced_values, require_existential_use
+from comitia.tla.compiler.subactions import label_of
 from comitia.tla.errors import SpecError
-from comitia.tla.named_steps import label_of
 from comitia.tla.spec import Spec, State, load
 from comitia.tla.syntax.scopes import read
-from comitia.tla.trace_validation.events import Events
-from comitia.tla.trace_validation.json_values import Given
+from comitia.tla.trace_validation.events import EventIndex
+from comitia.tla.trace_validation.json_values import ExactValue
 from comitia.tla.values import Function, apply, as_python, changed, function, plain, show
 
 
@@ -49,7 +49,7 @@ def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refin
         )
     path = Path(file) if file else None
     attributes: dict[str, Any] = {"mappings": found, "path": path, "known": {}}
-    base = ByActions if sees_messages(protocol) else Refinement
+    base = ActionRefinement if sees_messages(protocol) else Refinement
     invariant: type[Refinement] = type("Refinement", (base,), attributes)
     if len(found) == 1:
         voters = tuple(range(1, min(protocol.sizes) + 1))
@@ -83,7 +83,7 @@ class Refinement(Invariant):
     mappings: ClassVar[tuple[Specification, ...]]
     path: ClassVar[Path | None]
     """The file that replaces the protocol's own, if any."""
-    known: ClassVar[dict[Group, Comparison]]
+    known: ClassVar[dict[Group, RefinementChecker]]
     """By group: the constants of a simulation depend on the number of nodes."""
     covers: ClassVar[bool] = False
     """Does it note which actions the steps take?  That costs time."""
@@ -127,14 +127,14 @@ class Refinement(Invariant):
         raise ValueError("; ".join(reasons))
 
     @classmethod
-    def comparison(cls, group: Group) -> Comparison:
+    def comparison(cls, group: Group) -> RefinementChecker:
         """Return the specification with these constants.  Raises SpecError."""
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
-            cls.known[group] = Comparison(cls.path or path_of(mapping), group[1], mapping)
+            cls.known[group] = RefinementChecker(cls.path or path_of(mapping), group[1], mapping)
         found = cls.known[group]
         if cls.covers and found.untaken is None:
-            found.untaken = Untaken(found.spec)
+            found.untaken = RefinementCoverage(found.spec)
         return found
 
     @classmethod
@@ -158,14 +158,14 @@ class Refinement(Invariant):
             id: {
                 name: show(value if name in shared else apply(value, id))
                 for name, value in values.items()
-                if name in shared or has(value, id)
+                if name in shared or in_domain(value, id)
             }
             for id in ids
         }
         return {"name": comparison.spec.module.name, "nodes": nodes}
 
 
-class ByActions(Refinement):
+class ActionRefinement(Refinement):
     """The same, where the mapping sees the messages of a step and names its actions."""
 
     def __init__(self) -> None:
@@ -192,35 +192,35 @@ class ByActions(Refinement):
 
 
 ONLY_MODELS = "a mapping with `actions` needs the messages, which only `comitia check` shows it"
-MOST = 10_000
+MAX_INTERMEDIATE_STATES = 10_000
 """So many states between the beginning and the end of a step are examined."""
-FEW = 5
+MAX_UNCHANGED_SHOWN = 5
 """A refusal does not show more unchanged elements of a value than this."""
 
 Positions = tuple[int, ...]
 """For each variable, how far it has come on its way."""
-Ways = list[tuple[Any, ...]]
+ValuePaths = list[tuple[Any, ...]]
 """For each variable, the values that it takes during a step, the former one first."""
 
 
-class Comparison:
+class RefinementChecker:
     """A specification with the constants of one group of nodes."""
 
     def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
         self.spec = load(path, constants=constants)
         self.mapping = mapping
-        self.open = [value for value in constants.values() if isinstance(value, Occurring)]
-        must_be_witnessed(self.spec)
+        self.open = [value for value in constants.values() if isinstance(value, WitnessSet)]
+        require_existential_use(self.spec)
         first = self.spec.first()
         if len(set(first)) != 1:
             raise SpecError(f"{path.name} must begin in one state, and not in {len(first)}")
         self.first: State = first[0]
-        self._reasons: Reasons | None = None
-        self.untaken: Untaken | None = None
+        self._reasons: StepExplainer | None = None
+        self.untaken: RefinementCoverage | None = None
 
     @cached_property
-    def _events(self) -> Events:
-        return Events(self.spec)
+    def _events(self) -> EventIndex:
+        return EventIndex(self.spec)
 
     def follow(self, state: State, node: Node, exchange: Exchange) -> State:
         """Return the state after the actions that the mapping names for a step; raise Broken unless
@@ -241,7 +241,7 @@ class Comparison:
         if wanted != state:
             raise Broken(
                 f"n{node.id} differs from {module} after {', '.join(taken) or 'no action'} "
-                f"(specification -> class)\n{told(self.spec, node.id, state, wanted)}"
+                f"(specification -> class)\n{describe_changes(self.spec, node.id, state, wanted)}"
             )
         return state
 
@@ -251,7 +251,7 @@ class Comparison:
         routes = self._events.routes.get(name, [])
         if not routes or len(routes[0].parameters) != len(arguments):
             raise Broken(f"the mapping names {label}, and {module} has no such action")
-        given = dict(zip(routes[0].parameters, map(Given, arguments), strict=True))
+        given = dict(zip(routes[0].parameters, map(ExactValue, arguments), strict=True))
         found = {after for route in routes for _, after in route.steps(state, given)}
         if not found:
             reasons = map(str, self._events.refusals(routes, state, given))
@@ -262,15 +262,15 @@ class Comparison:
             raise Broken(f"{label} leads to several states: the mapping must name a part of it")
         return next(iter(found - {state}), state)
 
-    def ways(self, state: State, node: Node) -> Ways:
+    def ways(self, state: State, node: Node) -> ValuePaths:
         """Return the values that each variable takes in a step that led to `node`."""
         id, shared, names = node.id, self.mapping.shared, self.spec.variables
         former = {
             name: value if name in shared else apply(value, id)
             for name, value in zip(names, state, strict=True)
-            if name in shared or has(value, id)
+            if name in shared or in_domain(value, id)
         }
-        ways: Ways = [(value,) for value in state]
+        ways: ValuePaths = [(value,) for value in state]
         try:
             found = self.mapping.variables(node, former)
         except KeyError as error:
@@ -296,7 +296,7 @@ class Comparison:
                 )
         return ways
 
-    def judge(self, id: NodeId, ways: Ways) -> State:
+    def judge(self, id: NodeId, ways: ValuePaths) -> State:
         """Return the state after the step; raise Broken unless the specification allows it."""
         stuck = self.stuck(ways)
         if stuck is None:
@@ -304,12 +304,12 @@ class Comparison:
         before = state_at(ways, stuck)
         after = state_at(ways, [at + 1 for at in stuck])
         if self._reasons is None:
-            self._reasons = Reasons(self.spec)
+            self._reasons = StepExplainer(self.spec)
         self.allows(before, after)  # the parameters of actions are those of this step
         refusals = "\n".join(map(str, self._reasons.of(before, after, id)))
         raise Broken(
             f"{self.spec.module.name} does not allow this step of n{id}\n"
-            f"{told(self.spec, id, before, after)}\n{refusals}"
+            f"{describe_changes(self.spec, id, before, after)}\n{refusals}"
         )
 
     def allows(self, before: State, after: State) -> bool:
@@ -320,11 +320,11 @@ class Comparison:
     def _open(self, before: State, after: State) -> None:
         """Let the sets without an end hold what occurs in this step."""
         if self.open:
-            brought = news(before, after)
+            brought = introduced_values(before, after)
             for each in self.open:
                 each.occur(brought)
 
-    def stuck(self, ways: Ways) -> Positions | None:
+    def stuck(self, ways: ValuePaths) -> Positions | None:
         """Return None if the specification allows the step, or else the farthest point on the way.
 
         A step of the class may be several steps of the specification.  Then the variables change in
@@ -338,7 +338,7 @@ class Comparison:
         start, end = (0,) * len(ways), tuple([len(way) - 1 for way in ways])
         seen, farthest = {start}, start
         open_ = [(start, iter(moves))]
-        while open_ and len(seen) < MOST:
+        while open_ and len(seen) < MAX_INTERMEDIATE_STATES:
             at, left = open_[-1]
             state = state_at(ways, at)
             for move in left:
@@ -358,23 +358,25 @@ class Comparison:
                 open_.pop()
         return farthest
 
-    def _note(self, untaken: Untaken, ways: Ways, path: list[Positions]) -> None:
+    def _note(self, untaken: RefinementCoverage, ways: ValuePaths, path: list[Positions]) -> None:
         for before, after in pairwise(state_at(ways, at) for at in path):
             self._open(before, after)
             untaken.note(before, after)
 
 
-def state_at(ways: Ways, positions: Iterable[int]) -> State:
+def state_at(ways: ValuePaths, positions: Iterable[int]) -> State:
     """Return the state in which each variable has reached this position on its way."""
     return tuple([way[min(at, len(way) - 1)] for way, at in zip(ways, positions, strict=True)])
 
 
-def told(spec: Spec, id: NodeId, before: State, after: State) -> str:
+def describe_changes(spec: Spec, id: NodeId, before: State, after: State) -> str:
     """Return the variables that a step changes, with both values."""
     lines = []
     for name, old, new in zip(spec.variables, before, after, strict=True):
         if old != new:
-            where = f"{name}[{id}]" if has(old, id) and _only(id, old, new) else name
+            where = (
+                f"{name}[{id}]" if in_domain(old, id) and _differ_only_at(id, old, new) else name
+            )
             values = (apply(old, id), apply(new, id)) if where != name else (old, new)
             lines.append(f"    {where}: {_change(*values)}")
     return "\n".join(lines)
@@ -382,22 +384,22 @@ def told(spec: Spec, id: NodeId, before: State, after: State) -> str:
 
 def _change(old: Any, new: Any) -> str:
     """Return both values; of large sets and sequences, only the parts that differ."""
-    if type(old) is type(new) is frozenset and len(old & new) > FEW:
+    if type(old) is type(new) is frozenset and len(old & new) > MAX_UNCHANGED_SHOWN:
         parts = (("loses", old - new), ("gains", new - old))
         return ", ".join(f"{verb} {show(part)}" for verb, part in parts if part)
     if type(old) is type(new) is tuple:
         same = sum(takewhile(bool, map(eq, old, new)))
-        if same > FEW:
+        if same > MAX_UNCHANGED_SHOWN:
             return f"after its first {same} elements, {show(old[same:])} -> {show(new[same:])}"
     return f"{show(old)} -> {show(new)}"
 
 
-def _only(id: NodeId, old: Any, new: Any) -> bool:
+def _differ_only_at(id: NodeId, old: Any, new: Any) -> bool:
     """Do the functions `old` and `new` differ at `id` alone?"""
-    return has(new, id) and bool(changed(old, (id,), _constantly(apply(new, id))) == new)
+    return in_domain(new, id) and bool(changed(old, (id,), _constantly(apply(new, id))) == new)
 
 
-def has(value: Any, id: NodeId) -> bool:
+def in_domain(value: Any, id: NodeId) -> bool:
     """Is `id` in the domain of the function `value`?"""
     if isinstance(value, tuple):
         return 0 < id <= len(value)
@@ -430,7 +432,7 @@ def value_of(value: Any, former: Any = None) -> Any:
     if kind is bytes:
         return value.decode("latin-1")
     if value is int or value is str or value is frozenset:
-        return Occurring(value)
+        return WitnessSet(value)
     if isinstance(value, Mapping):
         return function({value_of(key): value_of(item) for key, item in value.items()})
     if isinstance(value, set | frozenset):

@@ -7,14 +7,14 @@ from contextlib import suppress
 from typing import Any
 
 from comitia.check.state_encoding import Learning, Unlearnt
-from comitia.tla.compiler.expressions import NOW, THEN, Around
-from comitia.tla.named_steps import Named, Part, choices_of
+from comitia.tla.compiler.expressions import CURRENT, NEXT, Environment
+from comitia.tla.compiler.subactions import NamedActions, Subaction, choices_of
 from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
 from comitia.tla.values import EvalError
 
 
-class Untaken(Named):
+class RefinementCoverage(NamedActions):
     """The actions of a specification that no step has taken so far."""
 
     def __init__(self, spec: Spec) -> None:
@@ -42,8 +42,8 @@ class Untaken(Named):
                 raise Unlearnt  # a child process leaves this step to its parent
             self.parts = [each for each in self.parts if each[0].name != action]
 
-    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
-        test = self.compiler.truth(node, Around(part.scope, NOW, THEN))
+    def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
+        test = self.compiler.truth(node, Environment(part.scope, CURRENT, NEXT))
         code = self.compiler.code(["s", "t", *part.locals], test)
         made: Callable[..., Any] = self.compiler.globals[code]
         return made

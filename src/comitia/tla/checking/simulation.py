@@ -8,15 +8,15 @@ from random import Random
 
 from comitia.check import Limits, OnProgress, Outcome, Report, Violation
 from comitia.tla.checking.lassos import stuttering
-from comitia.tla.checking.packed_states import Packed
-from comitia.tla.checking.state_space import Judging, SpecSpace, without_states
+from comitia.tla.checking.memoization import Packed
+from comitia.tla.checking.state_space import BaseSpecSearch, SpecSpace, check_constant_module
 from comitia.tla.spec import Spec
 
 DEPTH = 100
 """The most states of a run, unless the limits say otherwise; TLC has the same number."""
 
 
-class Simulation(Judging):
+class Simulation(BaseSpecSearch):
     """Makes run after run, and counts a state each time that it is visited."""
 
     def __init__(
@@ -81,6 +81,6 @@ def simulate(spec: Spec, limits: Limits, on_progress: OnProgress | None, seed: i
         raise ValueError("random runs never end: give a limit of states or of seconds")
     with spec.searching(mode="simulate", depth=limits.depth or DEPTH, seed=str(seed)):
         if not spec.variables or not spec.behaviour.initial:
-            return without_states(spec)
+            return check_constant_module(spec)
         space = spec.run(SpecSpace, spec, False)
         return Simulation(space, limits, on_progress, seed).judge()

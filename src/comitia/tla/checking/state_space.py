@@ -23,29 +23,29 @@ from comitia.check.search.algorithm import Search
 from comitia.check.search.deadlocks import DEADLOCK
 from comitia.check.state_encoding import BITS, Learning, Unlearnt
 from comitia.tla.checking.lassos import Graph, lasso, stuttering
-from comitia.tla.checking.packed_states import Packed, Questions
+from comitia.tla.checking.memoization import MemoizedEvaluator, Packed
 from comitia.tla.checking.symmetry import representative
 from comitia.tla.checking.tableau import TRUE, Test
-from comitia.tla.checking.temporal_properties import Claims
+from comitia.tla.checking.temporal_properties import TemporalProperties
+from comitia.tla.checking.vacuity import vacuity_warnings
 from comitia.tla.compiler.expressions import ACTION
-from comitia.tla.errors import BeyondLimit, SpecError
-from comitia.tla.named_steps import Named
-from comitia.tla.pluscal.steps import PC
+from comitia.tla.compiler.subactions import NamedActions
+from comitia.tla.errors import CheckerLimitError, SpecError
+from comitia.tla.pluscal.label_actions import PC
 from comitia.tla.pluscal.syntax import ERROR as NO_RETURN
 from comitia.tla.spec import Spec, State
-from comitia.tla.stdlib.standard import Running, as_json, values_of
-from comitia.tla.vacuity import weaknesses
-from comitia.tla.values import FAILS, EvalError, Function, show, true
+from comitia.tla.stdlib.standard import SearchContext, as_json, values_of
+from comitia.tla.values import EVALUATION_ERRORS, EvalError, Function, show, true
 
 ERROR = "Error"
 """The property that is broken where an expression in a step has no value."""
 LIMIT = "a limit of the checker"
 """It ends a search as a violation does, but the result is "cut": nothing is known to be broken."""
-STILL = "nothing changes"
-BEGINS = "initial state"
+STUTTERING_STEP = "nothing changes"
+INITIAL_STATE = "initial state"
 
 
-class Guilty(Violation):
+class StepViolation(Violation):
     """A violation by a step whose successor the search does not keep."""
 
     def __init__(self, property: str, reason: str, after: Packed) -> None:
@@ -53,7 +53,7 @@ class Guilty(Violation):
         self.after = after
 
 
-class Run(list[tuple[str, Function]]):
+class SpecCounterexample(list[tuple[str, Function]]):
     """The states of a run, each with the action that leads to it."""
 
     def __init__(self, spec: Spec, steps: list[tuple[str, State]], again: int | None) -> None:
@@ -118,8 +118,8 @@ class SpecSpace(SystemSpace):
         self._ends = config.check_deadlock == "FALSE"
         self.excluded = 0
         """The number of the last successors, or initial states, that a constraint excludes."""
-        self.questions = questions = Questions(spec, self)
-        self.claims = Claims(questions)
+        self.questions = questions = MemoizedEvaluator(spec, self)
+        self.claims = TemporalProperties(questions)
         asked = [(name, spec.named(name)) for name in config.invariants]
         asked += [(claim.name, each) for claim in self.claims.claims for each in claim.always]
         self._invariants = [
@@ -138,7 +138,7 @@ class SpecSpace(SystemSpace):
         self.bounded = bool(self._within or self._between)
         self.unseen = {name: self._witness(name) for name in config.possible}
         """The formulas of _POSSIBLE that were never true."""
-        self._weaknesses: list[str] = list(weaknesses(spec, first[0]))
+        self._weaknesses: list[str] = list(vacuity_warnings(spec, first[0]))
         self._after = questions.steps()
         spec.actions.coverage.begin()
         self.symmetric = reduced and bool(config.symmetry) and not self.claims.of_runs
@@ -166,8 +166,8 @@ class SpecSpace(SystemSpace):
         for state, (name, test) in product(states, self.unseen.items()):
             try:
                 is_new = name in self.unseen and test(before, state)
-            except FAILS as error:
-                raise Guilty(*self._why(name, error), state) from error
+            except EVALUATION_ERRORS as error:
+                raise StepViolation(*self._why(name, error), state) from error
             if is_new:
                 if not Learning.allowed:
                     raise Unlearnt  # what a child process learns would be lost
@@ -182,7 +182,7 @@ class SpecSpace(SystemSpace):
         try:
             self.spec.explain(error)
         except SpecError as explained:
-            return LIMIT if isinstance(explained, BeyondLimit) else name, str(explained)
+            return LIMIT if isinstance(explained, CheckerLimitError) else name, str(explained)
 
     def _counts(self, state: Packed, before: Packed | None = None) -> bool:
         """Do the constraints keep this state?  If not, the invariants are asked of it here."""
@@ -190,14 +190,14 @@ class SpecSpace(SystemSpace):
             kept = all(test(state) for test in self._within) and (
                 before is None or all(test(before, state) for test in self._between)
             )
-        except FAILS as error:
-            raise Guilty(*self._why("constraint", error), state) from error
+        except EVALUATION_ERRORS as error:
+            raise StepViolation(*self._why("constraint", error), state) from error
         if not kept:
             self.excluded += 1
             try:
                 self.inspect(state)
             except Violation as violation:
-                raise Guilty(violation.property, violation.reason, state) from violation
+                raise StepViolation(violation.property, violation.reason, state) from violation
         return kept
 
     def initial(self) -> list[Packed]:
@@ -206,7 +206,7 @@ class SpecSpace(SystemSpace):
         for claim in self.claims.claims:
             for test, state in product(claim.initial, first):
                 if not test(state):
-                    raise Guilty(claim.name, "it is false at the beginning", state)
+                    raise StepViolation(claim.name, "it is false at the beginning", state)
         found = [state for state in first if not self.bounded or self._counts(state)]
         if not found:
             raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
@@ -218,7 +218,7 @@ class SpecSpace(SystemSpace):
         if self._least:
             states = list(map(self._least, states))
         if self._tag:
-            level = Running.now.level << self._tag
+            level = SearchContext.now.level << self._tag
             states = [state | level for state in states]
         return states
 
@@ -228,11 +228,11 @@ class SpecSpace(SystemSpace):
         self.actions.passed = 0
         try:
             found = self._after(state)
-        except FAILS as error:
+        except EVALUATION_ERRORS as error:
             if not Learning.allowed:
                 raise Unlearnt from error  # the parent process meets it again
             name, why = self._why(ERROR, error)
-            action = Named(self.spec.actions, self.spec.behaviour.steps[0][0])
+            action = NamedActions(self.spec.actions, self.spec.behaviour.steps[0][0])
             step = action.failing(self.unpack(state)) or "a step"
             raise Violation(name, f"{why}, in {step} from the last state") from error
         if not found and not self._ends:
@@ -242,7 +242,7 @@ class SpecSpace(SystemSpace):
         for name, test in self._judged:
             for after in found:
                 if not self._allowed(name, test, state, after):
-                    raise Guilty(name, "it does not allow the last step", after)
+                    raise StepViolation(name, "it does not allow the last step", after)
         if self.bounded:
             self.excluded = 0
             found = [after for after in found if self._counts(after, state)]
@@ -260,15 +260,15 @@ class SpecSpace(SystemSpace):
     def _allowed(self, name: str, test: Test, state: Packed, after: Packed) -> bool:
         try:
             return test(state, after)
-        except FAILS as error:
-            raise Guilty(*self._why(name, error), after) from error
+        except EVALUATION_ERRORS as error:
+            raise StepViolation(*self._why(name, error), after) from error
 
     def inspect(self, state: Packed) -> None:
         for name, holds in self._invariants:
             try:
                 if holds(state):
                     continue
-            except FAILS as error:
+            except EVALUATION_ERRORS as error:
                 raise Violation(*self._why(name, error)) from error
             raise Violation(name, "it is false in the last state")
 
@@ -292,22 +292,24 @@ class SpecSpace(SystemSpace):
 
     def story(  # type: ignore[override]
         self, path: list[Packed], violation: Violation, again: int | None = None
-    ) -> Run:
+    ) -> SpecCounterexample:
         """Return the run through the states of `path`, and the step that breaks the property."""
-        last = violation.after if isinstance(violation, Guilty) else None
+        last = violation.after if isinstance(violation, StepViolation) else None
         if not path:
             key = last if last is not None else self.initial()[violation.action or 0]
-            return Run(self.spec, [(BEGINS, self._like(key, self._first))], None)
+            return SpecCounterexample(
+                self.spec, [(INITIAL_STATE, self._like(key, self._first))], None
+            )
         wanted = list(path[1:])
         if last is not None:
             wanted.append(last)
         elif violation.action is not None:
             wanted.append(self.expand(path[-1])[violation.action])
-        told = [(BEGINS, self._like(path[0], self._first))]
+        told = [(INITIAL_STATE, self._like(path[0], self._first))]
         for level, key in enumerate(wanted, 1):
-            Running.now.level = level
+            SearchContext.now.level = level
             told.append(self._to(key, told[-1][1]))
-        return Run(self.spec, told, again)
+        return SpecCounterexample(self.spec, told, again)
 
     def _like(self, key: Packed, states: list[State]) -> State:
         """Return the state for which `key` stands."""
@@ -327,15 +329,15 @@ class SpecSpace(SystemSpace):
             if self._alike(self.pack(after), key):
                 return label, after
         if self._alike(self.pack(state), key):
-            return STILL, state
+            return STUTTERING_STEP, state
         return "Next", self.unpack(key)  # a step that was chosen at random
 
 
-class Stopped(Exception):
+class SearchLimitReached(Exception):
     """A limit of the search was reached while whole runs were judged."""
 
 
-class Judging(Search):
+class BaseSpecSearch(Search):
     """The common part of the searches of a specification."""
 
     space: SpecSpace
@@ -343,7 +345,7 @@ class Judging(Search):
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
-        self.running = Running.now
+        self.running = SearchContext.now
         self.running.counts = self._counts
 
     def _counts(self) -> dict[str, int]:
@@ -356,9 +358,9 @@ class Judging(Search):
         spec = self.space.spec
         try:
             report: Report = spec.run(self.run)
-        except Stopped:
+        except SearchLimitReached:
             report = self.report(Outcome.CUT)
-        except BeyondLimit as error:
+        except CheckerLimitError as error:
             report = self.report(Outcome.CUT, Violation(LIMIT, str(error)))
         for name in self.space.unseen:
             if report.outcome == Outcome.HOLDS:
@@ -366,7 +368,7 @@ class Judging(Search):
                 report.reason = "it must be possible, and is true of no state and no step"
             else:
                 report.cautions.append(f"_POSSIBLE {name} was never true during the search")
-        judge_postconditions(spec, report)
+        check_postconditions(spec, report)
         return report
 
     def refuted(self, graph: Graph, first: list[Packed]) -> Report | None:
@@ -383,7 +385,7 @@ class Judging(Search):
 
     def _look(self) -> None:
         if self.look(0):
-            raise Stopped
+            raise SearchLimitReached
 
     def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
         if violation is not None and violation.property == LIMIT:
@@ -395,7 +397,7 @@ class Judging(Search):
         return report
 
 
-def judge_postconditions(spec: Spec, report: Report) -> None:
+def check_postconditions(spec: Spec, report: Report) -> None:
     """Evaluate each POSTCONDITION, which may ask for the counts and for a counterexample."""
     for name in spec.config.postconditions:
         if report.outcome == Outcome.CUT:
@@ -409,7 +411,7 @@ def judge_postconditions(spec: Spec, report: Report) -> None:
         try:
             holds, why = true(spec.run(spec.predicate(name), ())), "it is false after the search"
         except (SpecError, EvalError) as error:
-            if isinstance(error, BeyondLimit) and report.outcome == Outcome.HOLDS:
+            if isinstance(error, CheckerLimitError) and report.outcome == Outcome.HOLDS:
                 raise
             holds, why = False, str(error)
         if not holds and report.outcome == Outcome.HOLDS:
@@ -418,7 +420,7 @@ def judge_postconditions(spec: Spec, report: Report) -> None:
             report.cautions.append(f"POSTCONDITION {name}: {why}")
 
 
-class SpecSearch(Judging, ParallelBreadthFirst):
+class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
     """A search that judges what the specification claims of whole runs when all states are seen."""
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
@@ -470,7 +472,7 @@ class SpecSearch(Judging, ParallelBreadthFirst):
         return state if self._view is None else self._seen[self._view(state)]
 
 
-def without_states(spec: Spec) -> Report:
+def check_constant_module(spec: Spec) -> Report:
     """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
     config, name = spec.config, spec.module.name
     if config.properties or config.possible or not (config.invariants or spec.has_assumptions):
@@ -482,7 +484,7 @@ def without_states(spec: Spec) -> Report:
     checked = "assumptions and invariants" if config.invariants else "assumptions"
     notes = [f"{lacks}: only the {checked} were checked", *spec.running.notes.values()]
     report = Report(Outcome.HOLDS, cautions=notes)
-    judge_postconditions(spec, report)
+    check_postconditions(spec, report)
     return report
 
 
@@ -495,7 +497,7 @@ def check(
     """Explore every state of `spec`, and judge its invariants and properties."""
     with spec.searching():
         if not spec.variables or not spec.behaviour.initial:
-            return without_states(spec)
+            return check_constant_module(spec)
         space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.
         return SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs).judge()

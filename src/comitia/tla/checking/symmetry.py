@@ -13,7 +13,7 @@ from comitia.tla.spec import Spec, State
 from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
-class Choice(dict[int, tuple[int, "Choice"]]):
+class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
     """The permutations that make the earlier variables least.  For a value of the next variable it
     holds the least field that they make of it, and the permutations that do so."""
 
@@ -33,15 +33,15 @@ def representative(spec: Spec, space: SystemSpace, first: State) -> Callable[[in
     turns = [(turn, {}) for turn in permutations(spec)]
     order = sorted(range(len(first)), key=lambda at: type(first[at]) is frozenset)
     shifts = [(at, space.columns[at][2]) for at in order]
-    every = Choice(tuple(range(len(turns))))
-    choices: dict[tuple[int, tuple[int, ...]], Choice] = {}
+    every = PermutationNode(tuple(range(len(turns))))
+    choices: dict[tuple[int, tuple[int, ...]], PermutationNode] = {}
 
-    def choose(choice: Choice, at: int, place: int) -> tuple[int, Choice]:
+    def choose(choice: PermutationNode, at: int, place: int) -> tuple[int, PermutationNode]:
         (_, number, shift), value = space.columns[at], space.rows[at][0][place]
-        images = [number(replaced(value, *turns[turn])) for turn in choice.turns]
+        images = [number(permuted(value, *turns[turn])) for turn in choice.turns]
         smallest = min(images)
         left = tuple(compress(choice.turns, [image == smallest for image in images]))
-        choice[place] = smallest << shift, choices.setdefault((at, left), Choice(left))
+        choice[place] = smallest << shift, choices.setdefault((at, left), PermutationNode(left))
         return choice[place]
 
     def least(state: int) -> int:
@@ -71,10 +71,10 @@ def permutations(spec: Spec) -> Iterator[Mapping[Any, Any]]:
                     f"SYMMETRY wants permutations of model values, and {name} has {show(turn)}"
                 )
             turns.append(turn)
-    yield from group(turns)
+    yield from generated_group(turns)
 
 
-def group(turns: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
+def generated_group(turns: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
     """Return all that the permutations make when one follows another."""
     values = ordered(frozenset(value for turn in turns for value in turn))
     known = {tuple(values)}
@@ -88,7 +88,7 @@ def group(turns: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
     return [dict(zip(values, found, strict=True)) for found in waiting]
 
 
-def replaced(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
+def permuted(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
     """Return `value` with each model value replaced as `turn` says; `known` is its memory."""
     kind = type(value)
     if kind is int or kind is str or kind is Truth:
@@ -99,8 +99,8 @@ def replaced(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
     if found is None:
         if kind is Function:
             pairs = value.items()
-            found = Function({replaced(k, turn, known): replaced(v, turn, known) for k, v in pairs})
+            found = Function({permuted(k, turn, known): permuted(v, turn, known) for k, v in pairs})
         else:
-            found = kind([replaced(item, turn, known) for item in value])
+            found = kind([permuted(item, turn, known) for item in value])
         known[value] = found
     return found

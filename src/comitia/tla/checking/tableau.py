@@ -49,7 +49,7 @@ class Eventually:
 
 
 @dataclass(frozen=True)
-class Fair:
+class StreettPair:
     """`[]<>often => []<>must`, for two formulas without temporal operators: a Streett pair.
 
     With TRUE or FALSE on one side, it also says `[]<>P` and `<>[]P`.
@@ -59,7 +59,7 @@ class Fair:
     must: Formula
 
 
-Formula: TypeAlias = Atom | And | Or | Always | Eventually | Fair
+Formula: TypeAlias = Atom | And | Or | Always | Eventually | StreettPair
 """Only atoms are negated.  The functions below build formulas, and simplify them."""
 TRUE, FALSE = And(()), Or(())
 
@@ -81,7 +81,7 @@ def both(parts: Iterable[Formula]) -> Formula:
 def either(parts: Iterable[Formula]) -> Formula:
     """Fairness that is written as `<>[]P \\/ []<>Q` becomes one condition."""
     found = _joined(Or, parts)
-    pairs = [part for part in cases(found) if isinstance(part, Fair)]
+    pairs = [part for part in cases(found) if isinstance(part, StreettPair)]
     merged = [pair for pair in pairs if pair.often != TRUE][:1]
     merged += [pair for pair in pairs if pair.often == TRUE]
     if not merged[1:]:
@@ -98,12 +98,12 @@ def cases(formula: Formula) -> tuple[Formula, ...]:
 def fair(often: Formula, must: Formula) -> Formula:
     if often == FALSE or must == TRUE:
         return TRUE
-    return FALSE if (often, must) == (TRUE, FALSE) else Fair(often, must)
+    return FALSE if (often, must) == (TRUE, FALSE) else StreettPair(often, must)
 
 
 def always(part: Formula) -> Formula:
     match part:
-        case Always() | Fair() | And(()) | Or(()):
+        case Always() | StreettPair() | And(()) | Or(()):
             return part
         case Eventually(inner) if not is_temporal(inner):
             return fair(TRUE, inner)
@@ -114,7 +114,7 @@ def always(part: Formula) -> Formula:
 
 def eventually(part: Formula) -> Formula:
     match part:
-        case Eventually() | Fair() | And(()) | Or(()):
+        case Eventually() | StreettPair() | And(()) | Or(()):
             return part
         case Always(inner) if not is_temporal(inner):
             return fair(negated(inner), FALSE)
@@ -173,8 +173,9 @@ class Successors(NamedTuple):
     """May they be others for another step from the same state?"""
 
 
-class Pair(NamedTuple):
-    """A `Fair` as two questions; None stands for TRUE in `often`, and for FALSE in `must`."""
+class StreettTests(NamedTuple):
+    """A `StreettPair` as two questions; None stands for TRUE in `often`, and for FALSE in
+    `must`."""
 
     often: Test | None
     must: Test | None
@@ -188,12 +189,12 @@ class Tableau:
         self._decisions: dict[Any, Any] = {}
         """For each state, a tree of the atoms that decide on its successors.  A node has its test
         under the key None, and its branches under the answers."""
-        self._pairs: dict[Obligations, list[Pair]] = {}
+        self._pairs: dict[Obligations, list[StreettTests]] = {}
         self.start = self._bit(formula)
         self.promises = 0
         """The formulas `<>F`."""
         recurring = 0
-        for promise, recurs in _promises(formula, False):
+        for promise, recurs in _eventualities(formula, False):
             self.promises |= self._bit(promise)
             recurring |= self._bit(promise) * recurs
         self.transient = self.promises & ~recurring
@@ -205,12 +206,12 @@ class Tableau:
     def _formulas(self, obligations: Obligations) -> list[Formula]:
         return [formula for formula, bit in self._bits.items() if bit & obligations]
 
-    def pairs(self, obligations: Obligations) -> list[Pair]:
+    def pairs(self, obligations: Obligations) -> list[StreettTests]:
         """Return the conditions of fairness among the obligations, weak ones last."""
         if obligations not in self._pairs:
-            found = [each for each in self._formulas(obligations) if isinstance(each, Fair)]
+            found = [each for each in self._formulas(obligations) if isinstance(each, StreettPair)]
             self._pairs[obligations] = [
-                Pair(
+                StreettTests(
                     None if each.often == TRUE else as_test(each.often),
                     None if each.must == FALSE else as_test(each.must),
                 )
@@ -250,21 +251,21 @@ class Tableau:
                 found = [0]
                 for part in parts:
                     ways = self._ways(part, ask) if found else []
-                    found = _least(one | other for one in found for other in ways)
+                    found = _minimal(one | other for one in found for other in ways)
                 return found
             case Or(parts):
                 found = []
                 for part in parts:
-                    found = found if found == [0] else _least([*found, *self._ways(part, ask)])
+                    found = found if found == [0] else _minimal([*found, *self._ways(part, ask)])
                 return found
             case Always(part):
                 return [way | self._bit(formula) for way in self._ways(part, ask)]
             case Eventually(part):
-                return _least([*self._ways(part, ask), self._bit(formula)])
+                return _minimal([*self._ways(part, ask), self._bit(formula)])
         return [self._bit(formula)]
 
 
-def _least(ways: Iterable[Obligations]) -> list[Obligations]:
+def _minimal(ways: Iterable[Obligations]) -> list[Obligations]:
     """Leave out the ways that demand all that another one does, and more."""
     found: list[Obligations] = []
     for way in sorted(set(ways)):
@@ -273,12 +274,12 @@ def _least(ways: Iterable[Obligations]) -> list[Obligations]:
     return found
 
 
-def _promises(formula: Formula, recurs: bool) -> Iterator[tuple[Eventually, bool]]:
+def _eventualities(formula: Formula, recurs: bool) -> Iterator[tuple[Eventually, bool]]:
     """Yield every `<>F` in `formula`, and whether it stands under a `[]`."""
     if isinstance(formula, Eventually):
         yield formula, recurs
     if isinstance(formula, And | Or):
         for part in formula.parts:
-            yield from _promises(part, recurs)
+            yield from _eventualities(part, recurs)
     elif isinstance(formula, Always | Eventually):
-        yield from _promises(formula.part, recurs or isinstance(formula, Always))
+        yield from _eventualities(formula.part, recurs or isinstance(formula, Always))

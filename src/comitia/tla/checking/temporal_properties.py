@@ -10,30 +10,30 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from comitia.tla.checking import tableau as t
-from comitia.tla.checking.packed_states import Packed, Questions
+from comitia.tla.checking.memoization import MemoizedEvaluator, Packed
 from comitia.tla.compiler.expressions import ACTION, TEMPORAL
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Behaviour
+from comitia.tla.spec import BehaviourSpec
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName
+from comitia.tla.syntax.scopes import Closure
 from comitia.tla.values import true
 
 
 @dataclass
-class Claim:
+class PropertyParts:
     """A property of the configuration, taken apart."""
 
     name: str
     initial: list[Callable[[Packed], bool]] = field(default_factory=list)
-    always: list[ByName] = field(default_factory=list)
+    always: list[Closure] = field(default_factory=list)
     steps: list[t.Test] = field(default_factory=list)
     runs: list[t.Formula] = field(default_factory=list)
 
 
-class Claims:
+class TemporalProperties:
     """The properties of a specification."""
 
-    def __init__(self, questions: Questions) -> None:
+    def __init__(self, questions: MemoizedEvaluator) -> None:
         self.asks, self.spec = questions, questions.spec
         for formula in filter(self.invariant, self.spec.behaviour.rest):
             raise SpecError(  # the search would report runs that the specification excludes
@@ -45,9 +45,9 @@ class Claims:
         self.of_runs = any(claim.runs for claim in self.claims)
         self.fairness = t.both(map(self.formula, self.spec.behaviour.rest if self.of_runs else ()))
 
-    def claim(self, name: str) -> Claim:
+    def claim(self, name: str) -> PropertyParts:
         """Sort the parts of a property: the first state, every state, every step, whole runs."""
-        claim, parts, spec = Claim(name), Behaviour(), self.spec
+        claim, parts, spec = PropertyParts(name), BehaviourSpec(), self.spec
         spec.take_apart(spec.named(name), parts)
         claim.initial = [self.asks.holds(formula) for formula in parts.initial]
         claim.steps = [self.asks.allows(spec.stuttering(*step)) for step in parts.steps]
@@ -58,12 +58,12 @@ class Claims:
                 claim.runs.append(self.formula(formula))
         return claim
 
-    def invariant(self, formula: ByName) -> ByName | None:
+    def invariant(self, formula: Closure) -> Closure | None:
         """Return P if `formula` is `[]P` for a formula about one state."""
         always = formula.node
         if not isinstance(always, s.Apply) or always.name != "[]":
             return None
-        inside = ByName(always.arguments[0], formula.scope)
+        inside = Closure(always.arguments[0], formula.scope)
         return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
     def refutations(self) -> Iterator[tuple[str, t.Formula]]:
@@ -72,10 +72,10 @@ class Claims:
             for case in t.cases(t.negated(t.both(claim.runs))):
                 yield claim.name, t.both([case, self.fairness])
 
-    def depends(self, formula: ByName) -> int:
+    def depends(self, formula: Closure) -> int:
         return self.spec.compiler.traits(formula.node, formula.scope)
 
-    def formula(self, formula: ByName) -> t.Formula:
+    def formula(self, formula: Closure) -> t.Formula:
         """Return what `formula` says of a run.  Raises SpecError."""
         formula = self.spec.followed(formula)
         node, scope = formula.node, formula.scope
@@ -83,7 +83,7 @@ class Claims:
             return self.atom(formula)
 
         def of(part: s.Node) -> t.Formula:
-            return self.formula(ByName(part, scope))
+            return self.formula(Closure(part, scope))
 
         def choice(test: s.Node, then: s.Node, other: Callable[[], t.Formula]) -> t.Formula:
             """An arm that a constant excludes need not have a meaning."""
@@ -96,7 +96,7 @@ class Claims:
         match node:
             case s.Junction():
                 return (t.both if node.conjunction else t.either)(map(of, node.items))
-            case s.Quantified():
+            case s.Quantifier():
                 parts = map(self.formula, self.spec.instances(formula))
                 return t.both(parts) if node.universal else t.either(parts)
             case s.If():
@@ -104,7 +104,7 @@ class Claims:
             case s.Case(arms=[(test, then), *arms]) if node.other is not None:
                 rest = s.Case(node.place, arms, node.other) if arms else node.other
                 return choice(test, then, lambda: of(rest))
-            case s.Subscripted(kind="WF" | "SF"):
+            case s.SubscriptedAction(kind="WF" | "SF"):
                 return self.fair(node, formula)
             case s.Apply(name="~", arguments=[one]):
                 return t.negated(of(one))
@@ -125,7 +125,7 @@ class Claims:
             node.place,
         )
 
-    def atom(self, formula: ByName) -> t.Formula:
+    def atom(self, formula: Closure) -> t.Formula:
         depends = self.depends(formula)
         if not depends:
             return t.TRUE if true(self.spec.predicate(formula)(())) else t.FALSE
@@ -134,11 +134,11 @@ class Claims:
         holds = self.asks.holds(formula)
         return t.Atom(lambda state, _: holds(state), of_step=False)
 
-    def fair(self, node: s.Subscripted, formula: ByName) -> t.Formula:
+    def fair(self, node: s.SubscriptedAction, formula: Closure) -> t.Formula:
         """`WF_v(A)` or `SF_v(A)`"""
-        angle = s.Subscripted(node.place, "<>", node.action, node.subscript)
-        enabled = self.atom(ByName(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
-        allows = self.asks.allows(ByName(angle, formula.scope))
+        angle = s.SubscriptedAction(node.place, "<>", node.action, node.subscript)
+        enabled = self.atom(Closure(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
+        allows = self.asks.allows(Closure(angle, formula.scope))
         taken = t.Atom(lambda state, after: state != after and allows(state, after), of_step=True)
         if node.kind == "SF":
             return t.fair(enabled, taken)

@@ -29,7 +29,7 @@ BROKEN = re.compile(
 
 
 @dataclass(frozen=True)
-class Findings:
+class TlcResult:
     """The results that TLC printed."""
 
     outcome: str
@@ -71,7 +71,7 @@ def jar() -> Path:
     return found
 
 
-def run(program: Path, specification: Path, config: Config, seconds: float | None) -> Findings:
+def run(program: Path, specification: Path, config: Config, seconds: float | None) -> TlcResult:
     """Return what TLC finds.  Raises SpecError if it cannot check the specification."""
     with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as folder:
         own = Path(folder) / f"{specification.stem}.cfg"
@@ -92,17 +92,17 @@ def run(program: Path, specification: Path, config: Config, seconds: float | Non
             )
         except subprocess.TimeoutExpired as error:
             raise SpecError(f"TLC was not ready after {seconds:g} s") from error
-    return findings(done.stdout)
+    return parse_output(done.stdout)
 
 
-def findings(text: str) -> Findings:
+def parse_output(text: str) -> TlcResult:
     """Read what TLC printed.  Raises SpecError."""
     counts, depth = COUNTS.search(text), DEPTH.search(text)
     if (broken := BROKEN.search(text)) is not None:
         name = broken["name"] or ("Deadlock" if broken["deadlock"] else "")
-        return Findings("broken", property=name)
+        return TlcResult("broken", property=name)
     if counts is None:
         errors = [line for line in text.splitlines() if "rror" in line] or text.splitlines()[-1:]
         raise SpecError(f"TLC cannot check it: {' '.join(errors[:3]) or 'it printed nothing'}")
     generated, states = (int(number.replace(",", "")) for number in counts.groups())
-    return Findings("holds", states, generated, int(depth[1]) if depth else 0)
+    return TlcResult("holds", states, generated, int(depth[1]) if depth else 0)

@@ -16,18 +16,18 @@ from functools import partial
 from itertools import product
 from typing import Any, NamedTuple
 
-from comitia.tla.checking.coverage import Coverage
+from comitia.tla.compiler.action_coverage import Coverage
 from comitia.tla.compiler.expressions import (
     ACTION,
-    FIRST,
+    CURRENT,
+    FIRST_VARIABLE,
     LOCAL,
-    NOW,
     RANDOM,
     STATE,
     UNBOUND,
-    Around,
     Compiler,
-    Reader,
+    Environment,
+    StateAccess,
     call,
     const,
     function,
@@ -38,11 +38,19 @@ from comitia.tla.compiler.expressions import (
 )
 from comitia.tla.errors import SpecError
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import Barred, ByName, Local, Operator, Scope, Value, Variable
-from comitia.tla.values import EvalError, beyond
+from comitia.tla.syntax.scopes import (
+    BarredVariable,
+    Closure,
+    Local,
+    Operator,
+    Scope,
+    Value,
+    Variable,
+)
+from comitia.tla.values import EvalError, beyond_limit
 
 
-class Known(Enum):
+class SlotState(Enum):
     """Does a primed variable have a value at this place of the code?"""
 
     NO = 0
@@ -53,26 +61,26 @@ class Known(Enum):
 class Slot(NamedTuple):
     """Where the code keeps the value of one variable."""
 
-    known: Known
+    known: SlotState
     python: str
 
 
-Values = tuple[Slot, ...]
-DEEP = 12
+Slots = tuple[Slot, ...]
+MAX_LOOP_DEPTH = 12
 """The most loops within each other; Python allows 20, and other parts of the code add some."""
 VARYING = STATE | LOCAL | RANDOM
-FREE = Slot(Known.NO, "UNBOUND")
-Then = Callable[[Values], list[ast.stmt]]
+UNASSIGNED = Slot(SlotState.NO, "UNBOUND")
+Continuation = Callable[[Slots], list[ast.stmt]]
 """Writes the code that follows, given which variables have values."""
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class SearchMode:
     """The code being written: for successors, or for initial states."""
 
     primes: bool
     """Are the variables written with a prime?"""
-    bars: tuple[Barred, ...] = ()
+    bars: tuple[BarredVariable, ...] = ()
     """The variables of an instance that have next values of their own, as in an ENABLED."""
     eager: bool = False
     """Is one way enough?  Then the code says TRUE as soon as it has found one."""
@@ -81,33 +89,33 @@ class Search:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class StateEmitter:
     """Writes the code for a state that is complete.  It is short, so each branch has its own."""
 
     actions: tuple[str, ...] = ()
 
-    def __call__(self, values: Values) -> list[ast.stmt]:
+    def __call__(self, values: Slots) -> list[ast.stmt]:
         state = _whole(values)
-        if any(slot.known is not Known.YES for slot in values):
+        if any(slot.known is not SlotState.YES for slot in values):
             state = call("complete", state, name("VARIABLES"))
         found = _appended(state)
         return [found, _report(name("UNTAKEN"), self.actions)] if self.actions else [found]
 
 
 @dataclass(frozen=True, slots=True)
-class Here:
+class BranchContext:
     """The place at which code is being written."""
 
-    around: Around
-    search: Search
-    values: Values
+    around: Environment
+    search: SearchMode
+    values: Slots
     """Which variables have a value by now."""
-    then: Then
+    then: Continuation
 
-    def within(self, scope: Scope) -> Here:
+    def within(self, scope: Scope) -> BranchContext:
         return replace(self, around=self.around.inside(scope))
 
-    def reaching(self, values: Values, then: Then) -> Here:
+    def reaching(self, values: Slots, then: Continuation) -> BranchContext:
         return replace(self, values=values, then=then)
 
     def follows(self) -> list[ast.stmt]:
@@ -152,7 +160,7 @@ class Actions:
             "ways_of_all": ways_of_all,
             "ways_of_each": ways_of_each,
         }
-        self._recursions: dict[tuple[Operator, Search], str] = {}
+        self._recursions: dict[tuple[Operator, SearchMode], str] = {}
         self.coverage = Coverage()
         self.composes, self.passed = False, 0
         """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
@@ -165,7 +173,7 @@ class Actions:
 
         With a name for the action, the code reports it and those within it to `coverage`.
         """
-        here = self._begin(scope, Search(primes=True, covers=bool(action)))
+        here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
         return self.branch(node, self._covering(action, here) if action else here)
 
     def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
@@ -180,20 +188,25 @@ class Actions:
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
         """Return a function that lists the states for which the predicate `node` is true."""
-        body = _listed(self.branch(node, self._begin(scope, Search(primes=False))))
+        body = _listed(self.branch(node, self._begin(scope, SearchMode(primes=False))))
         found: Callable[[], list[Any]] = self.compiler.globals[self.compiler.code([], body)]
         return found
 
-    def _begin(self, scope: Scope, search: Search) -> Here:
-        return Here(Around(scope, NOW, None), search, (FREE,) * len(self.variables), Found())
+    def _begin(self, scope: Scope, search: SearchMode) -> BranchContext:
+        return BranchContext(
+            Environment(scope, CURRENT, None),
+            search,
+            (UNASSIGNED,) * len(self.variables),
+            StateEmitter(),
+        )
 
-    def _covering(self, action: str, here: Here) -> Here:
+    def _covering(self, action: str, here: BranchContext) -> BranchContext:
         """Return `here` for the body of an action, which is taken if what follows finds a state."""
         self.coverage.actions[action] = None
-        if isinstance(here.then, Found):
-            return replace(here, then=Found((*here.then.actions, action)))
+        if isinstance(here.then, StateEmitter):
+            return replace(here, then=StateEmitter((*here.then.actions, action)))
 
-        def then(values: Values) -> list[ast.stmt]:
+        def then(values: Slots) -> list[ast.stmt]:
             before, count = self.compiler.fresh("a"), call("len", name("out"))
             grown = ast.Compare(count, [ast.Gt()], [name(before)])
             is_news = ast.BoolOp(ast.And(), [name("UNTAKEN"), grown])
@@ -201,71 +214,71 @@ class Actions:
 
         return replace(here, then=then)
 
-    def enabled(self, node: s.Node, around: Around) -> ast.expr:
+    def enabled(self, node: s.Node, around: Environment) -> ast.expr:
         """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
-        search = Search(primes=True, bars=around.scope.barred, eager=True)
-        nothing = (FREE,) * len(self.variables)
+        search = SearchMode(primes=True, bars=around.scope.barred, eager=True)
+        nothing = (UNASSIGNED,) * len(self.variables)
 
-        def found(values: Values) -> list[ast.stmt]:
+        def found(values: Slots) -> list[ast.stmt]:
             return [ast.Return(const(True))]
 
-        inner = Around(around.scope, NOW, None)
-        steps = self.branch(node, Here(inner, search, nothing, found))
+        inner = Environment(around.scope, CURRENT, None)
+        steps = self.branch(node, BranchContext(inner, search, nothing, found))
         return self._called([*steps, ast.Return(const(False))], around)
 
-    def between(self, node: s.Apply, around: Around) -> ast.expr:
+    def between(self, node: s.Apply, around: Environment) -> ast.expr:
         """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
         open of which B does not speak: any value will do, so it keeps the one that it has."""
         first, second = node.arguments
-        used = self.compiler.traits(second, around.scope) >> FIRST
+        used = self.compiler.traits(second, around.scope) >> FIRST_VARIABLE
         needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
 
         def filled(state: tuple[Any, ...], before: tuple[Any, ...]) -> tuple[Any, ...]:
             for value, variable in zip(state, self.variables, strict=True):
                 if value is UNBOUND and variable in needed:
-                    beyond(f"the action before \\cdot must say what becomes of {variable}")
+                    beyond_limit(f"the action before \\cdot must say what becomes of {variable}")
             return tuple([b if a is UNBOUND else a for a, b in zip(state, before, strict=True)])
 
-        def found(values: Values) -> list[ast.stmt]:
-            state = call(self.compiler.constant(filled), _whole(values), NOW.whole)
+        def found(values: Slots) -> list[ast.stmt]:
+            state = call(self.compiler.constant(filled), _whole(values), CURRENT.whole)
             return [_appended(self.compiler.mark(state, node.place))]
 
-        here = replace(self._begin(around.scope, Search(primes=True)), then=found)
+        here = replace(self._begin(around.scope, SearchMode(primes=True)), then=found)
         return self._called(_listed(self.branch(first, here)), around)
 
-    def _called(self, body: list[ast.stmt], around: Around) -> ast.expr:
+    def _called(self, body: list[ast.stmt], around: Environment) -> ast.expr:
         free = sorted(_free(body))
         return call(self.compiler.code(["s", *free], body), around.now.whole, *map(name, free))
 
     # What can be known of the variables.
 
-    def _around(self, here: Here) -> Around:
+    def _around(self, here: BranchContext) -> Environment:
         """Return what is around `here`, with the values that the variables have by now."""
         around, search, values = here.around, here.search, here.values
         parts: dict[int, ast.expr] = {}
         # Slots of an instance's variables may follow.
         for index, (slot, variable) in enumerate(zip(values, self.variables, strict=False)):
             place, shown = name(slot.python), const(variable + "'" * search.primes)
-            parts[index] = place if slot.known is Known.YES else call("given", place, shown)
+            parts[index] = place if slot.known is SlotState.YES else call("given", place, shown)
 
-        def barred(variable: Barred) -> ast.expr:
+        def barred(variable: BarredVariable) -> ast.expr:
             slot = _slot(values, self._index(variable))
             place, shown = name(slot.python), const("a variable of an instance")
-            return place if slot.known is Known.YES else call("given", place, shown)
+            return place if slot.known is SlotState.YES else call("given", place, shown)
 
-        reader = Reader(_whole(values), parts, {each: barred(each) for each in search.bars})
+        reader = StateAccess(_whole(values), parts, {each: barred(each) for each in search.bars})
         if search.primes:
-            return Around(around.scope, around.now, reader)
-        return Around(around.scope, reader, None)
+            return Environment(around.scope, around.now, reader)
+        return Environment(around.scope, reader, None)
 
-    def _index(self, variable: Variable | Barred) -> int:
+    def _index(self, variable: Variable | BarredVariable) -> int:
         """Return the place among the slots."""
-        behind = len(self.variables) if isinstance(variable, Barred) else 0
+        behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
         return variable.index + behind
 
     def _variable(
-        self, node: s.Node, scope: Scope, search: Search, primed: bool
-    ) -> Variable | Barred | None:
+        self, node: s.Node, scope: Scope, search: SearchMode, primed: bool
+    ) -> Variable | BarredVariable | None:
         """Return the variable for which `node` stands, with a prime or without, through names."""
         if isinstance(node, s.Let):
             return self._variable(node.body, self.compiler.within(node, scope), search, primed)
@@ -276,18 +289,20 @@ class Actions:
         if node.arguments:
             return None
         found, _ = self.compiler.meaning(node, scope)
-        if isinstance(found, Variable) or (isinstance(found, Barred) and found in search.bars):
+        if isinstance(found, Variable) or (
+            isinstance(found, BarredVariable) and found in search.bars
+        ):
             return None if primed else found
-        if isinstance(found, ByName):
+        if isinstance(found, Closure):
             return self._variable(found.node, found.scope, search, primed)
         if isinstance(found, Operator) and not self.compiler.is_recursive(found):
-            body, inner = self.compiler.inlined(found, [], Around(scope, NOW, None))
+            body, inner = self.compiler.inlined(found, [], Environment(scope, CURRENT, None))
             return self._variable(body, inner.scope, search, primed)
         return None
 
     # Branches.
 
-    def branch(self, node: s.Node, here: Here) -> list[ast.stmt]:
+    def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
         """Return the code that goes on from `here` for every way in which `node` can be true."""
         around, primes = here.around, here.search.primes
         match node:
@@ -295,9 +310,9 @@ class Actions:
                 return self._all(node.items, here)
             case s.Junction():
                 return self._any([partial(self.branch, item) for item in node.items], here)
-            case s.Quantified(universal=False):
+            case s.Quantifier(universal=False):
                 return self._exists(node, here)
-            case s.Quantified() if self.may_branch(node, around.scope, primes):
+            case s.Quantifier() if self.may_branch(node, around.scope, primes):
                 return self._each(node, here)
             case s.If():
                 test = self.compiler.expression(node.test, self._around(here))
@@ -312,11 +327,11 @@ class Actions:
                 return self._choice(arms, here)
             case s.Let():
                 return self._let(node, here)
-            case s.Subscripted(kind="[]") if primes:
+            case s.SubscriptedAction(kind="[]") if primes:
                 still = s.Apply(node.place, "UNCHANGED", [node.subscript])
                 both = s.Junction(node.place, False, [node.action, still])
                 return self.branch(both, here)
-            case s.Subscripted(kind="<>") if primes:
+            case s.SubscriptedAction(kind="<>") if primes:
                 moves = s.Apply(
                     node.place, "~", [s.Apply(node.place, "UNCHANGED", [node.subscript])]
                 )
@@ -325,20 +340,20 @@ class Actions:
                 return self._applied(node, here)
         return self._test(node, here)
 
-    def _test(self, node: s.Node, here: Here) -> list[ast.stmt]:
+    def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
         """The node is a condition."""
         test = self.compiler.truth(node, self._around(here))
         if isinstance(test, ast.Constant):
             return here.follows() if test.value is True else [ast.Pass()]
         return [ast.If(test, here.follows(), [])]
 
-    def _all(self, items: Sequence[s.Node], here: Here) -> list[ast.stmt]:
+    def _all(self, items: Sequence[s.Node], here: BranchContext) -> list[ast.stmt]:
         if not items:
             return here.follows()
 
-        def rest(values: Values) -> list[ast.stmt]:
+        def rest(values: Slots) -> list[ast.stmt]:
             there = replace(here, values=values)
-            known = all(slot.known is Known.YES for slot in values)
+            known = all(slot.known is SlotState.YES for slot in values)
             if known and items[1:] and not here.search.bars:
                 # As in TLC, the rest is one condition: its ways would all lead to the same state.
                 return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
@@ -346,13 +361,15 @@ class Actions:
 
         return self.branch(items[0], replace(here, then=rest))
 
-    def _any(self, ways: Sequence[Callable[[Here], list[ast.stmt]]], here: Here) -> list[ast.stmt]:
+    def _any(
+        self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
+    ) -> list[ast.stmt]:
         """Several ways, after each of which the same code goes on: it becomes a function."""
-        if isinstance(here.then, Found) or len(ways) == 1:
+        if isinstance(here.then, StateEmitter) or len(ways) == 1:
             return [step for way in ways for step in way(here)]
-        after, ends = self.compiler.fresh("C"), list[tuple[Values, list[ast.expr]]]()
+        after, ends = self.compiler.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
 
-        def go_on(reached: Values) -> list[ast.stmt]:
+        def go_on(reached: Slots) -> list[ast.stmt]:
             given_: list[ast.expr] = []
             ends.append((reached, given_))
             # The arguments are known when all ways are.
@@ -369,7 +386,7 @@ class Actions:
                 joined.append(before)
                 continue
             kinds = {slot.known for slot in slots}
-            known = kinds.pop() if len(kinds) == 1 else Known.MAYBE
+            known = kinds.pop() if len(kinds) == 1 else SlotState.MAYBE
             parameters.append(self.compiler.fresh("p"))
             joined.append(Slot(known, parameters[-1]))
             for slot, (_, given_) in zip(slots, ends, strict=True):
@@ -377,7 +394,7 @@ class Actions:
         body = [*here.then(tuple(joined)), *here.ends()]
         return [ast.FunctionDef(after, signature(parameters), body, []), *steps]
 
-    def _exists(self, node: s.Quantified, here: Here) -> list[ast.stmt]:
+    def _exists(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
         loops, inner = self.compiler.loops(node.bounds, self._around(here), node.place)
         steps = self.branch(node.body, here.within(inner.scope))
         for loop in reversed(loops):
@@ -385,11 +402,11 @@ class Actions:
         return steps
 
     def _loop(
-        self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: Here
+        self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
     ) -> list[ast.stmt]:
         """Return a loop.  Python allows few within each other: a function holds the inner ones."""
         deep = _loops_in(steps)
-        if deep >= DEEP:
+        if deep >= MAX_LOOP_DEPTH:
             inner = self.compiler.fresh("C")
             body = [*steps, *here.ends()]
             definition = ast.FunctionDef(inner, signature(()), body, [])
@@ -398,18 +415,18 @@ class Actions:
         loop.type_comment = str(deep + 1)
         return [loop]
 
-    def _each(self, node: s.Quantified, here: Here) -> list[ast.stmt]:
+    def _each(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
         """`\\A x \\in S : P(x)`, where P can be true in several ways: one x after the other."""
         compiler, values = self.compiler, here.values
         loops, inner = compiler.loops(node.bounds, self._around(here), node.place)
         every, rest = compiler.fresh("D"), compiler.fresh("v")
         slots = tuple(
-            slot if slot.known is Known.YES else Slot(Known.MAYBE, compiler.fresh("p"))
+            slot if slot.known is SlotState.YES else Slot(SlotState.MAYBE, compiler.fresh("p"))
             for slot in values
         )
-        changing = [index for index, slot in enumerate(values) if slot.known is not Known.YES]
+        changing = [index for index, slot in enumerate(values) if slot.known is not SlotState.YES]
 
-        def next_one(reached: Values) -> list[ast.stmt]:
+        def next_one(reached: Slots) -> list[ast.stmt]:
             following = ast.Subscript(name(rest), ast.Slice(const(1)), ast.Load())
             return here.returns(
                 call(every, following, *(name(reached[i].python) for i in changing))
@@ -435,7 +452,7 @@ class Actions:
         match node:
             case s.Junction():
                 return not node.conjunction or some(*node.items)
-            case s.Quantified():
+            case s.Quantifier():
                 names = {name: Value(None) for names, _ in s.bound(node) for name in names}
                 return not node.universal or self.may_branch(node.body, scope.within(names), primes)
             case s.If():
@@ -449,22 +466,24 @@ class Actions:
                 return node.name in BINDING and bool(self.compiler.traits(node, scope) & unknown)
             case s.Apply() if node.name not in s.OPERATORS:
                 found, _ = self.compiler.meaning(node, scope)
-                if isinstance(found, ByName) and not node.arguments:
+                if isinstance(found, Closure) and not node.arguments:
                     return self.may_branch(found.node, found.scope, primes)
                 called = self.compiler.resolved(found)
                 if called is None or self.compiler.is_recursive(called):
                     return bool(self.compiler.traits_of(called) & ACTION)
                 body, inner = self.compiler.inlined(
-                    called, node.arguments, Around(scope, NOW, None)
+                    called, node.arguments, Environment(scope, CURRENT, None)
                 )
                 return self.may_branch(body, inner.scope, primes)
-        return isinstance(node, s.Subscripted | s.Let)
+        return isinstance(node, s.SubscriptedAction | s.Let)
 
-    def _choice(self, arms: list[tuple[ast.expr | None, s.Node]], here: Here) -> list[ast.stmt]:
+    def _choice(
+        self, arms: list[tuple[ast.expr | None, s.Node]], here: BranchContext
+    ) -> list[ast.stmt]:
         """IF and CASE: one arm is taken."""
         mark = self.compiler.fresh("a")
 
-        def way(index: int, there: Here) -> list[ast.stmt]:
+        def way(index: int, there: BranchContext) -> list[ast.stmt]:
             is_this = ast.Compare(name(mark), [ast.Eq()], [const(index)])
             return [ast.If(is_this, self.branch(arms[index][1], there) or [ast.Pass()], [])]
 
@@ -475,7 +494,7 @@ class Actions:
         ways = [partial(way, index) for index in range(len(arms))]
         return [_assign(mark, number), *self._any(ways, here)]
 
-    def _let(self, node: s.Let, here: Here) -> list[ast.stmt]:
+    def _let(self, node: s.Let, here: BranchContext) -> list[ast.stmt]:
         if node.recursive[1:]:  # they may use each other
             return self.branch(
                 node.body, here.within(self.compiler.within(node, here.around.scope))
@@ -510,13 +529,13 @@ class Actions:
         self,
         node: s.Node,
         definition: s.Definition,
-        around: Around,
+        around: Environment,
         steps: list[ast.stmt],
-        then: Then,
-    ) -> Then:
+        then: Continuation,
+    ) -> Continuation:
         """A condition `f[x]`, where LET defines f: TLC generates a successor for every way in which
         the body of f is true, so the code that follows runs as often."""
-        assert isinstance(node, s.At) and isinstance(definition.body, s.Node)
+        assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
         assert definition.function is not None
         count, parameter = self.compiler.fresh(), self.compiler.fresh()
         bound = {str(definition.function[0].patterns[0]): Local(parameter)}
@@ -527,10 +546,10 @@ class Actions:
         number = call(count, self.compiler.plain(node.arguments[0], around))
         return lambda v: [ast.For(target("_"), call("range", number), then(v), [])]
 
-    def _ways(self, node: s.Node, around: Around, named: str, count: str) -> ast.expr:
+    def _ways(self, node: s.Node, around: Environment, named: str, count: str) -> ast.expr:
         """Return in how many ways `node` is true; `count` says it for the function `named`."""
 
-        def ways(part: s.Node, inside: Around = around) -> ast.expr:
+        def ways(part: s.Node, inside: Environment = around) -> ast.expr:
             return self._ways(part, inside, named, count)
 
         compiler = self.compiler
@@ -539,7 +558,7 @@ class Actions:
                 return call("ways_of_all", *(function([], ways(item)) for item in node.items))
             case s.Junction():
                 return call("sum", tuple_([ways(item) for item in node.items]))
-            case s.Quantified():
+            case s.Quantifier():
                 loops, inner = compiler.loops(node.bounds, around, node.place)
                 each = ast.GeneratorExp(ways(node.body, inner), loops)
                 return call("ways_of_each" if node.universal else "sum", each)
@@ -549,11 +568,13 @@ class Actions:
             case s.If():
                 test = compiler.truth(node.test, around)
                 return ast.IfExp(test, ways(node.then), ways(node.other))
-            case s.At(function=s.Apply(name=called), arguments=[argument]) if called == named:
+            case s.FunctionApplication(function=s.Apply(name=called), arguments=[argument]) if (
+                called == named
+            ):
                 return call(count, compiler.plain(argument, around))
         return call("int", compiler.truth(node, around))
 
-    def _applied(self, node: s.Apply, here: Here) -> list[ast.stmt]:
+    def _applied(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
         compiler, scope, primes = self.compiler, here.around.scope, here.search.primes
         if node.name in ("=", "\\in", "\\subseteq") and not node.path:
             variable = self._variable(node.arguments[0], scope, here.search, primes)
@@ -569,7 +590,7 @@ class Actions:
             return self._choice(arms, here)
         elif node.name not in CONDITIONS and node.name not in s.OPERATORS:
             meaning, _ = compiler.meaning(node, scope)
-            if isinstance(meaning, ByName) and not node.arguments:
+            if isinstance(meaning, Closure) and not node.arguments:
                 return self.branch(meaning.node, here.within(meaning.scope))
             meaning = compiler.resolved(meaning) or meaning
             if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
@@ -587,15 +608,19 @@ class Actions:
                 return self._inlined(meaning, node.arguments, here)
         return self._test(node, here)
 
-    def _recursion_assigns(self, meaning: Operator, here: Here) -> bool:
+    def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
         """Is this a recursive action that speaks of a variable which may have no value yet?"""
         traits = self.compiler.traits_of(meaning)
         if traits & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
             return False
-        used = (slot for at, slot in enumerate(here.values) if traits >> FIRST + at & 1)
-        return self.compiler.is_recursive(meaning) and any(u.known is not Known.YES for u in used)
+        used = (slot for at, slot in enumerate(here.values) if traits >> FIRST_VARIABLE + at & 1)
+        return self.compiler.is_recursive(meaning) and any(
+            u.known is not SlotState.YES for u in used
+        )
 
-    def _recursion(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
+    def _recursion(
+        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
+    ) -> list[ast.stmt]:
         """A recursive action is a function, which gets the code that follows as another one."""
         compiler, definition, now = self.compiler, meaning.definition, self._around(here)
         key = meaning, replace(here.search, covers=False)
@@ -605,19 +630,24 @@ class Actions:
             names = {
                 p.name: Local(compiler.fresh(), p.arity, not p.arity) for p in definition.parameters
             }
-            slots = tuple(Slot(Known.MAYBE, compiler.fresh("p")) for _ in self.variables)
+            slots = tuple(Slot(SlotState.MAYBE, compiler.fresh("p")) for _ in self.variables)
 
-            def then(values: Values) -> list[ast.stmt]:
+            def then(values: Slots) -> list[ast.stmt]:
                 return here.returns(call(go_on, *(name(slot.python) for slot in values)))
 
-            inner = Here(Around(meaning.scope.within(names), NOW, None), key[1], slots, then)
+            inner = BranchContext(
+                Environment(meaning.scope.within(names), CURRENT, None), key[1], slots, then
+            )
             parameters = ["s", go_on, *(each.python for each in names.values())]
             parameters += [slot.python for slot in slots]
             code = compiler.code(parameters, [*self.branch(definition.body, inner), *here.ends()])
             compiler.globals[self._recursions[key]] = compiler.globals[code]
         after = compiler.fresh("C")
         reached = tuple(
-            Slot(Known.YES if slot.known is Known.YES else Known.MAYBE, compiler.fresh("p"))
+            Slot(
+                SlotState.YES if slot.known is SlotState.YES else SlotState.MAYBE,
+                compiler.fresh("p"),
+            )
             for slot in here.values
         )
         rest = [*here.then(reached), *here.ends()]
@@ -631,10 +661,10 @@ class Actions:
             *here.returns(call(self._recursions[key], now.now.whole, name(after), *given_)),
         ]
 
-    def _composed(self, node: s.Apply, here: Here) -> list[ast.stmt]:
+    def _composed(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
         """`A \\cdot B`: the steps of B from each state to which A leads."""
         middle, second = self.compiler.fresh(), node.arguments[1]
-        rest = replace(here, around=Around(here.around.scope, Reader(name(middle)), None))
+        rest = replace(here, around=Environment(here.around.scope, StateAccess(name(middle)), None))
         over = self.between(node, here.around)
         if here.search.covers:
             self.composes, over = True, call("passing", over)
@@ -644,7 +674,9 @@ class Actions:
         self.passed += len(states)
         return states
 
-    def _inlined(self, meaning: Operator, arguments: list[s.Node], here: Here) -> list[ast.stmt]:
+    def _inlined(
+        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
+    ) -> list[ast.stmt]:
         """An operator's body, with arguments that are values computed once."""
         compiler, steps, outside = self.compiler, list[ast.stmt](), here.around.scope
         body, inner = compiler.inlined(meaning, arguments, here.around)
@@ -663,17 +695,17 @@ class Actions:
             here = self._covering(meaning.definition.name, here)
         return [*steps, *self.branch(body, replace(here, around=inner))]
 
-    def _unchanged(self, node: s.Node, here: Here) -> list[ast.stmt]:
+    def _unchanged(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
         """`UNCHANGED e`, part by part."""
         while (
             isinstance(node, s.Apply)
             and not node.arguments
             and isinstance(
-                found := self.compiler.meaning(node, here.around.scope)[0], Operator | ByName
+                found := self.compiler.meaning(node, here.around.scope)[0], Operator | Closure
             )
             and found not in here.search.bars
         ):
-            if isinstance(found, ByName):
+            if isinstance(found, Closure):
                 node, here = found.node, here.within(found.scope)
             elif isinstance(found.definition.body, s.Node) and not found.definition.function:
                 node, here = found.definition.body, here.within(found.scope)
@@ -691,7 +723,9 @@ class Actions:
             now = self.compiler.plain(variable.node, here.around.inside(variable.scope))
         return self._bound(variable, now, None, here)
 
-    def _binding(self, node: s.Apply, variable: Variable | Barred, here: Here) -> list[ast.stmt]:
+    def _binding(
+        self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
+    ) -> list[ast.stmt]:
         """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
         now, given_ = self._around(here), node.arguments[1]
         if node.name == "\\subseteq":
@@ -703,15 +737,19 @@ class Actions:
         return self._bound(variable, None, over, here)
 
     def _bound(
-        self, variable: Variable | Barred, value: ast.expr | None, over: ast.expr | None, here: Here
+        self,
+        variable: Variable | BarredVariable,
+        value: ast.expr | None,
+        over: ast.expr | None,
+        here: BranchContext,
     ) -> list[ast.stmt]:
         """Give the variable a value, or compare it with the one that it has."""
         values, index = here.values, self._index(variable)
         known, former = _slot(values, index)
         place = self.compiler.fresh("p")
         before = [_slot(values, i) for i in range(index)]
-        bound = (*before, Slot(Known.YES, place), *values[index + 1 :])
-        if known is Known.NO:
+        bound = (*before, Slot(SlotState.YES, place), *values[index + 1 :])
+        if known is SlotState.NO:
             if value is not None:
                 return [_assign(place, value), *here.then(bound)]
             assert over is not None
@@ -723,7 +761,7 @@ class Actions:
             assert over is not None
             test = call("member", name(former), over)
             choices = self.compiler.ordered(over)
-        if known is Known.YES:
+        if known is SlotState.YES:
             return [ast.If(test, here.follows(), [])]
         kept = ast.IfExp(test, tuple_([name(former)]), tuple_([]))
         free = ast.Compare(name(former), [ast.Is()], [name("UNBOUND")])
@@ -771,11 +809,11 @@ def _loops_in(steps: list[ast.stmt]) -> int:
     )
 
 
-def _slot(values: Values, index: int) -> Slot:
-    return values[index] if index < len(values) else FREE
+def _slot(values: Slots, index: int) -> Slot:
+    return values[index] if index < len(values) else UNASSIGNED
 
 
-def _whole(values: Values) -> ast.expr:
+def _whole(values: Slots) -> ast.expr:
     return tuple_([name(slot.python) for slot in values])
 
 
@@ -801,7 +839,7 @@ def ways_of_all(*parts: Callable[[], int]) -> int:
 def _is_value_of(node: s.Node, definition: s.Definition) -> bool:
     """Is `node` f[x], and `definition` f[y \\in S] == ...?"""
     return (
-        isinstance(node, s.At)
+        isinstance(node, s.FunctionApplication)
         and isinstance(node.function, s.Apply)
         and node.function.name == definition.name
         and len(node.arguments) == 1

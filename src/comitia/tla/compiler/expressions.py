@@ -13,22 +13,23 @@ from dataclasses import dataclass, field
 from itertools import pairwise, zip_longest
 from typing import Any
 
-from comitia.tla import caches, set_operators, strict_equality
+from comitia.tla import set_operators, strict_equality
 from comitia.tla import values as v
+from comitia.tla.compiler import caches
 from comitia.tla.compiler.strictness import Strictness
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.stdlib.standard import PRELUDE, Builtin, Effect, at_level
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import (
-    Barred,
-    ByName,
+    BarredVariable,
+    Closure,
     Local,
     Meaning,
     Namespace,
     Operator,
-    Passing,
+    PassingMode,
     Scope,
-    Unknown,
+    UnsetConstant,
     Value,
     Variable,
 )
@@ -38,23 +39,23 @@ STATE, ACTION, TEMPORAL, LOCAL, FILES, RANDOM, REGISTERS = 1, 2, 4, 8, 16, 32, 6
 """The things on which an expression may depend; 0 for constants."""
 IMPURE = RANDOM | REGISTERS
 EFFECTS = {None: 0, Effect.READS: FILES, Effect.RANDOM: RANDOM, Effect.OTHER: REGISTERS}
-FIRST = 7
+FIRST_VARIABLE = 7
 """The bit of the first variable; the others follow, so that it is known which are used."""
 NEVER = 1 << 30
-FEW = 64
+SMALL_SET = 64
 """Parts of smaller sets are written out at once."""
-MANY = 1 << 16
+MAX_EAGER_DOMAIN = 1 << 16
 """A function on a larger set computes its values when they are asked for."""
 BUILT_IN = {"BOOLEAN": v.BOOLEAN, "STRING": v.STRING}
 
-EVERYTHING = "a checker needs a set here: write \\in"
-ANYTHING = (
+UNBOUNDED_QUANTIFIER = "a checker needs a set here: write \\in"
+UNBOUNDED_CHOOSE = (
     "a checker cannot choose from everything: give the set, or replace the definition in the "
     "configuration"
 )
 """Both are errors only where the expression is evaluated: most such definitions are replaced."""
 
-UNFOLDED = (*v.FAILS, NameError)  # the last: a recursive operator being compiled
+FOLDING_ERRORS = (*v.EVALUATION_ERRORS, NameError)  # the last: a recursive operator being compiled
 """Errors by which a constant expression is found to have no value, or none yet."""
 
 
@@ -98,14 +99,14 @@ def choose(values: Any, test: Callable[[Any], Any]) -> Any:
 
 def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
     """`[x \\in over |-> rule(x)]`"""
-    if type(over) is not frozenset and v.most(v.as_set(over)) > MANY:
-        return v.Computed(over, rule)
+    if type(over) is not frozenset and v.size_bound(v.as_set(over)) > MAX_EAGER_DOMAIN:
+        return v.LazyFunction(over, rule)
     return v.function({key: v.plain(rule(key)) for key in v.ordered(over)})
 
 
-def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.Computed:
+def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyFunction:
     """A function whose rule uses the function itself."""
-    found = v.Computed(v.as_set(over), lambda argument: rule(argument))
+    found = v.LazyFunction(v.as_set(over), lambda argument: rule(argument))
     rule = make(found)
     return found
 
@@ -149,7 +150,7 @@ RUNTIME = {
     "Function": v.Function,
     "elements": v.elements,
     "no_value": v.no_value,
-    "beyond": v.beyond,
+    "beyond": v.beyond_limit,
     "unpacked": unpacked,
     "tuples": tuples,
     "Subsets": v.Subsets,
@@ -165,7 +166,7 @@ RUNTIME = {
     "difference": set_operators.difference,
     "big_union": set_operators.big_union,
     "union_of": set_operators.union_of,
-    "Filtered": v.Filtered,
+    "Filtered": v.FilteredSet,
     "true": v.true,
     "TRUE": v.TRUE,
     "FALSE": v.FALSE,
@@ -206,14 +207,14 @@ def target(pattern: str | tuple[str, ...]) -> ast.expr:
 
 
 @dataclass(slots=True)
-class Reader:
+class StateAccess:
     """Where the generated code finds the values of the variables."""
 
     whole: ast.expr
     """The state, as a tuple."""
     parts: dict[int, ast.expr] | None = None
     """Variables that are found elsewhere: a successor that is not complete yet."""
-    barred: dict[Barred, ast.expr] = field(default_factory=dict)
+    barred: dict[BarredVariable, ast.expr] = field(default_factory=dict)
     """The variables of an instance, in an ENABLED of that instance."""
 
     def variable(self, variable: Variable) -> ast.expr:
@@ -222,19 +223,19 @@ class Reader:
         return ast.Subscript(self.whole, const(variable.index), ast.Load())
 
 
-NOW, THEN = Reader(name("s")), Reader(name("t"))
+CURRENT, NEXT = StateAccess(name("s")), StateAccess(name("t"))
 
 
 @dataclass(slots=True)
-class Around:
+class Environment:
     """The surroundings of an expression: the names, this state, and the next one if it has one."""
 
     scope: Scope
-    now: Reader
-    then: Reader | None
+    now: StateAccess
+    then: StateAccess | None
 
-    def inside(self, scope: Scope) -> Around:
-        return Around(scope, self.now, self.then)
+    def inside(self, scope: Scope) -> Environment:
+        return Environment(scope, self.now, self.then)
 
 
 class Compiler:
@@ -245,7 +246,7 @@ class Compiler:
         self.globals |= {"record": caches.records(), "ordered": caches.orders()}
         self.places: list[Place] = []
         self._fresh = 0
-        self._functions: dict[tuple[Operator, tuple[Passing, ...]], str] = {}
+        self._functions: dict[tuple[Operator, tuple[PassingMode, ...]], str] = {}
         self._strictness = Strictness(lambda node, scope: self.meaning(node, scope)[0])
         self._recursive: dict[s.Definition, bool] = {}
         self._drawn_once: set[Operator] = set()
@@ -270,8 +271,8 @@ class Compiler:
         instance by their names, such as I!Op."""
         self.inner: Callable[[s.Definition, Scope], dict[str, Meaning]] = lambda *_: {}
         """Makes the meanings of a definition within a LET, which may be an INSTANCE."""
-        self.enabled: Callable[[s.Node, Around], ast.expr] = _no_enabled
-        self.between: Callable[[s.Apply, Around], ast.expr] = _no_enabled
+        self.enabled: Callable[[s.Node, Environment], ast.expr] = _no_enabled
+        self.between: Callable[[s.Apply, Environment], ast.expr] = _no_enabled
 
     # Names and places.
 
@@ -292,7 +293,7 @@ class Compiler:
     def ordered(self, over: ast.expr) -> ast.expr:
         """Return the elements of a set in their order, once and for all if they are known."""
         known = self.known(over)
-        if isinstance(known, frozenset | range) and v.size(known) < FEW:
+        if isinstance(known, frozenset | range) and v.size(known) < SMALL_SET:
             return self.constant(tuple(v.ordered(known)))
         if isinstance(over, ast.Call) and _callee(over) == "elements":
             over = over.args[0]
@@ -317,7 +318,7 @@ class Compiler:
             return call("tuples", over, const(len(pattern)))
         known, over = self.known(over), self._written(over)
         is_small = v.is_set(known) and not set_operators.is_large(known)
-        return over if is_small or _callee(over) in WRITTEN else call("elements", over)
+        return over if is_small or _callee(over) in ENUMERATED_SETS else call("elements", over)
 
     def mark(self, node: ast.expr, place: Place) -> ast.expr:
         """Give `node` the line number that stands for `place`."""
@@ -352,7 +353,7 @@ class Compiler:
         match node:
             case s.Literal():
                 return 0
-            case s.Former():
+            case s.OldValue():
                 return self.traits_of(scope.get("@"))
             case s.Except():
                 inner = scope.within({"@": Value(None)})
@@ -364,7 +365,7 @@ class Compiler:
                 return found
             case s.Apply():
                 return self._applied(node, scope)
-            case s.Subscripted():
+            case s.SubscriptedAction():
                 found = self.traits(node.action, scope) | self.traits(node.subscript, scope)
                 return found | ACTION | (TEMPORAL if node.kind in ("WF", "SF") else 0)
             case s.Let():
@@ -406,7 +407,7 @@ class Compiler:
         match meaning:
             case Variable():
                 return True
-            case ByName(node=inner, scope=around):
+            case Closure(node=inner, scope=around):
                 return self.only_variables(inner, around)
             case Operator(definition=definition, scope=around):
                 return isinstance(definition.body, s.Node) and (
@@ -443,7 +444,9 @@ class Compiler:
             assert called is not None
             fits = len(called.definition.parameters) == len(node.arguments)
             if fits and not self.is_recursive(called):
-                body, inner = self.inlined(called, node.arguments, Around(scope, NOW, THEN))
+                body, inner = self.inlined(
+                    called, node.arguments, Environment(scope, CURRENT, NEXT)
+                )
                 return self.traits(body, inner.scope)
         for argument in arguments:
             found |= self.traits(argument, scope)
@@ -452,10 +455,10 @@ class Compiler:
     def traits_of(self, meaning: Meaning | None) -> int:
         match meaning:
             case Variable():
-                return STATE | 1 << FIRST + meaning.index
+                return STATE | 1 << FIRST_VARIABLE + meaning.index
             case Local():
                 return LOCAL
-            case ByName():
+            case Closure():
                 return self.traits(meaning.node, meaning.scope)
             case Builtin():
                 return EFFECTS[meaning.effect]
@@ -513,7 +516,7 @@ class Compiler:
         if called is None:
             return set()
         for parameter, argument in zip(called.definition.parameters, arguments, strict=False):
-            handed = self.resolved(ByName(argument, scope)) if parameter.arity else None
+            handed = self.resolved(Closure(argument, scope)) if parameter.arity else None
             if handed is not None and self._primed_parameters(handed):
                 return set(range(len(arguments)))  # it may be applied to any of them
         return self._primed_parameters(called)
@@ -523,10 +526,10 @@ class Compiler:
         match meaning:
             case Operator():
                 return meaning
-            case ByName(node=s.Lambda() as node):
+            case Closure(node=s.Lambda() as node):
                 definition = s.Definition(node.place, "LAMBDA", node.parameters, node.body)
                 return Operator(definition, meaning.scope)
-            case ByName(node=s.Apply(arguments=[]) as node):
+            case Closure(node=s.Apply(arguments=[]) as node):
                 with suppress(SpecError):
                     return self.resolved(self.meaning(node, meaning.scope)[0])
         return None
@@ -557,7 +560,7 @@ class Compiler:
                 for part in parts:
                     found |= self._primed(part, inner, under or definition.name in found) - {*own}
             return found
-        if isinstance(node, s.Former):
+        if isinstance(node, s.OldValue):
             return {"@"} if under else set()
         found, places = set(), set[int]()
         if isinstance(node, s.Apply):
@@ -570,7 +573,7 @@ class Compiler:
                     places = self.primes(self.meaning(node, scope)[0], node.arguments, scope)
             # The arguments of an instance follow, and may stand for its variables.
             places = places.union(range(len(node.arguments), len(s.all_parts(node))))
-        under = under or isinstance(node, s.Subscripted)
+        under = under or isinstance(node, s.SubscriptedAction)
         changes = node.changes if isinstance(node, s.Except) else ()
         for at, part in enumerate(s.all_parts(node)):
             has_own = any(part is value for _, value in changes)
@@ -585,7 +588,7 @@ class Compiler:
         names = scope
         for at, (step, arguments) in enumerate(node.path):
             space = names.get(step)
-            while isinstance(space, ByName) and isinstance(space.node, s.Apply):
+            while isinstance(space, Closure) and isinstance(space.node, s.Apply):
                 space = space.scope.get(space.node.name)
             if isinstance(space, Operator):
                 steps = [*node.path[at:], (node.name, node.arguments)]
@@ -610,7 +613,7 @@ class Compiler:
 
     # Expressions.
 
-    def expression(self, node: s.Node, around: Around) -> ast.expr:
+    def expression(self, node: s.Node, around: Environment) -> ast.expr:
         """Return Python for `node`.  Constants are computed at once; those that read files, when
         they are first needed."""
         traits = LOCAL if isinstance(node, s.Literal) else self.traits(node, around.scope)
@@ -621,7 +624,7 @@ class Compiler:
             return call(self.constant(Lazy(self.globals[self.code((), found)])))
         return found
 
-    def _folded(self, node: s.Node, around: Around) -> ast.expr | None:
+    def _folded(self, node: s.Node, around: Environment) -> ast.expr | None:
         """Return the value of a constant expression; None where it has none, which is an error only
         if it is asked for."""
         try:
@@ -629,12 +632,12 @@ class Compiler:
             if isinstance(body, ast.Lambda):
                 return body
             value = self.globals[self.code((), body)]()
-            is_few = type(value) is range and v.size(value) < FEW
+            is_few = type(value) is range and v.size(value) < SMALL_SET
             return self.constant(frozenset(value) if is_few else value)
-        except UNFOLDED:
+        except FOLDING_ERRORS:
             return None
 
-    def truth(self, node: s.Node, around: Around) -> ast.expr:
+    def truth(self, node: s.Node, around: Environment) -> ast.expr:
         """As `expression`; whatever is neither TRUE nor FALSE raises EvalError."""
         found = self.expression(node, around)
         return found if self.is_truth(found) else self.mark(call("true", found), node.place)
@@ -651,10 +654,10 @@ class Compiler:
             case ast.IfExp():
                 return self.is_truth(found.body) and self.is_truth(found.orelse)
             case ast.Call(func=ast.Name(id=called)):
-                return called in TRUTHS or called in self._truths
+                return called in PREDICATES or called in self._truths
         return False
 
-    def plain(self, node: s.Node, around: Around) -> ast.expr:
+    def plain(self, node: s.Node, around: Environment) -> ast.expr:
         """As `expression`, for a part of a value: a set that is only described is written out."""
         found = self._written(self.expression(node, around))
         if self.is_truth(found):
@@ -664,7 +667,7 @@ class Compiler:
         if isinstance(found, ast.Constant):
             return found
         if (known := self.known(found)) is not None:
-            with suppress(*v.FAILS):  # an error only if the code gets here
+            with suppress(*v.EVALUATION_ERRORS):  # an error only if the code gets here
                 return self.constant(v.plain(known))
         if self._is_plain(found):
             return found
@@ -681,15 +684,20 @@ class Compiler:
                 return self._is_plain(found.args[0])
             case ast.Call(func=ast.Name(id="union")):
                 return all(map(self._is_plain, found.args))
-        if self.is_number(found) or _callee(found) in (*WRITTEN, "tuple", "Function", "record"):
+        if self.is_number(found) or _callee(found) in (
+            *ENUMERATED_SETS,
+            "tuple",
+            "Function",
+            "record",
+        ):
             return True
         return isinstance(found, ast.Tuple) or type(self.known(found)) in v.PLAIN
 
-    def held(self, node: s.Node, around: Around) -> tuple[ast.expr, bool]:
+    def held(self, node: s.Node, around: Environment) -> tuple[ast.expr, bool]:
         """Return the value that a name is to hold, and whether it is certain to be plain."""
         found = self.expression(node, around)
         if (known := self.known(found)) is not None:
-            with suppress(*v.FAILS):
+            with suppress(*v.EVALUATION_ERRORS):
                 found = self.constant(set_operators.held(known))
         if self.is_truth(found):
             return ast.IfExp(found, name("TRUE"), name("FALSE")), True
@@ -699,23 +707,23 @@ class Compiler:
             return found, False
         return self.mark(call("held", found), node.place), False
 
-    def lazy(self, node: s.Node, around: Around) -> ast.expr:
+    def lazy(self, node: s.Node, around: Environment) -> ast.expr:
         """Return a function that computes such a value when it is first called."""
         return _delayed(self.held(node, around)[0])
 
-    def _expression(self, node: s.Node, around: Around) -> ast.expr:
-        reader: Callable[[Compiler, Any, Around], ast.expr] = READERS[type(node)]
+    def _expression(self, node: s.Node, around: Environment) -> ast.expr:
+        reader: Callable[[Compiler, Any, Environment], ast.expr] = READERS[type(node)]
         return reader(self, node, around)
 
-    def literal(self, node: s.Literal, around: Around) -> ast.expr:
+    def literal(self, node: s.Literal, around: Environment) -> ast.expr:
         return const(node.value)
 
-    def junction(self, node: s.Junction, around: Around) -> ast.expr:
+    def junction(self, node: s.Junction, around: Environment) -> ast.expr:
         if len(node.items) == 1:
             return self.expression(node.items[0], around)
         kind: ast.boolop = ast.And() if node.conjunction else ast.Or()
         items = list(node.items)
-        if node.conjunction and around.then is THEN:
+        if node.conjunction and around.then is NEXT:
             # Both states are known, and most actions fail at the variables that they leave alone.
             items.sort(key=lambda item: not self._is_frame(item, around.scope))
         return ast.BoolOp(kind, [self.truth(item, around) for item in items])
@@ -728,7 +736,7 @@ class Compiler:
             and self.only_variables(node.arguments[0], scope)
         )
 
-    def apply(self, node: s.Apply, around: Around) -> ast.expr:
+    def apply(self, node: s.Apply, around: Environment) -> ast.expr:
         if not node.path and (core := CORE.get(node.name)) is not None:
             if not node.arguments:
                 return self.lambda_(_as_lambda(node, s.OPERATORS[node.name]), around)
@@ -739,7 +747,7 @@ class Compiler:
         return self.applied(meaning, node.arguments, around, node)
 
     def applied(
-        self, meaning: Meaning, arguments: list[s.Node], around: Around, node: s.Apply
+        self, meaning: Meaning, arguments: list[s.Node], around: Environment, node: s.Apply
     ) -> ast.expr:
         """Return Python for `meaning` with these arguments."""
         match meaning:
@@ -754,9 +762,9 @@ class Compiler:
                 if meaning.lazy:
                     found = call(found)
                 return self._called(meaning, arguments, around) if arguments else found
-            case Barred() if meaning in around.now.barred:
+            case BarredVariable() if meaning in around.now.barred:
                 return around.now.barred[meaning]
-            case ByName():
+            case Closure():
                 inner = around.inside(meaning.scope)
                 if not arguments:
                     return self.expression(meaning.node, inner)
@@ -765,33 +773,33 @@ class Compiler:
                 return self.built_in(meaning, arguments, around, node)
             case Operator():
                 return self.operator(meaning, arguments, around, node)
-            case Unknown():
+            case UnsetConstant():
                 raise SpecError(
                     f"constant {meaning.name} has no value: give it in the configuration",
                     node.place,
                 )
         raise SpecError(f"{node.name} is an instance of a module, and no value", node.place)
 
-    def _called(self, meaning: Local, arguments: list[s.Node], around: Around) -> ast.expr:
+    def _called(self, meaning: Local, arguments: list[s.Node], around: Environment) -> ast.expr:
         """Apply an operator of LET, or a parameter."""
         given = []
         for argument, passing in zip_longest(arguments, meaning.passing or ()):
-            if passing is Passing.LAZY:
+            if passing is PassingMode.LAZY:
                 given.append(self.lazy(argument, around))
-            elif passing is Passing.HELD:
+            elif passing is PassingMode.HELD:
                 given.append(self.held(argument, around)[0])
             else:
                 given.append(self.plain(argument, around))
         return call(meaning.python, *given)
 
     def _by_name(
-        self, meaning: ByName, arguments: list[s.Node], around: Around, node: s.Apply
+        self, meaning: Closure, arguments: list[s.Node], around: Environment, node: s.Apply
     ) -> ast.expr:
         """Apply an operator that was handed over by its name or as a LAMBDA."""
         handed = meaning.node
         if isinstance(handed, s.Lambda):
             given = {
-                p.name: ByName(argument, around.scope)
+                p.name: Closure(argument, around.scope)
                 for p, argument in zip(handed.parameters, arguments, strict=True)
             }
             return self.expression(handed.body, around.inside(meaning.scope.within(given)))
@@ -803,7 +811,7 @@ class Compiler:
         raise SpecError(f"{node.name} is no operator", node.place)
 
     def built_in(
-        self, meaning: Builtin, arguments: list[s.Node], around: Around, node: s.Apply
+        self, meaning: Builtin, arguments: list[s.Node], around: Environment, node: s.Apply
     ) -> ast.expr:
         if len(arguments) != meaning.arity:
             raise SpecError(f"{node.name} takes {meaning.arity} arguments", node.place)
@@ -827,7 +835,7 @@ class Compiler:
         return isinstance(found, ast.BinOp) or _callee(found) in self._numbers
 
     def operator(
-        self, meaning: Operator, arguments: list[s.Node], around: Around, node: s.Apply
+        self, meaning: Operator, arguments: list[s.Node], around: Environment, node: s.Apply
     ) -> ast.expr:
         definition = meaning.definition
         if not arguments and definition.parameters:
@@ -866,22 +874,22 @@ class Compiler:
                 found, is_plain = self.held(argument, around)
             if parameter.arity or needed or _is_at_hand(found):
                 given.append(found)
-                passing.append(Passing.PLAIN if is_plain else Passing.HELD)
+                passing.append(PassingMode.PLAIN if is_plain else PassingMode.HELD)
             else:
                 given.append(_delayed(found))
-                passing.append(Passing.LAZY)
+                passing.append(PassingMode.LAZY)
         return call(self.function_of(meaning, traits, tuple(passing)), *states, *given)
 
     def _hands_over_lazy(self, meaning: Operator, arguments: list[s.Node], scope: Scope) -> bool:
         """Is one of the arguments an operator that may leave an argument of its own unused?"""
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
-            handed = self.resolved(ByName(argument, scope)) if parameter.arity else None
+            handed = self.resolved(Closure(argument, scope)) if parameter.arity else None
             if handed is not None and not all(self._strictness.of(handed)):
                 return not self.is_recursive(meaning) and not self.traits(argument, scope) & ACTION
         return False
 
     def _with_operators_by_name(
-        self, meaning: Operator, arguments: list[s.Node], around: Around
+        self, meaning: Operator, arguments: list[s.Node], around: Environment
     ) -> ast.expr:
         """Return the body of an operator, whose other arguments are computed at most once."""
         body, inner = self.inlined(meaning, arguments, around)
@@ -892,25 +900,25 @@ class Compiler:
                 given[local.python] = self.lazy(argument, around)
         return call(function([*given], self.expression(body, inner)), *given.values())
 
-    def _parameter(self, parameter: s.Parameter, passing: Passing) -> Local:
-        local = Local(self.fresh(), parameter.arity, lazy=passing is Passing.LAZY)
-        if passing is Passing.HELD:
+    def _parameter(self, parameter: s.Parameter, passing: PassingMode) -> Local:
+        local = Local(self.fresh(), parameter.arity, lazy=passing is PassingMode.LAZY)
+        if passing is PassingMode.HELD:
             self._held.add(local.python)
         return local
 
-    def _reads_barred(self, around: Around, traits: int) -> bool:
+    def _reads_barred(self, around: Environment, traits: int) -> bool:
         """Has the code to read variables that no state has?"""
         barred = around.now.barred or (around.then is not None and around.then.barred)
         return bool(traits & (STATE | ACTION) and barred)
 
-    def _next(self, around: Around, node: s.Node) -> Reader:
+    def _next(self, around: Environment, node: s.Node) -> StateAccess:
         if around.then is None:
             raise SpecError("there is no next state here for a primed variable", node.place)
         return around.then
 
     def inlined(
-        self, meaning: Operator, arguments: list[s.Node], around: Around
-    ) -> tuple[s.Node, Around]:
+        self, meaning: Operator, arguments: list[s.Node], around: Environment
+    ) -> tuple[s.Node, Environment]:
         """Return the body with the arguments put in by name, and what it is compiled in."""
         body, parameters = meaning.definition.body, meaning.definition.parameters
         assert isinstance(body, s.Node)
@@ -922,7 +930,7 @@ class Compiler:
             body = s.FunctionOf(meaning.definition.place, meaning.definition.function, body)
         return body, around.inside(meaning.scope.within(given))
 
-    def function_of(self, meaning: Operator, traits: int, passing: tuple[Passing, ...]) -> str:
+    def function_of(self, meaning: Operator, traits: int, passing: tuple[PassingMode, ...]) -> str:
         """Return the name of the Python function for an operator that gets its arguments so."""
         if (meaning, passing) not in self._functions:
             definition = meaning.definition
@@ -930,7 +938,7 @@ class Compiler:
             pairs = zip(definition.parameters, passing, strict=True)
             names = {p.name: self._parameter(p, how) for p, how in pairs}
             states = ["s"] * bool(traits & STATE) + ["t"] * bool(traits & ACTION)
-            around = Around(meaning.scope.within(dict(names)), NOW, THEN)
+            around = Environment(meaning.scope.within(dict(names)), CURRENT, NEXT)
             assert isinstance(definition.body, s.Node)
             try:
                 if definition.function is None:
@@ -944,14 +952,14 @@ class Compiler:
             if self.is_truth(body):
                 self._truths.add(key)
             code = self.globals[made]
-            only_state = traits % (1 << FIRST) == STATE
+            only_state = traits % (1 << FIRST_VARIABLE) == STATE
             if only_state and not definition.parameters and _is_costly(body):
-                used = [traits >> at & 1 for at in range(FIRST, traits.bit_length())]
+                used = [traits >> at & 1 for at in range(FIRST_VARIABLE, traits.bit_length())]
                 code = caches.definition(code, used)
             self.globals[key] = Lazy(code) if meaning in self._drawn_once else code
         return self._functions[meaning, passing]
 
-    def defined(self, definition: s.Definition, around: Around) -> ast.expr:
+    def defined(self, definition: s.Definition, around: Environment) -> ast.expr:
         """`f[x \\in S] == e`, where e may use f."""
         assert definition.function is not None and isinstance(definition.body, s.Node)
         own = self.fresh()
@@ -960,7 +968,7 @@ class Compiler:
         return call("recursive", over, function([own], rule))
 
     def rule(
-        self, bounds: list[s.Bound], body: s.Node, around: Around, inner: Around
+        self, bounds: list[s.Bound], body: s.Node, around: Environment, inner: Environment
     ) -> tuple[ast.expr, ast.expr]:
         """Return the domain of a function, and a Python function of one argument for its values."""
         overs: list[ast.expr] = []
@@ -994,7 +1002,7 @@ class Compiler:
         names.update({part: Local(local) for part, local in zip(pattern, found, strict=True)})
         return found
 
-    def handed(self, meaning: Operator, around: Around) -> ast.expr:
+    def handed(self, meaning: Operator, around: Environment) -> ast.expr:
         """Return an operator that is handed to another as a Python function."""
         definition = meaning.definition
         assert isinstance(definition.body, s.Node)
@@ -1003,50 +1011,50 @@ class Compiler:
             whole = _as_lambda(s.Apply(definition.place, definition.name), len(whole.parameters))
         return self.lambda_(whole, around.inside(meaning.scope))
 
-    def lambda_(self, node: s.Lambda, around: Around) -> ast.expr:
+    def lambda_(self, node: s.Lambda, around: Environment) -> ast.expr:
         names = {p.name: Local(self.fresh(), p.arity) for p in node.parameters}
         inner = around.inside(around.scope.within(dict(names)))
         return function([n.python for n in names.values()], self.plain(node.body, inner))
 
     def loops(
-        self, bounds: list[s.Bound], around: Around, place: Place
-    ) -> tuple[list[ast.comprehension], Around]:
+        self, bounds: list[s.Bound], around: Environment, place: Place
+    ) -> tuple[list[ast.comprehension], Environment]:
         """Return the loops over `bounds`, and what is compiled inside of them."""
         found, names = [], dict[str, Meaning]()
         for bound in bounds:
             for pattern in bound.patterns:
                 if bound.over is None:
-                    over = self.mark(call("beyond", const(EVERYTHING)), place)
+                    over = self.mark(call("beyond", const(UNBOUNDED_QUANTIFIER)), place)
                 else:
                     over = self.elements(self.expression(bound.over, around), pattern)
                 local = target(self._local(pattern, names))
                 found.append(ast.comprehension(local, over, [], 0))
         return found, around.inside(around.scope.within(names))
 
-    def quantified(self, node: s.Quantified, around: Around) -> ast.expr:
+    def quantified(self, node: s.Quantifier, around: Environment) -> ast.expr:
         loops, inner = self.loops(node.bounds, around, node.place)
         found = ast.GeneratorExp(self.truth(node.body, inner), loops)
         return call("all" if node.universal else "any", found)
 
-    def choose(self, node: s.Choose, around: Around) -> ast.expr:
+    def choose(self, node: s.Choose, around: Environment) -> ast.expr:
         if node.over is None:
-            return call("beyond", const(ANYTHING))
+            return call("beyond", const(UNBOUNDED_CHOOSE))
         bound = [s.Bound([node.pattern], node.over)]
         over, rule = self.rule(bound, node.body, around, around)
         return call("choose", over, rule)
 
-    def set_of(self, node: s.SetOf, around: Around) -> ast.expr:
+    def set_of(self, node: s.SetOf, around: Environment) -> ast.expr:
         found = call("frozenset", tuple_([self.plain(item, around) for item in node.items]))
         return call("distinct", found) if node.items[1:] else found
 
-    def filter(self, node: s.Filter, around: Around) -> ast.expr:
+    def filter(self, node: s.SetFilter, around: Environment) -> ast.expr:
         (loop,), inner = self.loops([s.Bound([node.pattern], node.over)], around, node.place)
         test = self.truth(node.body, inner)
         loop.ifs = [test]
         item = _loaded(loop.target)
         made = call("frozenset", ast.ListComp(item, [loop]))
         whole = self.known(loop.iter)
-        if isinstance(whole, frozenset | range) and v.size(whole) < FEW:
+        if isinstance(whole, frozenset | range) and v.size(whole) < SMALL_SET:
             return made
         if isinstance(item, ast.Name):
             asks = function([item.id], test)
@@ -1057,16 +1065,16 @@ class Compiler:
         over = self.expression(node.over, around)
         return call("Filtered", over, asks, function([], made))
 
-    def image(self, node: s.Image, around: Around) -> ast.expr:
+    def image(self, node: s.SetMap, around: Environment) -> ast.expr:
         loops, inner = self.loops(node.bounds, around, node.place)
         return call(
             "frozenset", ast.ListComp(_by_value(self.plain(node.item, inner), loops), loops)
         )
 
-    def function_like(self, node: s.FunctionOf, around: Around) -> ast.expr:
+    def function_like(self, node: s.FunctionOf, around: Environment) -> ast.expr:
         over, rule = self.rule(node.bounds, node.body, around, around)
         keys = self.known(over)
-        is_small = isinstance(keys, frozenset | range) and 0 < v.size(keys) <= MANY
+        is_small = isinstance(keys, frozenset | range) and 0 < v.size(keys) <= MAX_EAGER_DOMAIN
         if is_small and isinstance(rule, ast.Lambda):
             # The domain is known: no need to look at it each time.
             items, parameter = v.ordered(keys), rule.args.args[0].arg
@@ -1077,11 +1085,11 @@ class Compiler:
             return call("Function", ast.DictComp(name(parameter), value, [loop]))
         return call("mapping", over, rule)
 
-    def function_set(self, node: s.FunctionSet, around: Around) -> ast.expr:
+    def function_set(self, node: s.FunctionSet, around: Environment) -> ast.expr:
         parts = (node.domain, node.range)
         return call("Functions", *(self.expression(part, around) for part in parts))
 
-    def record(self, node: s.RecordOf, around: Around) -> ast.expr:
+    def record(self, node: s.RecordOf, around: Environment) -> ast.expr:
         read = self.expression if node.of_sets else self.plain
         keys = tuple(key for key, _ in node.fields)
         items = [read(value, around) for _, value in node.fields]
@@ -1089,15 +1097,15 @@ class Compiler:
             return call("Records", ast.Dict([*map(const, keys)], items))
         return call("record", const(keys), *items)
 
-    def tuple_of(self, node: s.TupleOf, around: Around) -> ast.expr:
+    def tuple_of(self, node: s.TupleOf, around: Environment) -> ast.expr:
         return tuple_([self.plain(item, around) for item in node.items])
 
-    def at(self, node: s.At, around: Around) -> ast.expr:
+    def at(self, node: s.FunctionApplication, around: Environment) -> ast.expr:
         arguments = [self.plain(argument, around) for argument in node.arguments]
         key = arguments[0] if len(arguments) == 1 else tuple_(arguments)
         return call("at", self.expression(node.function, around), key)
 
-    def except_(self, node: s.Except, around: Around) -> ast.expr:
+    def except_(self, node: s.Except, around: Environment) -> ast.expr:
         found = self.expression(node.function, around)
         for path, value in node.changes:
             if "@" in self._primed(value, around.scope, False):
@@ -1108,17 +1116,17 @@ class Compiler:
             found = call("changed", found, tuple_([self.plain(k, around) for k in path]), new)
         return found
 
-    def former(self, node: s.Former, around: Around) -> ast.expr:
+    def former(self, node: s.OldValue, around: Environment) -> ast.expr:
         found = around.scope.get("@")
         if not isinstance(found, Local):
             raise SpecError("@ has a meaning only in the new value of an EXCEPT", node.place)
         return name(found.python)
 
-    def if_(self, node: s.If, around: Around) -> ast.expr:
+    def if_(self, node: s.If, around: Environment) -> ast.expr:
         then, other = self.expression(node.then, around), self.expression(node.other, around)
         return ast.IfExp(self.truth(node.test, around), then, other)
 
-    def case(self, node: s.Case, around: Around) -> ast.expr:
+    def case(self, node: s.Case, around: Environment) -> ast.expr:
         if node.other is not None:
             found = self.expression(node.other, around)
         else:
@@ -1127,7 +1135,7 @@ class Compiler:
             found = ast.IfExp(self.truth(test, around), self.expression(value, around), found)
         return found
 
-    def let(self, node: s.Let, around: Around) -> ast.expr:
+    def let(self, node: s.Let, around: Environment) -> ast.expr:
         if not node.definitions:
             return self.expression(node.body, around)
         if node.recursive[1:]:  # they may use each other
@@ -1147,7 +1155,7 @@ class Compiler:
         return call(function([meaning.python], self.expression(rest, around.inside(inner))), value)
 
     def local_definition(
-        self, definition: s.Definition, rest: s.Node, around: Around
+        self, definition: s.Definition, rest: s.Node, around: Environment
     ) -> tuple[Local, ast.expr] | None:
         """Return a definition of LET as a Python variable; None where it has to be put in by name:
         one that speaks of the next state, has a prime in the `rest` of the LET, or does not depend
@@ -1171,7 +1179,11 @@ class Compiler:
         if not definition.parameters:
             return Local(own, lazy=True), self.lazy(definition.body, around)
         passing = tuple(
-            Passing.PLAIN if parameter.arity else Passing.HELD if needed else Passing.LAZY
+            PassingMode.PLAIN
+            if parameter.arity
+            else PassingMode.HELD
+            if needed
+            else PassingMode.LAZY
             for parameter, needed in zip(
                 definition.parameters, self._strictness.of(operator), strict=True
             )
@@ -1186,7 +1198,7 @@ class Compiler:
         made = function([local.python for local in names.values()], body)
         return itself, call("fixed", function([own], made)) if self.is_recursive(operator) else made
 
-    def subscripted(self, node: s.Subscripted, around: Around) -> ast.expr:
+    def subscripted(self, node: s.SubscriptedAction, around: Environment) -> ast.expr:
         if node.kind not in ("[]", "<>"):
             raise SpecError("fairness is no state predicate: name it in PROPERTY", node.place)
         action = self.truth(node.action, around)
@@ -1195,22 +1207,22 @@ class Compiler:
             return ast.BoolOp(ast.Or(), [action, still])
         return ast.BoolOp(ast.And(), [action, ast.UnaryOp(ast.Not(), still)])
 
-    def unchanged(self, node: s.Node, around: Around) -> ast.expr:
-        after = Around(around.scope, self._next(around, node), None)
+    def unchanged(self, node: s.Node, around: Environment) -> ast.expr:
+        after = Environment(around.scope, self._next(around, node), None)
         return ast.Compare(self.plain(node, around), [ast.Eq()], [self.plain(node, after)])
 
     # Operators of the language itself.
 
-    def primed(self, node: s.Apply, around: Around) -> ast.expr:
+    def primed(self, node: s.Apply, around: Environment) -> ast.expr:
         after = self._next(around, node)
-        found = self.expression(node.arguments[0], Around(around.scope, after, None))
+        found = self.expression(node.arguments[0], Environment(around.scope, after, None))
         if self.traits(node.arguments[0], around.scope) & REGISTERS:
             return call("at_level", const(1), function([], found))
         return found
 
-    def equal(self, node: s.Apply, around: Around) -> ast.expr:
+    def equal(self, node: s.Apply, around: Environment) -> ast.expr:
         one, other = (self.expression(argument, around) for argument in node.arguments)
-        assigns = node.name == "=" and isinstance(one, ast.Subscript) and one.value is THEN.whole
+        assigns = node.name == "=" and isinstance(one, ast.Subscript) and one.value is NEXT.whole
         found = call("becomes" if assigns else "same", one, other)
         if self.is_number(one) and self.is_number(other):
             found = ast.Compare(one, [ast.Eq()], [other])
@@ -1218,61 +1230,61 @@ class Compiler:
             found = ast.Compare(one, [ast.Is()], [other])
         return ast.UnaryOp(ast.Not(), found) if node.name == "#" else found
 
-    def member(self, node: s.Apply, around: Around) -> ast.expr:
+    def member(self, node: s.Apply, around: Environment) -> ast.expr:
         item, whole = node.arguments
         found = call("member", self.plain(item, around), self.expression(whole, around))
         return found if node.name == "\\in" else ast.UnaryOp(ast.Not(), found)
 
-    def connected(self, node: s.Apply, around: Around) -> ast.expr:
+    def connected(self, node: s.Apply, around: Environment) -> ast.expr:
         return self.junction(s.Junction(node.place, node.name == "/\\", node.arguments), around)
 
-    def composed(self, node: s.Apply, around: Around) -> ast.expr:
+    def composed(self, node: s.Apply, around: Environment) -> ast.expr:
         """`A \\cdot B`: B leads to the next state from some state to which A leads."""
         middle, second = self.fresh(), node.arguments[1]
         loop = ast.comprehension(target(middle), self.between(node, around), [], 0)
-        rest = Around(around.scope, Reader(name(middle)), self._next(around, node))
+        rest = Environment(around.scope, StateAccess(name(middle)), self._next(around, node))
         return call("any", ast.GeneratorExp(self.truth(second, rest), [loop]))
 
-    def big_union(self, node: s.Apply, around: Around) -> ast.expr:
+    def big_union(self, node: s.Apply, around: Environment) -> ast.expr:
         """The sets in `UNION {S, T}` and `UNION {S(x) : x \\in X}` need not be written out."""
         match node.arguments[0]:
             case s.SetOf(items=items):
                 return call("union_of", tuple_([self.expression(item, around) for item in items]))
-            case s.Image() as image:
+            case s.SetMap() as image:
                 loops, inner = self.loops(image.bounds, around, image.place)
                 each = _by_value(self.held(image.item, inner)[0], loops)
                 return call("union_of", ast.ListComp(each, loops))
         return call("big_union", self.expression(node.arguments[0], around))
 
-    def negated(self, node: s.Apply, around: Around) -> ast.expr:
+    def negated(self, node: s.Apply, around: Environment) -> ast.expr:
         return ast.UnaryOp(ast.Not(), self.truth(node.arguments[0], around))
 
-    def implied(self, node: s.Apply, around: Around) -> ast.expr:
+    def implied(self, node: s.Apply, around: Environment) -> ast.expr:
         one, other = (self.truth(argument, around) for argument in node.arguments)
         return ast.BoolOp(ast.Or(), [ast.UnaryOp(ast.Not(), one), other])
 
-    def equivalent(self, node: s.Apply, around: Around) -> ast.expr:
+    def equivalent(self, node: s.Apply, around: Environment) -> ast.expr:
         one, other = (self.truth(argument, around) for argument in node.arguments)
         return ast.Compare(one, [ast.Eq()], [other])
 
-    def by_function(self, node: s.Apply, around: Around) -> ast.expr:
+    def by_function(self, node: s.Apply, around: Environment) -> ast.expr:
         found = [self.expression(argument, around) for argument in node.arguments]
         return call(CORE_FUNCTIONS[node.name], *found)
 
-    def product(self, node: s.Apply, around: Around) -> ast.expr:
+    def product(self, node: s.Apply, around: Environment) -> ast.expr:
         return call("Tuples", *(self.expression(part, around) for part in node.arguments))
 
-    def still(self, node: s.Apply, around: Around) -> ast.expr:
+    def still(self, node: s.Apply, around: Environment) -> ast.expr:
         return self.unchanged(node.arguments[0], around)
 
-    def is_enabled(self, node: s.Apply, around: Around) -> ast.expr:
+    def is_enabled(self, node: s.Apply, around: Environment) -> ast.expr:
         return self.enabled(node.arguments[0], around)
 
-    def temporal(self, node: s.Apply, around: Around) -> ast.expr:
+    def temporal(self, node: s.Apply, around: Environment) -> ast.expr:
         raise SpecError(f"{node.name} speaks of whole runs: name it in PROPERTY", node.place)
 
 
-def _no_enabled(node: s.Node, around: Around) -> ast.expr:
+def _no_enabled(node: s.Node, around: Environment) -> ast.expr:
     raise SpecError("ENABLED has no meaning here", node.place)
 
 
@@ -1293,7 +1305,7 @@ def _by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
 
 def _is_costly(found: ast.expr) -> bool:
     """Does this code loop, hand a function to an operator that may, or describe a set?"""
-    return _callee(found) in DESCRIBED or any(
+    return _callee(found) in SYMBOLIC_SETS or any(
         isinstance(part, ast.comprehension | ast.Lambda) for part in ast.walk(found)
     )
 
@@ -1329,9 +1341,9 @@ def _forwarded(node: s.Node, scope: Scope) -> Meaning:
     """An argument put in by name; a mere name is followed, so that chains stay short."""
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)
-        if isinstance(found, Local | ByName | Value | Variable):
+        if isinstance(found, Local | Closure | Value | Variable):
             return found
-    return ByName(node, scope)
+    return Closure(node, scope)
 
 
 def _selected(
@@ -1341,7 +1353,7 @@ def _selected(
     definition, inner = whole.definition, whole.scope
     for (_, arguments), (step, _) in pairwise(steps):
         pairs = zip(definition.parameters, arguments, strict=True)
-        inner = inner.within({p.name: ByName(argument, scope) for p, argument in pairs})
+        inner = inner.within({p.name: Closure(argument, scope) for p, argument in pairs})
         definition = s.selected(definition, step, place)
     return Operator(definition, inner)
 
@@ -1384,13 +1396,13 @@ CORE_FUNCTIONS = {
     "\\cup": "union", "\\cap": "intersection", "\\": "difference", "SUBSET": "Subsets",
     "DOMAIN": "domain", "\\subseteq": "subset",
 }  # fmt: skip
-WRITTEN = ("frozenset", "distinct")
+ENUMERATED_SETS = ("frozenset", "distinct")
 """Functions of the generated code that return a set that is written out."""
-DESCRIBED = ("Subsets", "Functions", "Records", "Tuples")
+SYMBOLIC_SETS = ("Subsets", "Functions", "Records", "Tuples")
 """Those that return a set that is not."""
-TRUTHS = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
+PREDICATES = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
 """Functions of the generated code that say TRUE or FALSE."""
-CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {
+CORE: dict[str, Callable[[Compiler, s.Apply, Environment], ast.expr]] = {
     "'": Compiler.primed,
     "=": Compiler.equal,
     "#": Compiler.equal,
@@ -1409,25 +1421,25 @@ CORE: dict[str, Callable[[Compiler, s.Apply, Around], ast.expr]] = {
     **dict.fromkeys(s.TEMPORAL, Compiler.temporal),
     **dict.fromkeys(CORE_FUNCTIONS, Compiler.by_function),
 }
-READERS: dict[type[s.Node], Callable[[Compiler, Any, Around], ast.expr]] = {
+READERS: dict[type[s.Node], Callable[[Compiler, Any, Environment], ast.expr]] = {
     s.Literal: Compiler.literal,
     s.Junction: Compiler.junction,
     s.Apply: Compiler.apply,
-    s.Quantified: Compiler.quantified,
+    s.Quantifier: Compiler.quantified,
     s.Choose: Compiler.choose,
     s.SetOf: Compiler.set_of,
-    s.Filter: Compiler.filter,
-    s.Image: Compiler.image,
+    s.SetFilter: Compiler.filter,
+    s.SetMap: Compiler.image,
     s.FunctionOf: Compiler.function_like,
     s.FunctionSet: Compiler.function_set,
     s.RecordOf: Compiler.record,
     s.TupleOf: Compiler.tuple_of,
-    s.At: Compiler.at,
+    s.FunctionApplication: Compiler.at,
     s.Except: Compiler.except_,
-    s.Former: Compiler.former,
+    s.OldValue: Compiler.former,
     s.If: Compiler.if_,
     s.Case: Compiler.case,
     s.Let: Compiler.let,
     s.Lambda: Compiler.lambda_,
-    s.Subscripted: Compiler.subscripted,
+    s.SubscriptedAction: Compiler.subscripted,
 }

@@ -57,7 +57,7 @@ class Strictness:
                 parts = [test for test, _ in node.arms[:1]]
             case s.Except():
                 parts = [node.function, *(key for path, _ in node.changes for key in path)]
-            case s.Subscripted():
+            case s.SubscriptedAction():
                 parts = []
             case s.Let():
                 inner = scope.within({})

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
+from comitia.tla.pluscal.label_actions import DEFAULT
 from comitia.tla.pluscal.module_loader import read_module, translate
-from comitia.tla.pluscal.steps import DEFAULT
 
 __all__ = ["DEFAULT", "read_module", "translate"]

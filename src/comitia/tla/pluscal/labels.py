@@ -9,7 +9,7 @@ from comitia.tla.errors import SpecError
 from comitia.tla.pluscal import syntax as p
 
 KEYWORDS = {p.If: "if", p.Either: "either", p.With: "with"}
-JUMPS = {p.Goto: "goto", p.Return: "return", p.Call: "call"}
+JUMPS = {p.Goto: "goto", p.Return: "return", p.ProcedureCall: "call"}
 
 
 def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
@@ -18,11 +18,11 @@ def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
     names = (name for number in count(1) if (name := f"{root}{number}") not in used)
     first = algorithm.processes if algorithm.concurrent else []  # TLC numbers them in this order
     for routine in dict.fromkeys([*first, *algorithm.routines]):
-        rules = Rules(algorithm, routine, None if root is None else names)
+        rules = LabelPlacer(algorithm, routine, None if root is None else names)
         rules.body(routine.body, set(), f"it is the first of {routine.name or 'the algorithm'}")
 
 
-class Rules:
+class LabelPlacer:
     """Goes through one process or procedure."""
 
     def __init__(
@@ -85,7 +85,7 @@ class Rules:
                 return {target.variable for target in statement.targets}
             case p.With():
                 return self._anywhere(statement)
-            case p.Call():
+            case p.ProcedureCall():
                 changed = self.algorithm.procedure(statement.procedure).declared
                 if is_tail(body, at + 1) and isinstance(body[at + 1], p.Return):
                     changed = [*changed, *self.routine.declared]
@@ -110,7 +110,7 @@ def is_tail(body: list[p.Statement], at: int) -> bool:
     return (
         0 < at < len(body)
         and isinstance(body[at], p.Return | p.Goto)
-        and isinstance(body[at - 1], p.Call)
+        and isinstance(body[at - 1], p.ProcedureCall)
         and body[at].label is None
     )
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from comitia.tla.errors import SpecError
 from comitia.tla.pluscal import syntax as p
-from comitia.tla.pluscal.layout import Block, beside
+from comitia.tla.pluscal.text_blocks import Block, beside
 
 
 def expand(algorithm: p.Algorithm) -> None:
@@ -24,10 +24,10 @@ def expand(algorithm: p.Algorithm) -> None:
                     statement.place,
                 )
     for routine in algorithm.routines:
-        routine.body = Expansion(algorithm, {}, ()).body(routine.body)
+        routine.body = MacroExpander(algorithm, {}, ()).body(routine.body)
 
 
-class Expansion:
+class MacroExpander:
     """Copies statements, with arguments in the place of parameters."""
 
     def __init__(
@@ -48,7 +48,7 @@ class Expansion:
         match made:
             case p.Assign():
                 made.targets = [self._target(each) for each in made.targets]
-            case p.Simple():
+            case p.SimpleStatement():
                 made.value = self._text(made.value)
             case p.If() | p.While():
                 made.test = self._text(made.test)
@@ -57,7 +57,7 @@ class Expansion:
                     replace(each, value=each.value and self._text(each.value))
                     for each in made.variables
                 ]
-            case p.Call() | p.MacroCall():
+            case p.ProcedureCall() | p.MacroCall():
                 made.arguments = [self._text(each) for each in made.arguments]
         if isinstance(made, p.MacroCall):
             yield from self._called(made)
@@ -92,16 +92,18 @@ class Expansion:
             raise SpecError(f"there is no macro {call.macro}", call.place)
         if macro.name in self.around:
             raise SpecError(f"the macro {macro.name} calls itself: write a procedure", call.place)
-        must_match(macro.name, len(macro.parameters), call)
+        check_argument_count(macro.name, len(macro.parameters), call)
         arguments = dict(zip(macro.parameters, call.arguments, strict=True))
-        found = Expansion(self.algorithm, arguments, (*self.around, macro.name)).body(macro.body)
+        found = MacroExpander(self.algorithm, arguments, (*self.around, macro.name)).body(
+            macro.body
+        )
         found[0].label = call.label
         for each in p.within(found):
             each.call = call.place
         return found
 
 
-def must_match(name: str, wanted: int, call: p.Call | p.MacroCall) -> None:
+def check_argument_count(name: str, wanted: int, call: p.ProcedureCall | p.MacroCall) -> None:
     """Raise SpecError unless `call` has so many arguments."""
     if len(call.arguments) != wanted:
         raise SpecError(

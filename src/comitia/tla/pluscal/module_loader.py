@@ -8,14 +8,14 @@ from typing import Any
 
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.pluscal import parser
-from comitia.tla.pluscal.source import Source, find
+from comitia.tla.pluscal.source import AlgorithmSource, find
 from comitia.tla.pluscal.stale_translation import differences
 from comitia.tla.pluscal.translation import Translation
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.parser import parse
 from comitia.tla.syntax.tokens import TAB
 
-NAMED = 4
+MAX_NAMES_SHOWN = 4
 """A note names so many definitions."""
 
 
@@ -31,7 +31,7 @@ def read_module(text: str, file: str) -> s.Module:
         note = f"the algorithm in {file} is not checked, because the module defines Next itself"
         module.algorithm = s.Algorithm({}, [note], [], current=True)
         return module
-    translated = Translated(source)
+    translated = TranslatedModule(source)
     module = translated.module()
     stale = translated.stale()
     notes = [
@@ -59,12 +59,12 @@ def translate(text: str, file: str) -> str:
             f"{file} defines Next itself: if that is an old translation, put the lines "
             "\\* BEGIN TRANSLATION and \\* END TRANSLATION around it"
         )
-    translated = Translated(source)
+    translated = TranslatedModule(source)
     translated.module()
     return text if translated.is_stored and not translated.stale() else translated.text
 
 
-def _written_by_hand(source: Source) -> s.Module | None:
+def _written_by_hand(source: AlgorithmSource) -> s.Module | None:
     """Return the module if the algorithm only illustrates a specification in TLA+."""
     if source.stored:
         return None
@@ -74,7 +74,7 @@ def _written_by_hand(source: Source) -> s.Module | None:
 
 
 def _stale_note(file: str, names: list[str]) -> str:
-    shown = ", ".join(names[:NAMED]) + ", ..." * (len(names) > NAMED)
+    shown = ", ".join(names[:MAX_NAMES_SHOWN]) + ", ..." * (len(names) > MAX_NAMES_SHOWN)
     note = (
         f"the translation in {file} is stale: it differs in {shown}. Comitia used the algorithm; "
         f"for other tools, run: comitia translate {file}"
@@ -84,10 +84,10 @@ def _stale_note(file: str, names: list[str]) -> str:
     return note
 
 
-class Translated:
+class TranslatedModule:
     """The text of a module with a fresh translation in it."""
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: AlgorithmSource) -> None:
         self.source, self.options = source, source.options()
         algorithm = parser.parse(source.text, *source.algorithm, source.file)
         self.translation = Translation(algorithm, self.options)

@@ -8,7 +8,7 @@ from itertools import chain, repeat
 
 from comitia.tla.errors import SpecError
 from comitia.tla.pluscal import syntax as p
-from comitia.tla.pluscal.macros import must_match
+from comitia.tla.pluscal.macros import check_argument_count
 
 GENERATED = frozenset(["pc", "self", "vars", "ProcSet", "Init", "Next", "Spec"])
 """Names that the translation defines."""
@@ -28,7 +28,7 @@ def check_declarations(algorithm: p.Algorithm) -> None:
                     "only a procedure can return: to end a process, write goto Done",
                     statement.place,
                 )
-            if isinstance(statement, p.Call):
+            if isinstance(statement, p.ProcedureCall):
                 _check_call(algorithm, statement)
     for named, _ in _all(algorithm):
         if named.name in GENERATED or (named.name == "stack" and algorithm.procedures):
@@ -39,8 +39,8 @@ def check_declarations(algorithm: p.Algorithm) -> None:
             raise SpecError(f"PlusCal reserves the label {named.name}", named.place)
 
 
-def _once(declared: Iterable[p.Named]) -> None:
-    seen: dict[str, p.Named] = {}
+def _once(declared: Iterable[p.Declaration]) -> None:
+    seen: dict[str, p.Declaration] = {}
     for named in declared:
         if (first := seen.setdefault(named.name, named)) is not named:
             raise SpecError(
@@ -48,16 +48,18 @@ def _once(declared: Iterable[p.Named]) -> None:
             )
 
 
-def _check_call(algorithm: p.Algorithm, call: p.Call) -> None:
+def _check_call(algorithm: p.Algorithm, call: p.ProcedureCall) -> None:
     if any(each.name == call.procedure for each in algorithm.procedures):
-        must_match(call.procedure, len(algorithm.procedure(call.procedure).parameters), call)
+        check_argument_count(
+            call.procedure, len(algorithm.procedure(call.procedure).parameters), call
+        )
     elif any(each.name == call.procedure for each in algorithm.macros):
         raise SpecError(f"{call.procedure} is a macro: use it without call", call.place)
     else:
         raise SpecError(f"there is no procedure {call.procedure}", call.place)
 
 
-def _all(algorithm: p.Algorithm) -> list[tuple[p.Named, str]]:
+def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
     """Return all that is declared, each with the name of its routine.  Of two with the same name,
     the earlier one gives way; a global variable never does."""
     routines, procedures = algorithm.routines, algorithm.procedures
@@ -71,7 +73,7 @@ def _all(algorithm: p.Algorithm) -> list[tuple[p.Named, str]]:
     ]
 
 
-def rename(algorithm: p.Algorithm) -> list[p.Named]:
+def rename(algorithm: p.Algorithm) -> list[p.Declaration]:
     """Make all names differ, and return what has got a new one.
 
     Invariants speak of the new names, so these are the same as in TLC's translation: an underscore,
@@ -88,7 +90,7 @@ def rename(algorithm: p.Algorithm) -> list[p.Named]:
     return [named for named, _ in declared if named.translated != named.name]
 
 
-def _digit(algorithm: p.Algorithm, named: p.Named) -> str:
+def _digit(algorithm: p.Algorithm, named: p.Declaration) -> str:
     if not isinstance(named, p.Variable):
         return {p.Label: "1", p.Procedure: "2", p.Process: "3"}[type(named)]
     if any(named in each.variables for each in algorithm.processes):

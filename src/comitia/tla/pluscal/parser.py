@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from comitia.tla.errors import Place, SpecError
 from comitia.tla.pluscal import syntax as p
-from comitia.tla.pluscal.layout import Block, Word, beside
+from comitia.tla.pluscal.text_blocks import Block, Word, beside
 from comitia.tla.syntax.parser import Parser
 from comitia.tla.syntax.tokens import PART, TAB, Token, tokens
 from comitia.tla.syntax.tree import Module
@@ -311,16 +311,16 @@ class AlgorithmParser(Parser):
                 targets.append(self.target())
             return p.Assign(place, targets)
         if self.sees("await", "when", "assert", "print"):
-            return p.Simple(place, self.take().text, self.formula())
+            return p.SimpleStatement(place, self.take().text, self.formula())
         if self.skip("skip"):
-            return p.Simple(place, "await", beside("TRUE"))
+            return p.SimpleStatement(place, "await", beside("TRUE"))
         if self.skip("return"):
             return p.Return(place)
         if self.skip("goto"):
             quoted = self.peek().kind == "string"
             return p.Goto(place, self.take().text if quoted else self.name("a label"))
         if self.skip("call"):
-            return p.Call(place, self.name("the name of a procedure"), self.actual())
+            return p.ProcedureCall(place, self.name("the name of a procedure"), self.actual())
         if self.skip("if"):
             found: p.Statement = self.branches(place)
         elif self.skip("while"):

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.syntax.tokens import module_text
+from comitia.tla.syntax.tokens import module_start
 
 ALGORITHM = re.compile(r"--(?:fair\s+)?algorithm\b")
 OPTIONS = re.compile(r"PlusCal\s+options\s*\(([^)]*)\)")
@@ -34,7 +34,7 @@ class Options:
 
 
 @dataclass(frozen=True)
-class Source:
+class AlgorithmSource:
     """A module with an algorithm.  The numbers are positions in `text`."""
 
     text: str
@@ -88,11 +88,11 @@ class Source:
         return found
 
 
-def find(text: str, file: str) -> Source | None:
+def find(text: str, file: str) -> AlgorithmSource | None:
     """Return where the algorithm of a file's first module is, if it has one.  Raises SpecError."""
     if not (first := ALGORITHM.search(text)):
         return None
-    module = module_text(text)
+    module = module_start(text)
     comments, module_end = _comments(text, module)
     begin = BEGIN.search(text, module, module_end)
     for opened, closed in comments:
@@ -105,10 +105,10 @@ def find(text: str, file: str) -> Source | None:
             return None
         algorithm, after = (start, module if start < module else len(text)), 0
     if begin is None:
-        return Source(text, file, algorithm, (after, after))
+        return AlgorithmSource(text, file, algorithm, (after, after))
     if not (end := END.search(text, begin.end(), module_end)):
         raise SpecError("this line has no END TRANSLATION", _place(text, file, begin.start()))
-    return Source(text, file, algorithm, (begin.start(), end.end()))
+    return AlgorithmSource(text, file, algorithm, (begin.start(), end.end()))
 
 
 def _comments(text: str, at: int) -> tuple[list[tuple[int, int]], int]:

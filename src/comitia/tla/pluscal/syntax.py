@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 
 from comitia.tla.errors import Place
-from comitia.tla.pluscal.layout import Block
+from comitia.tla.pluscal.text_blocks import Block
 
 DONE, ERROR = "Done", "Error"
 """The values of `pc` at the end of a process, and of a procedure that did not return."""
 
 
 @dataclass(eq=False)
-class Named:
+class Declaration:
     """Whatever the algorithm declares."""
 
     place: Place
@@ -28,13 +28,13 @@ class Named:
 
 
 @dataclass(eq=False)
-class Label(Named):
+class Label(Declaration):
     fairness: str = ""
     """+, - or nothing"""
 
 
 @dataclass(eq=False)
-class Variable(Named):
+class Variable(Declaration):
     """`x`, `x = e` or `x \\in S`: a variable, a parameter, or a name that `with` binds."""
 
     value: Block | None = None
@@ -70,7 +70,7 @@ class Assign(Statement):
 
 
 @dataclass(eq=False)
-class Simple(Statement):
+class SimpleStatement(Statement):
     """`await`, `assert` or `print`; `skip` awaits TRUE."""
 
     keyword: str
@@ -114,7 +114,7 @@ class Return(Statement):
 
 
 @dataclass(eq=False)
-class Call(Statement):
+class ProcedureCall(Statement):
     procedure: str
     arguments: list[Block]
 
@@ -126,13 +126,13 @@ class MacroCall(Statement):
 
 
 @dataclass(eq=False)
-class Macro(Named):
+class Macro(Declaration):
     parameters: list[str]
     body: list[Statement]
 
 
 @dataclass(eq=False)
-class Routine(Named):
+class Routine(Declaration):
     """A process or a procedure."""
 
     variables: list[Variable]
@@ -168,7 +168,7 @@ class Process(Routine):
 
 
 @dataclass(eq=False)
-class Algorithm(Named):
+class Algorithm(Declaration):
     fair: bool
     variables: list[Variable]
     definitions: Block | None
@@ -193,7 +193,10 @@ class Algorithm(Named):
         found: list[Procedure] = []
         pending = list(statements)
         for each in pending:  # grows while it is read
-            if isinstance(each, Call) and (callee := self.procedure(each.procedure)) not in found:
+            if (
+                isinstance(each, ProcedureCall)
+                and (callee := self.procedure(each.procedure)) not in found
+            ):
                 found.append(callee)
                 pending += within(callee.body)
         return found
@@ -227,6 +230,6 @@ def within(body: list[Statement]) -> Iterator[Statement]:
 def jumps(statement: Statement) -> bool:
     """Can a step end within this statement?"""
     return any(
-        isinstance(each, Goto | Return | Call) or (each.label and each is not statement)
+        isinstance(each, Goto | Return | ProcedureCall) or (each.label and each is not statement)
         for each in within([statement])
     )

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from comitia.tla.errors import Place
 from comitia.tla.pluscal import syntax as p
+from comitia.tla.pluscal.label_actions import DEFAULT, PC, STACK, WIDTH, RoutineTranslator, wrapped
 from comitia.tla.pluscal.labels import place_labels
-from comitia.tla.pluscal.layout import ABOVE_EQUALS, Block, below, beside, joined, listed
 from comitia.tla.pluscal.macros import expand
 from comitia.tla.pluscal.names import check_declarations, rename
 from comitia.tla.pluscal.source import Options
-from comitia.tla.pluscal.steps import DEFAULT, PC, STACK, WIDTH, Steps, wrapped
+from comitia.tla.pluscal.text_blocks import ABOVE_EQUALS, Block, below, beside, joined, listed
 
 FAIRNESS = {"wf": "WF", "sf": "SF"}
 
@@ -48,8 +48,8 @@ class Translation:
         """Where the step of each action begins."""
         self.text = below(each for unit in self._units() for each in (unit, "")).at(algorithm.place)
 
-    def _steps(self, routine: p.Routine | None) -> Steps:
-        return Steps(self.algorithm, routine, self.shared + self.local)
+    def _steps(self, routine: p.Routine | None) -> RoutineTranslator:
+        return RoutineTranslator(self.algorithm, routine, self.shared + self.local)
 
     def _units(self) -> Iterator[Block]:
         algorithm = self.algorithm
@@ -134,7 +134,7 @@ class Translation:
 
     # The steps.
 
-    def _applied(self, named: p.Named, routine: p.Routine, to: Block | str = "self") -> Block:
+    def _applied(self, named: p.Declaration, routine: p.Routine, to: Block | str = "self") -> Block:
         """Return the action of a label or routine, with its argument if it takes one."""
         single = isinstance(routine, p.Process) and not routine.several
         if single or not self.algorithm.concurrent:

@@ -28,7 +28,7 @@ from comitia.tla.stdlib.standard import (
     TLC,
 )
 
-INCLUDED = Path(__file__).with_name("library")
+LIBRARY_DIRECTORY = Path(__file__).with_name("library")
 """The folder of those that are written in TLA+."""
 FINITE = INTEGERS | FINITE_SETS | FUNCTIONS | FINITE_SETS_EXT
 MODULES = STANDARD | {
@@ -60,7 +60,7 @@ RESERVED = {
     "Bags": BAGS,
 }
 """The names that a specification which extends one of these modules may not define again."""
-EMPTY = frozenset(
+PROOF_MODULES = frozenset(
     [
         "TLAPS",
         "FiniteSetTheorems",
@@ -77,5 +77,5 @@ EMPTY = frozenset(
     ]
 )
 """Modules for provers, of which nothing is needed to check a specification."""
-OF_REAL_NUMBERS = frozenset(["RealTime", "DifferentialEquations"])
+REAL_NUMBER_MODULES = frozenset(["RealTime", "DifferentialEquations"])
 """Modules that no checker can evaluate."""

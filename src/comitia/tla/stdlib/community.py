@@ -12,22 +12,22 @@ from typing import Any
 from comitia.tla.stdlib.standard import (
     as_dict,
     bag_sum,
-    joined,
+    concatenate,
     length,
     number,
-    part,
     sequence,
     sliceable,
     sorted_by,
+    sub_seq,
     table,
     values_of,
 )
 from comitia.tla.strict_equality import same
 from comitia.tla.values import (
     NAT,
-    Computed,
     Function,
     Functions,
+    LazyFunction,
     apply,
     changed,
     elements,
@@ -169,13 +169,13 @@ def contains(items: Any, value: Any) -> bool:
     return any(same(item, value) for item in sequence(items))
 
 
-def begins(short: Any, long: Any) -> bool:
+def is_prefix(short: Any, long: Any) -> bool:
     short, long = sliceable(short), sliceable(long)
     return not short or (len(short) <= len(long) and same(long[: len(short)], short))
 
 
-def ends(short: Any, long: Any) -> bool:
-    return begins(sliceable(short)[::-1], sliceable(long)[::-1])
+def is_suffix(short: Any, long: Any) -> bool:
+    return is_prefix(sliceable(short)[::-1], sliceable(long)[::-1])
 
 
 def prefixes(items: Any) -> frozenset[Any]:
@@ -202,14 +202,14 @@ def without_first(items: Any, test: Rule) -> Any:
 
 
 def without(items: Any, at: Any) -> Any:
-    return part(items, 1, number(at) - 1) + part(items, at + 1, length(items))
+    return sub_seq(items, 1, number(at) - 1) + sub_seq(items, at + 1, length(items))
 
 
 def inserted(items: Any, at: Any, item: Any) -> Any:
-    return (*part(items, 1, number(at) - 1), plain(item), *part(items, at, length(items)))
+    return (*sub_seq(items, 1, number(at) - 1), plain(item), *sub_seq(items, at, length(items)))
 
 
-def find_part(wanted: Any, items: Any) -> int:
+def find_subsequence(wanted: Any, items: Any) -> int:
     """Return the place at which `wanted` stands first; 0 if it does not."""
     size_, wanted, items = length(wanted), sliceable(wanted), sliceable(items)
     ends_ = range(len(items) - size_ + 1)
@@ -217,11 +217,11 @@ def find_part(wanted: Any, items: Any) -> int:
 
 
 def replace_at(at: int, new: Any, old: Any, items: Any) -> Any:
-    return joined(joined(items[: at - 1], new), items[at - 1 + length(old) :])
+    return concatenate(concatenate(items[: at - 1], new), items[at - 1 + length(old) :])
 
 
 def replace_first(new: Any, old: Any, items: Any) -> Any:
-    at = find_part(old, items)
+    at = find_subsequence(old, items)
     return replace_at(at, new, old, sliceable(items)) if at else items
 
 
@@ -230,9 +230,11 @@ def replace_all(new: Any, old: Any, items: Any) -> Any:
     if old == rest:
         return new
     if not old:
-        return reduce(joined, [joined(new, rest[at : at + 1]) for at in range(len(rest))], rest[:0])
+        return reduce(
+            concatenate, [concatenate(new, rest[at : at + 1]) for at in range(len(rest))], rest[:0]
+        )
     found = rest[:0]
-    while at := find_part(old, rest):
+    while at := find_subsequence(old, rest):
         found, rest = found + rest[: at - 1] + new, rest[at - 1 + len(old) :]
     return found + rest
 
@@ -242,7 +244,7 @@ def sequences_of(values: Any, most: int) -> frozenset[Any]:
     return frozenset(found for n in range(number(most) + 1) for found in product(items, repeat=n))
 
 
-def all_parts(items: Any) -> frozenset[Any]:
+def all_subsequences(items: Any) -> frozenset[Any]:
     whole = sequence(items)
     return frozenset(found for n in range(len(whole) + 1) for found in combinations(whole, n))
 
@@ -295,9 +297,13 @@ SEQUENCES_EXT = table(
         3,
     ),
     ("SelectInSeq", select, 2),
-    ("SelectInSubSeq", lambda items, a, b, test: select(part(items, a, b), test, a), 4),
+    ("SelectInSubSeq", lambda items, a, b, test: select(sub_seq(items, a, b), test, a), 4),
     ("SelectLastInSeq", lambda items, test: select(items, test, back=True), 2),
-    ("SelectLastInSubSeq", lambda items, a, b, test: select(part(items, a, b), test, a, True), 4),
+    (
+        "SelectLastInSubSeq",
+        lambda items, a, b, test: select(sub_seq(items, a, b), test, a, True),
+        4,
+    ),
     ("InsertAt", inserted, 3),
     ("ReplaceAt", lambda items, at, item: changed(items, (at,), lambda _: item), 3),
     ("RemoveAt", without, 2),
@@ -311,10 +317,10 @@ SEQUENCES_EXT = table(
         lambda items: sequence(items)[-1] if length(items) else no_value("Last of nothing"),
         1,
     ),
-    ("IsPrefix", begins, 2),
-    ("IsStrictPrefix", lambda a, b: length(a) < length(b) and begins(a, b), 2),
-    ("IsSuffix", ends, 2),
-    ("IsStrictSuffix", lambda a, b: length(a) < length(b) and ends(a, b), 2),
+    ("IsPrefix", is_prefix, 2),
+    ("IsStrictPrefix", lambda a, b: length(a) < length(b) and is_prefix(a, b), 2),
+    ("IsSuffix", is_suffix, 2),
+    ("IsStrictSuffix", lambda a, b: length(a) < length(b) and is_suffix(a, b), 2),
     ("Prefixes", prefixes, 1),
     ("CommonPrefixes", common_prefixes, 1),
     ("LongestCommonPrefix", lambda values: max(common_prefixes(values), key=len), 1),
@@ -325,12 +331,16 @@ SEQUENCES_EXT = table(
     ("FoldRight", fold_right, 3),
     ("FoldLeftDomain", lambda step, first, items: fold_left(step, first, indices(items)), 3),
     ("FoldRightDomain", lambda step, items, first: fold_right(step, indices(items), first), 3),
-    ("FlattenSeq", lambda items: reduce(joined, sequence(items)) if length(items) else items, 1),
+    (
+        "FlattenSeq",
+        lambda items: reduce(concatenate, sequence(items)) if length(items) else items,
+        1,
+    ),
     ("Zip", lambda a, b: tuple(zip(sequence(a), sequence(b), strict=False)), 2),
     ("Interleave", interleaved, 2),
     ("SubSeqs", lambda s: frozenset(p[at:] for p in prefixes(s) for at in range(len(p) + 1)), 1),
-    ("AllSubSeqs", all_parts, 1),
-    ("IndexFirstSubSeq", find_part, 2),
+    ("AllSubSeqs", all_subsequences, 1),
+    ("IndexFirstSubSeq", find_subsequence, 2),
     ("ReplaceSubSeqAt", lambda at, new, old, s: replace_at(at, new, old, sliceable(s)), 4),
     ("ReplaceFirstSubSeq", replace_first, 3),
     ("ReplaceAllSubSeqs", replace_all, 3),
@@ -368,7 +378,7 @@ BAGS_EXT = table(
 )
 
 
-def _wide(shift: int) -> Rule:
+def _shift(shift: int) -> Rule:
     return lambda a, n: number(a) << n if shift > 0 else number(a) >> n
 
 
@@ -377,8 +387,8 @@ BITWISE = table(
     ("|", lambda a, b: number(a) | number(b), 2),
     ("^^", lambda a, b: number(a) ^ number(b), 2),
     ("Not", lambda a: a ^ (1 << number(a).bit_length()) - 1, 1),
-    ("shiftR", _wide(-1), 2),
-    ("shiftL", _wide(1), 2),
+    ("shiftR", _shift(-1), 2),
+    ("shiftL", _shift(1), 2),
 )
 
 # Combinatorics, DyadicRationals, Statistics.
@@ -408,7 +418,7 @@ def fits_distribution(expected: Any, counted: Any, alpha: str) -> bool:
 
 
 COMBINATORICS = table(
-    ("factorial", lambda: Computed(NAT, math.factorial), 0),
+    ("factorial", lambda: LazyFunction(NAT, math.factorial), 0),
     ("choose", math.comb, 2),
 )
 DYADIC_RATIONALS = table(

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.text_files import TextError, text_in
-from comitia.tla.notes import Topic, note
+from comitia.tla.evaluation_notes import NoteTopic, note
 from comitia.tla.stdlib.standard import (
     IMPURE,
     READS,
@@ -28,7 +28,7 @@ from comitia.tla.stdlib.standard import (
 from comitia.tla.values import (
     EvalError,
     Function,
-    beyond,
+    beyond_limit,
     function,
     no_value,
     ordered,
@@ -85,7 +85,7 @@ def formatted(template: str, texts: Sequence[str]) -> str:
         if found[0] in ("%%", "%n"):
             return "%" if found[0] == "%%" else "\n"
         if found[2] != "s":
-            return beyond(f"Comitia knows only %s, %1$s, %n and %% in {show(template)}")
+            return beyond_limit(f"Comitia knows only %s, %1$s, %n and %% in {show(template)}")
         place = int(found[1] or next(following))
         return texts[place - 1] if 0 < place <= len(texts) else no_value(f"{found[0]} has no value")
 
@@ -112,13 +112,13 @@ def read_records(columns: Any, delimiter: str, path: Any) -> Any:
 
 def read_value(path: Any, options: Any) -> Function:
     if options["format"] != "TXT":
-        return beyond(f"IOUtils reads no {options['format']}")
+        return beyond_limit(f"IOUtils reads no {options['format']}")
     return Function(exitValue=0, stdout=read_text(path), stderr="")
 
 
 def write_value(value: Any, path: Any, options: Any) -> Function:
     if options["format"] != "TXT":
-        return beyond(f"IOUtils writes no {options['format']}")
+        return beyond_limit(f"IOUtils writes no {options['format']}")
     write_text(path, text_of(value), add="APPEND" in (options.get("openOptions") or ()))
     return Function(exitValue=0, stdout="", stderr="")
 
@@ -128,7 +128,9 @@ def number_in(text: Any) -> int:
 
 
 def no_program(*_: Any) -> Any:
-    return beyond("a specification may not run programs, unless comitia check has --allow-exec")
+    return beyond_limit(
+        "a specification may not run programs, unless comitia check has --allow-exec"
+    )
 
 
 def svg(name: str, *places_: str) -> Rule:
@@ -164,7 +166,9 @@ def svg_text(drawn: Any) -> str:
 
 
 def svg_string(drawn: Any) -> str:
-    note(Topic.TEXT, lambda: "SVGElemToString sorts attributes by their names, and TLC does not")
+    note(
+        NoteTopic.TEXT, lambda: "SVGElemToString sorts attributes by their names, and TLC does not"
+    )
     return svg_text(drawn)
 
 
@@ -228,7 +232,7 @@ SVG = table(
     ("SVGDoc", drawing, 6),
     ("SVGElemToString", svg_string, 1),
     ("NodeOfRingNetwork", on_ring, 5),
-    ("NodesOfDirectedMultiGraph", lambda *_: beyond("Comitia lays out no graphs"), 3),
+    ("NodesOfDirectedMultiGraph", lambda *_: beyond_limit("Comitia lays out no graphs"), 3),
     ("PointOnLine", on_line, 3),
     (
         "SVGSerialize",

@@ -7,7 +7,7 @@ from itertools import combinations, product
 from typing import Any
 
 from comitia.kernel.strong_components import components
-from comitia.tla.notes import Topic, note
+from comitia.tla.evaluation_notes import NoteTopic, note
 from comitia.tla.stdlib.standard import table
 from comitia.tla.values import (
     Function,
@@ -15,7 +15,7 @@ from comitia.tla.values import (
     Subsets,
     Tuples,
     apply,
-    beyond,
+    beyond_limit,
     elements,
     function,
     ordered,
@@ -76,7 +76,7 @@ PROPERTIES: dict[str, tuple[Callable[[Rule, list[Any]], bool], ...]] = {
 }
 
 
-def judged(tests: tuple[Callable[[Rule, list[Any]], bool], ...], named: bool) -> Rule:
+def relation_property(tests: tuple[Callable[[Rule, list[Any]], bool], ...], named: bool) -> Rule:
     """Return the operator for a property of relations; `named`: given by an operator."""
 
     def judge(relation: Any, values: Any) -> bool:
@@ -98,8 +98,8 @@ def closure(relation: Any, values: Any, reflexive_: bool = False) -> Any:
 
 
 RELATION = table(
-    *((name, judged(tests, False), 2) for name, tests in PROPERTIES.items()),
-    *((f"{name}Under", judged(tests, True), 2) for name, tests in PROPERTIES.items()),
+    *((name, relation_property(tests, False), 2) for name, tests in PROPERTIES.items()),
+    *((f"{name}Under", relation_property(tests, True), 2) for name, tests in PROPERTIES.items()),
     ("TransitiveClosure", closure, 2),
     ("ReflexiveTransitiveClosure", lambda r, s: closure(r, s, True), 2),
     ("IsConnected", lambda r, s: all(closure(r, s, True).values()) if size(s) else True, 2),
@@ -107,10 +107,10 @@ RELATION = table(
 
 # Graphs and UndirectedGraphs: records of a set of nodes and a set of edges.
 
-Ways = Mapping[Any, list[Any]]
+Adjacency = Mapping[Any, list[Any]]
 
 
-def ways(graph: Any, back: bool = False) -> Ways:
+def adjacency(graph: Any, back: bool = False) -> Adjacency:
     """Return the nodes to which edges lead from each node, or from which."""
     found: dict[Any, list[Any]] = {node: [] for node in elements(graph["node"])}
     for edge in ordered(graph["edge"]):
@@ -124,7 +124,7 @@ def ways(graph: Any, back: bool = False) -> Ways:
     return found
 
 
-def reached(after: Ways, begin: Iterable[Any]) -> set[Any]:
+def reachable(after: Adjacency, begin: Iterable[Any]) -> set[Any]:
     """Return the nodes to which a way of at least one edge leads."""
     found: dict[Any, None] = {}
     level = list(begin)
@@ -158,7 +158,7 @@ def is_symmetric(graph: Any) -> bool:
 
 
 def components_of(graph: Any) -> frozenset[Any]:
-    after = ways(graph)
+    after = adjacency(graph)
     return frozenset(map(frozenset, components(after, after.__getitem__)))
 
 
@@ -168,12 +168,12 @@ def connected(graph: Any) -> bool:
 
 
 def are_connected(one: Any, other: Any, graph: Any) -> bool:
-    after, one, other = ways(graph), plain(one), plain(other)
-    return one in after and (one == other or other in reached(after, [one]))
+    after, one, other = adjacency(graph), plain(one), plain(other)
+    return one in after and (one == other or other in reachable(after, [one]))
 
 
 def simple_paths(graph: Any) -> frozenset[Any]:
-    after = ways(graph)
+    after = adjacency(graph)
 
     def longer(path: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
         yield path
@@ -185,17 +185,17 @@ def simple_paths(graph: Any) -> frozenset[Any]:
 
 
 def has_cycle(graph: Any) -> bool:
-    after = ways(graph)
-    return any(node in reached(after, [node]) for node in after)
+    after = adjacency(graph)
+    return any(node in reachable(after, [node]) for node in after)
 
 
 def is_tree(graph: Any, root: Any) -> bool:
-    after, root = ways(graph), plain(root)
+    after, root = adjacency(graph), plain(root)
     return (
         is_directed(graph)
         and root in after
         and all(len(found) == (node != root) for node, found in after.items())
-        and all(node == root or root in reached(after, [node]) for node in after)
+        and all(node == root or root in reachable(after, [node]) for node in after)
     )
 
 
@@ -219,10 +219,10 @@ def is_bipartite(graph: Any, one: Any, other: Any) -> bool:
 
 def neighbours(back: bool, ends_only: bool = False) -> Rule:
     def find(graph: Any, node: Any) -> frozenset[Any]:
-        return frozenset(ways(graph, back)[plain(node)])
+        return frozenset(adjacency(graph, back)[plain(node)])
 
     def find_all(graph: Any, nodes: Any) -> frozenset[Any]:
-        after = ways(graph, back)
+        after = adjacency(graph, back)
         return frozenset(other for node in elements(nodes) for other in after[node])
 
     return find_all if ends_only else find
@@ -238,7 +238,7 @@ def union_of(one: Any, other: Any) -> Function:
 
 def dot(graph: Any, node_label: Rule, edge_label: Rule) -> str:
     """Return a directed graph in the language of Graphviz."""
-    note(Topic.TEXT, lambda: "DotDiGraph numbers the nodes, and TLC names them by fingerprints")
+    note(NoteTopic.TEXT, lambda: "DotDiGraph numbers the nodes, and TLC names them by fingerprints")
     numbers = {node: number for number, node in enumerate(ordered(graph["node"]))}
     parts = [f"{number}[label={show(node_label(node))}];" for node, number in numbers.items()]
     parts += [
@@ -253,7 +253,7 @@ BOTH = table(
     ("SimplePath", simple_paths, 1),
     ("AreConnectedIn", are_connected, 3),
     ("IsStronglyConnected", connected, 1),
-    ("Path", lambda _: beyond("Path has no end: use SimplePath"), 1),
+    ("Path", lambda _: beyond_limit("Path has no end: use SimplePath"), 1),
 )
 GRAPHS = BOTH | table(
     ("IsDirectedGraph", is_directed, 1),
@@ -281,12 +281,12 @@ GRAPHS = BOTH | table(
     ("AllSuccessors", neighbours(False, True), 2),
     ("Predecessors", neighbours(True), 2),
     ("AllPredecessors", neighbours(True, True), 2),
-    ("Ancestors", lambda g, n: frozenset(reached(ways(g, True), [plain(n)])), 2),
-    ("Descendants", lambda g, n: frozenset(reached(ways(g), [plain(n)])), 2),
-    ("InDegree", lambda g, n: len(ways(g, True)[plain(n)]), 2),
-    ("OutDegree", lambda g, n: len(ways(g)[plain(n)]), 2),
-    ("Roots", lambda g: frozenset(n for n, found in ways(g, True).items() if not found), 1),
-    ("Leaves", lambda g: frozenset(n for n, found in ways(g).items() if not found), 1),
+    ("Ancestors", lambda g, n: frozenset(reachable(adjacency(g, True), [plain(n)])), 2),
+    ("Descendants", lambda g, n: frozenset(reachable(adjacency(g), [plain(n)])), 2),
+    ("InDegree", lambda g, n: len(adjacency(g, True)[plain(n)]), 2),
+    ("OutDegree", lambda g, n: len(adjacency(g)[plain(n)]), 2),
+    ("Roots", lambda g: frozenset(n for n, found in adjacency(g, True).items() if not found), 1),
+    ("Leaves", lambda g: frozenset(n for n, found in adjacency(g).items() if not found), 1),
     ("EmptyGraph", lambda: Function(node=frozenset(), edge=frozenset()), 0),
     (
         "Graphs",

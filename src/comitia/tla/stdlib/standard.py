@@ -12,18 +12,18 @@ from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
-from comitia.tla.notes import Notes, Topic, note
+from comitia.tla.evaluation_notes import Notes, NoteTopic, note
 from comitia.tla.set_operators import is_large
 from comitia.tla.strict_equality import distinct, member, same, subset
 from comitia.tla.values import (
     INT,
-    MISUSE,
     NAT,
+    OPERAND_ERRORS,
     REAL,
     EvalError,
     Function,
     Functions,
-    Infinite,
+    InfiniteSet,
     LimitError,
     ModelValue,
     Records,
@@ -32,7 +32,7 @@ from comitia.tla.values import (
     Truth,
     Tuples,
     as_set,
-    beyond,
+    beyond_limit,
     domain,
     elements,
     function,
@@ -72,12 +72,12 @@ class Builtin:
 
 def is_finite(values: Any) -> bool:
     """`IsFiniteSet(values)`.  A set that is made from an infinite one may still be finite."""
-    if isinstance(values, Infinite):
+    if isinstance(values, InfiniteSet):
         return False
     if isinstance(values, Sequences):
         return is_finite(values.of) and size(values.of) == 0
     if is_infinite(values):
-        beyond(f"Comitia cannot tell whether {show(values)} is finite")
+        beyond_limit(f"Comitia cannot tell whether {show(values)} is finite")
     as_set(values)
     return True
 
@@ -127,7 +127,7 @@ def tail(items: Any) -> Any:
     return (sliceable(items) or no_value("Tail of an empty sequence"))[1:]
 
 
-def part(items: Any, first: Any, last: Any) -> Any:
+def sub_seq(items: Any, first: Any, last: Any) -> Any:
     items = sliceable(items)
     if number(first) > number(last):
         return items[:0]
@@ -140,7 +140,7 @@ def length(items: Any) -> int:
     return len(items if type(items) is tuple else sliceable(items))
 
 
-def joined(one: Any, other: Any) -> Any:
+def concatenate(one: Any, other: Any) -> Any:
     if type(one) is str and type(other) is str:
         return one + other
     return sequence(one) + sequence(other)
@@ -162,32 +162,32 @@ def values_of(value: Any) -> frozenset[Any]:
     return frozenset(as_dict(value).values())
 
 
-def asserted(holds: Callable[[], Any], text: Callable[[], Any]) -> bool:
+def tlc_assert(holds: Callable[[], Any], text: Callable[[], Any]) -> bool:
     return true(holds()) or no_value(f"Assert: {text_of(text())}")
 
 
-def asserted_equal(one: Any, other: Any) -> bool:
+def assert_equal(one: Any, other: Any) -> bool:
     """`AssertEq(one, other)`"""
-    return same(one, other) or bool(printed(f"{show(one)} is not {show(other)}", False))
+    return same(one, other) or bool(tlc_print(f"{show(one)} is not {show(other)}", False))
 
 
-def fails(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
+def assert_error(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
     """`AssertError(text, value)`; the text is one of TLC's, so any error counts."""
     try:
         plain(value())
     except LimitError:
         raise
-    except MISUSE:
+    except OPERAND_ERRORS:
         return True
     return False
 
 
-def printed(text: Any, value: Any = True) -> Any:
+def tlc_print(text: Any, value: Any = True) -> Any:
     print(text_of(text))
     return value
 
 
-def orders(values: Any) -> frozenset[Any]:
+def permutations_of(values: Any) -> frozenset[Any]:
     """`Permutations(S)`"""
     items = ordered(values)
     return frozenset(
@@ -203,14 +203,14 @@ def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]
     return tuple(found)
 
 
-class NoSearchYet(Exception):
+class SearchNotStarted(Exception):
     """An assumption asks for the settings of the search while the specification is loaded."""
 
 
-class Running:
+class SearchContext:
     """The answers of TLCGet: counts of the present search, and the values that TLCSet stored."""
 
-    now: ClassVar[Running]
+    now: ClassVar[SearchContext]
 
     def __init__(self) -> None:
         self.registers: dict[Any, Any] = {}
@@ -226,9 +226,9 @@ class Running:
         self.found: tuple[tuple[str, Any], ...] = ()
         """The run that breaks a property, for a postcondition: actions and states."""
 
-    def __enter__(self) -> Running:
+    def __enter__(self) -> SearchContext:
         """Let TLCGet speak of this search."""
-        Running.now, Notes.now = self, self.notes
+        SearchContext.now, Notes.now = self, self.notes
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -240,12 +240,12 @@ class Running:
         return counts | {"level": self.level, "traces": 0} | dict(self.counts())
 
 
-Running.now = Running()
+SearchContext.now = SearchContext()
 
 
 def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
     """Call `compute` while `TLCGet("level")` speaks of a state so many steps ahead."""
-    now = Running.now
+    now = SearchContext.now
     now.level += ahead
     try:
         return compute(*arguments)
@@ -253,52 +253,53 @@ def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
         now.level -= ahead
 
 
-def _dice() -> random.Random:
+def _rng() -> random.Random:
     note(
-        Topic.RANDOM, lambda: "the specification chooses at random: other choices were not checked"
+        NoteTopic.RANDOM,
+        lambda: "the specification chooses at random: other choices were not checked",
     )
-    return Running.now.dice
+    return SearchContext.now.dice
 
 
-def some(values: Any) -> Any:
+def random_element(values: Any) -> Any:
     """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
-    dice = _dice()
+    dice = _rng()
     match values if is_large(values) else None:
         case range():
             return dice.randrange(values.start, values.stop)
         case Functions():
-            return function({key: some(values.range) for key in ordered(values.domain)})
+            return function({key: random_element(values.range) for key in ordered(values.domain)})
         case Records():
-            return Function({name: some(kind) for name, kind in values.fields.items()})
+            return Function({name: random_element(kind) for name, kind in values.fields.items()})
         case Tuples():
-            return tuple(map(some, values.factors))
+            return tuple(map(random_element, values.factors))
         case Subsets():
             return frozenset(item for item in ordered(values.of) if dice.getrandbits(1))
     return dice.choice(ordered(values) or no_value("RandomElement of an empty set"))
 
 
-def some_subset(count: Any, values: Any) -> frozenset[Any]:
+def random_subset(count: Any, values: Any) -> frozenset[Any]:
     """`RandomSubset(count, values)`"""
     is_product = isinstance(values, range | Functions | Records | Tuples | Subsets)
     if not (is_product and is_large(values)) or 2 * number(count) > size(values):
-        return frozenset(_dice().sample(ordered(values), min(count, size(values))))
+        return frozenset(_rng().sample(ordered(values), min(count, size(values))))
     found: set[Any] = set()
     while len(found) < count:
-        found.add(some(values))
+        found.add(random_element(values))
     return frozenset(found)
 
 
 def text_of(value: Any) -> str:
-    return value if type(value) is str else written(value)
+    return value if type(value) is str else to_string(value)
 
 
-def written(value: Any) -> str:
+def to_string(value: Any) -> str:
     """`ToString(value)`"""
     return show(value if type(value) is range else plain(value))
 
 
-def got(name: Any) -> Any:
-    now = Running.now
+def tlc_get(name: Any) -> Any:
+    now = SearchContext.now
     if name in now.registers:
         return now.registers[name]
     if name == "level":
@@ -307,7 +308,7 @@ def got(name: Any) -> Any:
         return "true"
     if name == "config":
         if now.settings is None:
-            raise NoSearchYet
+            raise SearchNotStarted
         return now.settings
     if name == "stats":
         counts = now.statistics()
@@ -315,26 +316,26 @@ def got(name: Any) -> Any:
     if type(name) is str and name in (known := now.statistics()):
         return known[name]
     if name in ("spec", "action", "revision", "all", "all:named"):
-        return beyond(f"Comitia cannot evaluate TLCGet({show(name)})")
+        return beyond_limit(f"Comitia cannot evaluate TLCGet({show(name)})")
     return no_value(f"TLCGet({show(name)}): nothing was set")
 
 
-def got_or(name: Any, other: Any) -> Any:
+def tlc_get_or_default(name: Any, other: Any) -> Any:
     """`TLCGetOrDefault(name, other)`"""
-    return Running.now.registers.get(name, other)
+    return SearchContext.now.registers.get(name, other)
 
 
-def got_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, other: Any) -> Any:
+def tlc_get_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, other: Any) -> Any:
     """`TLCGetAndSet(name, rule, value, other)`"""
-    former = got_or(name, other)
-    stored(name, rule(former, value))
+    former = tlc_get_or_default(name, other)
+    tlc_set(name, rule(former, value))
     return former
 
 
 def counterexample() -> Function:
     """`CounterExample`: the states of the run that breaks a property, with their numbers, and the
     steps between them."""
-    found = Running.now.found
+    found = SearchContext.now.found
     states = [(number, state) for number, (_, state) in enumerate(found, 1)]
     steps = [
         (before, Function(name=action), after)
@@ -343,8 +344,8 @@ def counterexample() -> Function:
     return Function(state=frozenset(states), action=frozenset(steps))
 
 
-def stored(name: Any, value: Any) -> bool:
-    Running.now.registers[plain(name)] = plain(value)
+def tlc_set(name: Any, value: Any) -> bool:
+    SearchContext.now.registers[plain(name)] = plain(value)
     return True
 
 
@@ -360,7 +361,7 @@ def bag_sum(one: Any, other: Any, sign: int = 1) -> Any:
     return function({item: count for item, count in counts.items() if count > 0})
 
 
-def bag_within(one: Any, other: Any) -> bool:
+def is_sub_bag(one: Any, other: Any) -> bool:
     whole = as_dict(other)
     return all(count <= whole.get(item, 0) for item, count in as_dict(one).items())
 
@@ -395,7 +396,7 @@ def constant(value: Any) -> Callable[[], Any]:
 
 
 def unsupported(name: str) -> Callable[..., Any]:
-    return lambda *_: beyond(f"Comitia cannot evaluate {name}")
+    return lambda *_: beyond_limit(f"Comitia cannot evaluate {name}")
 
 
 def _of_numbers(rule: Callable[[int, int], Any]) -> Callable[[Any, Any], Any]:
@@ -413,7 +414,7 @@ PRELUDE = table(
     ("\\supset", lambda a, b: subset(b, a) and not same(a, b), 2),
 )
 """TLA+ leaves these symbols to the author.  Until then they have their usual meaning."""
-ANY = Infinite("Any", lambda _: True)
+ANY = InfiniteSet("Any", lambda _: True)
 
 NATURALS = table(
     ("Nat", constant(NAT), 0),
@@ -436,11 +437,11 @@ INTEGERS = NATURALS | table(
 SEQUENCES = table(
     ("Seq", Sequences, 1),
     ("Len", length, 1, "len"),
-    ("\\o", joined, 2),
+    ("\\o", concatenate, 2),
     ("Append", lambda items, item: (*sequence(items), plain(item)), 2),
     ("Head", head, 1),
     ("Tail", tail, 1),
-    ("SubSeq", part, 3),
+    ("SubSeq", sub_seq, 3),
     (
         "SelectSeq",
         lambda items, test: tuple([item for item in sequence(items) if true(test(item))]),
@@ -452,19 +453,19 @@ FINITE_SETS = table(
     ("Cardinality", cardinality, 1, "len"),
 )
 TLC = table(
-    ("Print", printed, 2, "", IMPURE),
-    ("PrintT", printed, 1, "", IMPURE),
-    ("Assert", asserted, 2, "", None, True),
+    ("Print", tlc_print, 2, "", IMPURE),
+    ("PrintT", tlc_print, 1, "", IMPURE),
+    ("Assert", tlc_assert, 2, "", None, True),
     ("JavaTime", lambda: int(time.time()), 0, "", IMPURE),
-    ("TLCGet", got, 1, "", IMPURE),
-    ("TLCSet", stored, 2, "", IMPURE),
+    ("TLCGet", tlc_get, 1, "", IMPURE),
+    ("TLCSet", tlc_set, 2, "", IMPURE),
     (":>", lambda key, value: function({plain(key): plain(value)}), 2),
     ("@@", merged, 2),
-    ("Permutations", orders, 1),
+    ("Permutations", permutations_of, 1),
     ("SortSeq", sorted_by, 2),
-    ("RandomElement", some, 1, "", RANDOM),
+    ("RandomElement", random_element, 1, "", RANDOM),
     ("Any", constant(ANY), 0),
-    ("ToString", written, 1),
+    ("ToString", to_string, 1),
     ("TLCEval", plain, 1),
 )
 BAGS = table(
@@ -476,7 +477,7 @@ BAGS = table(
     ("\\oplus", bag_sum, 2),
     ("\\ominus", lambda one, other: bag_sum(one, other, -1), 2),
     ("BagUnion", lambda bags: reduce(bag_sum, ordered(bags), ()), 1),
-    ("\\sqsubseteq", bag_within, 2),
+    ("\\sqsubseteq", is_sub_bag, 2),
     ("SubBag", sub_bags, 1),
     (
         "BagOfAll",
@@ -502,13 +503,13 @@ STANDARD: dict[str, dict[str, Builtin]] = {
     "TLC": NATURALS | SEQUENCES | FINITE_SETS | TLC,
     "Bags": NATURALS | BAGS,
     "TLCExt": table(
-        ("AssertEq", asserted_equal, 2),
-        ("AssertError", fails, 2, "", None, True),
+        ("AssertEq", assert_equal, 2),
+        ("AssertError", assert_error, 2, "", None, True),
         ("PickSuccessor", lambda _: True, 1, "", None, True),
         *((name, unsupported(name), 1) for name in ("TLCDefer", "TLCFP", "TLCEvalDefinition")),
         ("TLCModelValue", lambda text: ModelValue(text), 1),
-        ("TLCGetOrDefault", got_or, 2, "", IMPURE),
-        ("TLCGetAndSet", got_and_set, 4, "", IMPURE),
+        ("TLCGetOrDefault", tlc_get_or_default, 2, "", IMPURE),
+        ("TLCGetAndSet", tlc_get_and_set, 4, "", IMPURE),
         ("TLCNoOp", plain, 1),
         ("TLCCache", lambda value, _: plain(value), 2),
         ("CounterExample", counterexample, 0, "", IMPURE),
@@ -516,11 +517,11 @@ STANDARD: dict[str, dict[str, Builtin]] = {
         ("Trace", unsupported("Trace"), 0, "", IMPURE),
     ),
     "Randomization": table(
-        ("RandomSubset", some_subset, 2, "", RANDOM),
+        ("RandomSubset", random_subset, 2, "", RANDOM),
         (
             "RandomSetOfSubsets",
             lambda n, average, values: frozenset(
-                frozenset(i for i in ordered(values) if _dice().random() * size(values) < average)
+                frozenset(i for i in ordered(values) if _rng().random() * size(values) < average)
                 for _ in range(n)
             ),
             3,

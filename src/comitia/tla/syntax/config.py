@@ -6,9 +6,9 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-from comitia.tla.errors import BeyondLimit, Place, SpecError
+from comitia.tla.errors import CheckerLimitError, Place, SpecError
 from comitia.tla.strict_equality import distinct
-from comitia.tla.syntax.tokens import SAME
+from comitia.tla.syntax.tokens import SYNONYMS
 from comitia.tla.values import FALSE, TRUE, EvalError, Function, ModelValue, show
 
 LISTS = {
@@ -94,10 +94,10 @@ def _written(value: Any) -> str:
 
 def read_config(text: str, file: str) -> Config:
     """Return the configuration in `text`.  Raises SpecError."""
-    return _Reader(text, file).config()
+    return _ConfigParser(text, file).config()
 
 
-class _Reader:
+class _ConfigParser:
     def __init__(self, text: str, file: str) -> None:
         self.words: list[tuple[str, Place]] = []
         at, file_ = 0, file
@@ -124,7 +124,7 @@ class _Reader:
             elif found["word"]:
                 self.words.append((found["word"], place))
             elif found["operator"]:
-                self.words.append((SAME.get(found["operator"], found["operator"]), place))
+                self.words.append((SYNONYMS.get(found["operator"], found["operator"]), place))
         self.at = 0
         self.seen: set[str] = set()
 
@@ -155,7 +155,7 @@ class _Reader:
                 self.single(config, word)
             elif word in EXPERIMENTAL:
                 place = self.words[self.at - 1][1]
-                raise BeyondLimit(f"Comitia does not support {word}: remove it", place)
+                raise CheckerLimitError(f"Comitia does not support {word}: remove it", place)
             else:
                 self.at -= 1
                 raise self.fail("expected INVARIANT, CONSTANT or another keyword")

@@ -13,7 +13,7 @@ from comitia.tla.syntax.tokens import HEADER, Token, tokens
 T = TypeVar("T")
 
 
-class Binding(NamedTuple):
+class Precedence(NamedTuple):
     """How strongly an operator binds: a range, since some orders are left open (*Specifying
     Systems*, table 6)."""
 
@@ -24,34 +24,37 @@ class Binding(NamedTuple):
     prefix: bool = False
 
 
-OPEN = Binding(-1, -1)
+OPEN = Precedence(-1, -1)
 PREFIX = {
-    name: Binding(low, high, prefix=True)
+    name: Precedence(low, high, prefix=True)
     for name, low, high in (
         ("~", 4, 4), ("ENABLED", 4, 15), ("UNCHANGED", 4, 15), ("[]", 4, 15), ("<>", 4, 15),
         ("SUBSET", 8, 8), ("UNION", 8, 8), ("DOMAIN", 9, 9), ("-", 12, 12),
     )
 }  # fmt: skip
 INFIX = {
-    "=>": Binding(1, 1), "-+->": Binding(2, 2), "<=>": Binding(2, 2), "~>": Binding(2, 2),
-    "/\\": Binding(3, 3, True), "\\/": Binding(3, 3, True), "@@": Binding(6, 6, True),
-    ":>": Binding(7, 7), "<:": Binding(7, 7), "\\": Binding(8, 8), "\\cap": Binding(8, 8, True),
-    "\\cup": Binding(8, 8, True), "..": Binding(9, 9), "...": Binding(9, 9),
-    "!!": Binding(9, 13), "##": Binding(9, 13, True), "$": Binding(9, 13, True),
-    "$$": Binding(9, 13, True), "??": Binding(9, 13, True), "\\sqcap": Binding(9, 13, True),
-    "\\sqcup": Binding(9, 13, True), "\\uplus": Binding(9, 13, True), "\\wr": Binding(9, 14),
-    "\\oplus": Binding(10, 10, True), "+": Binding(10, 10, True), "++": Binding(10, 10, True),
-    "%": Binding(10, 11), "%%": Binding(10, 11, True), "|": Binding(10, 11, True),
-    "||": Binding(10, 11, True), "\\ominus": Binding(11, 11, True), "-": Binding(11, 11, True),
-    "--": Binding(11, 11, True), "\\X": Binding(10, 13, True), "&": Binding(13, 13, True),
-    "&&": Binding(13, 13, True), "\\odot": Binding(13, 13, True), "\\oslash": Binding(13, 13),
-    "\\otimes": Binding(13, 13, True), "*": Binding(13, 13, True), "**": Binding(13, 13, True),
-    "/": Binding(13, 13), "//": Binding(13, 13), "\\bigcirc": Binding(13, 13, True),
-    "\\bullet": Binding(13, 13, True), "\\div": Binding(13, 13), "\\o": Binding(13, 13, True),
-    "\\star": Binding(13, 13, True), "\\cdot": Binding(5, 14, True), "^": Binding(14, 14),
-    "^^": Binding(14, 14),
+    "=>": Precedence(1, 1), "-+->": Precedence(2, 2), "<=>": Precedence(2, 2),
+    "~>": Precedence(2, 2), "/\\": Precedence(3, 3, True), "\\/": Precedence(3, 3, True),
+    "@@": Precedence(6, 6, True), ":>": Precedence(7, 7), "<:": Precedence(7, 7),
+    "\\": Precedence(8, 8), "\\cap": Precedence(8, 8, True), "\\cup": Precedence(8, 8, True),
+    "..": Precedence(9, 9), "...": Precedence(9, 9), "!!": Precedence(9, 13),
+    "##": Precedence(9, 13, True), "$": Precedence(9, 13, True), "$$": Precedence(9, 13, True),
+    "??": Precedence(9, 13, True), "\\sqcap": Precedence(9, 13, True),
+    "\\sqcup": Precedence(9, 13, True), "\\uplus": Precedence(9, 13, True),
+    "\\wr": Precedence(9, 14), "\\oplus": Precedence(10, 10, True), "+": Precedence(10, 10, True),
+    "++": Precedence(10, 10, True), "%": Precedence(10, 11), "%%": Precedence(10, 11, True),
+    "|": Precedence(10, 11, True), "||": Precedence(10, 11, True),
+    "\\ominus": Precedence(11, 11, True), "-": Precedence(11, 11, True),
+    "--": Precedence(11, 11, True), "\\X": Precedence(10, 13, True), "&": Precedence(13, 13, True),
+    "&&": Precedence(13, 13, True), "\\odot": Precedence(13, 13, True),
+    "\\oslash": Precedence(13, 13), "\\otimes": Precedence(13, 13, True),
+    "*": Precedence(13, 13, True), "**": Precedence(13, 13, True), "/": Precedence(13, 13),
+    "//": Precedence(13, 13), "\\bigcirc": Precedence(13, 13, True),
+    "\\bullet": Precedence(13, 13, True), "\\div": Precedence(13, 13),
+    "\\o": Precedence(13, 13, True), "\\star": Precedence(13, 13, True),
+    "\\cdot": Precedence(5, 14, True), "^": Precedence(14, 14), "^^": Precedence(14, 14),
 } | {
-    name: Binding(5, 5)
+    name: Precedence(5, 5)
     for name in (
         "=", "#", "<", ">", "=<", ">=", "-|", "|-", "|=", "=|", ":=", "::=", "\\in", "\\notin",
         "\\subset", "\\subseteq", "\\supset", "\\supseteq", "\\sqsubset", "\\sqsubseteq",
@@ -318,7 +321,7 @@ class Parser:
 
     # Expressions.
 
-    def expression(self, outer: Binding = OPEN) -> s.Node:
+    def expression(self, outer: Precedence = OPEN) -> s.Node:
         begin = self.at
         left = self.operand()
         product = False
@@ -419,11 +422,13 @@ class Parser:
                 self.take()
                 arguments = self.several(self.expression)
                 self.expect("]")
-                node = s.At(token.place, node, arguments)
+                node = s.FunctionApplication(token.place, node, arguments)
             elif token.text == "." and self.peek(1).kind in ("name", "keyword"):
                 self.take()
                 field = self.take()
-                node = s.At(token.place, node, [s.Literal(field.place, field.text)])
+                node = s.FunctionApplication(
+                    token.place, node, [s.Literal(field.place, field.text)]
+                )
             elif token.text == "'":
                 self.take()
                 node = s.Apply(token.place, "'", [node])
@@ -496,7 +501,7 @@ class Parser:
         if bounds is None:
             bounds = [s.Bound(self.several(self.pattern), None)]
         self.expect(":")
-        return s.Quantified(place, universal, bounds, self.expression())
+        return s.Quantifier(place, universal, bounds, self.expression())
 
     def choose(self, place: Place) -> s.Node:
         pattern = self.pattern()
@@ -513,13 +518,13 @@ class Parser:
             self.expect("\\in")
             over = self.expression()
             self.expect(":")
-            return s.Filter(place, pattern, over, self.expression())
+            return s.SetFilter(place, pattern, over, self.expression())
 
         found = self.maybe(filter)
         if found is None:
             items = [self.expression()]
             if self.skip(":"):
-                found = s.Image(place, items[0], self.bounds())
+                found = s.SetMap(place, items[0], self.bounds())
             else:
                 while self.skip(","):
                     items.append(self.expression())
@@ -547,7 +552,7 @@ class Parser:
             return function
         first = self.expression()
         if self.skip("]_"):
-            return s.Subscripted(place, "[]", first, self.subscript())
+            return s.SubscriptedAction(place, "[]", first, self.subscript())
         if self.skip("->"):
             node: s.Node = s.FunctionSet(place, first, self.expression())
         elif self.skip("EXCEPT"):
@@ -584,7 +589,7 @@ class Parser:
             return s.TupleOf(place, [])
         items = self.several(self.expression)
         if self.skip(">>_"):
-            return s.Subscripted(place, "<>", items[0], self.subscript())
+            return s.SubscriptedAction(place, "<>", items[0], self.subscript())
         self.expect(">>")
         return s.TupleOf(place, items)
 
@@ -607,7 +612,7 @@ class Parser:
         self.expect("(")
         action = self.expression()
         self.expect(")")
-        return s.Subscripted(place, kind, action, subscript)
+        return s.SubscriptedAction(place, kind, action, subscript)
 
     def grouped(self, place: Place) -> s.Node:
         inside = self.expression()
@@ -654,7 +659,7 @@ WORDS: dict[str, Callable[[Parser, Place], s.Node]] = {
     "{": Parser.braces,
     "[": Parser.brackets,
     "<<": Parser.angles,
-    "@": lambda _, place: s.Former(place),
+    "@": lambda _, place: s.OldValue(place),
     "\\A": lambda parser, place: parser.quantified(place, True),
     "\\E": lambda parser, place: parser.quantified(place, False),
     "\\AA": lambda parser, place: s.Apply(place, "\\AA", [parser.function(place)]),

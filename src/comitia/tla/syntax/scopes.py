@@ -9,9 +9,14 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from comitia.text_files import TextError, text_in
-from comitia.tla.errors import BeyondLimit, Place, SpecError
+from comitia.tla.errors import CheckerLimitError, Place, SpecError
 from comitia.tla.pluscal import DEFAULT, read_module
-from comitia.tla.stdlib.catalog import EMPTY, INCLUDED, MODULES, OF_REAL_NUMBERS
+from comitia.tla.stdlib.catalog import (
+    LIBRARY_DIRECTORY,
+    MODULES,
+    PROOF_MODULES,
+    REAL_NUMBER_MODULES,
+)
 from comitia.tla.stdlib.standard import Builtin
 from comitia.tla.syntax import tree as s
 from comitia.tla.values import ModelValue
@@ -32,7 +37,7 @@ class Value:
     value: Any
 
 
-class Passing(Enum):
+class PassingMode(Enum):
     """How the generated code hands an argument to an operator."""
 
     PLAIN = auto()
@@ -49,12 +54,12 @@ class Local:
     arity: int = 0
     lazy: bool = False
     """Is it a function without arguments that computes the value when it is first asked for?"""
-    passing: tuple[Passing, ...] | None = None
+    passing: tuple[PassingMode, ...] | None = None
     """For an operator of LET: how it gets each of its arguments."""
 
 
 @dataclass(eq=False, slots=True)
-class ByName:
+class Closure:
     """An expression that stands for the name wherever this is used, primed or not."""
 
     node: s.Node
@@ -62,7 +67,7 @@ class ByName:
 
 
 @dataclass(eq=False, slots=True)
-class Barred(ByName):
+class BarredVariable(Closure):
     """A variable of an instance for which an expression stands.
 
     ENABLED asks for a next value of this variable, and not of those in the expression (*Specifying
@@ -81,7 +86,7 @@ class Operator:
 
 
 @dataclass(eq=False, slots=True)
-class Unknown:
+class UnsetConstant:
     """A constant that the configuration does not give."""
 
     name: str
@@ -104,13 +109,15 @@ class Namespace:
                 self.made[use] = self.make(self.definition.body, self.scope)
             return self.made[use]
         given = {
-            parameter.name: ByName(node, scope)
+            parameter.name: Closure(node, scope)
             for parameter, node in zip(self.definition.parameters, arguments, strict=True)
         }
         return self.make(self.definition.body, self.scope.within(given))
 
 
-Meaning: TypeAlias = Variable | Value | Local | ByName | Operator | Unknown | Namespace | Builtin
+Meaning: TypeAlias = (
+    Variable | Value | Local | Closure | Operator | UnsetConstant | Namespace | Builtin
+)
 
 
 @dataclass(eq=False, slots=True)
@@ -119,7 +126,7 @@ class Scope:
 
     names: dict[str, Meaning] = field(default_factory=dict)
     outer: Scope | None = None
-    barred: tuple[Barred, ...] = ()
+    barred: tuple[BarredVariable, ...] = ()
     """Those variables of the instances around it for which expressions stand."""
 
     def get(self, name: str) -> Meaning | None:
@@ -134,7 +141,7 @@ class Scope:
         return Scope(dict(names), self, self.barred)
 
 
-class Library:
+class ModuleLibrary:
     """Modules by name: those of the file's folder first, then those that come with TLA+."""
 
     def __init__(self, folders: Iterable[Path]) -> None:
@@ -163,12 +170,12 @@ class Library:
             return read(path)
         if name in self._appended:
             return read_module(*self._appended[name])
-        if (path := INCLUDED / f"{name}.tla").exists():
+        if (path := LIBRARY_DIRECTORY / f"{name}.tla").exists():
             return read(path)
-        if name in EMPTY:
+        if name in PROOF_MODULES:
             return None
-        if name in OF_REAL_NUMBERS:
-            raise BeyondLimit(
+        if name in REAL_NUMBER_MODULES:
+            raise CheckerLimitError(
                 f"the module {name} ranges over all real numbers, which a checker cannot "
                 "enumerate: count time in whole ticks, with a variable of your own",
                 place,
@@ -192,13 +199,13 @@ def source_in(path: Path) -> str:
         raise SpecError(f"{path}: {error.strerror}") from error
 
 
-class Assembly:
+class ModuleLinker:
     """A root module with everything that it extends."""
 
     def __init__(
         self,
         root: s.Module,
-        library: Library,
+        library: ModuleLibrary,
         constants: Mapping[str, Value | str],
         overrides: Mapping[str, Mapping[str, Any]],
     ) -> None:
@@ -206,7 +213,7 @@ class Assembly:
         `overrides[module][name]` is what the configuration puts there in one module alone."""
         self.library, self.constants, self.overrides = library, constants, overrides
         self.variables: list[str] = []
-        self.assumptions: list[ByName] = []
+        self.assumptions: list[Closure] = []
         self.unknown: dict[str, int] = {}
         """The constants that are declared, with how many arguments they take."""
         self.barred = 0
@@ -259,7 +266,7 @@ class Assembly:
         for name in (variable.name for variable in module.declared("VARIABLE")):
             if given is not None:
                 found = self._stands_for(given(name), name, module, declared)
-                shared.barred += (found,) if isinstance(found, Barred) else ()
+                shared.barred += (found,) if isinstance(found, BarredVariable) else ()
                 define(name, found, declared)
             elif name not in self.variables:
                 define(name, Variable(len(self.variables), name), declared)
@@ -273,39 +280,39 @@ class Assembly:
                     own.names[name] = meaning
         done[module.name] = own
         if given is None:
-            self.assumptions += [ByName(node, own) for node in module.assumptions]
+            self.assumptions += [Closure(node, own) for node in module.assumptions]
         for name, other in self.overrides.get(module.name, {}).items():
             # Whoever uses the definition gets the other one; LOCAL definitions are used here alone.
             target = own if name in own.names else shared
             if isinstance(other, str):
-                target.names[name] = ByName(s.Apply(module.place, other), self.scope)
+                target.names[name] = Closure(s.Apply(module.place, other), self.scope)
             else:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
         """Return the meaning of a variable of an instance.  It remains a variable of its own if
         the same one stands for it as for one of the `others`."""
-        while isinstance(found, ByName) and not isinstance(found, Barred):
+        while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node
             if not isinstance(node, s.Apply) or node.arguments or node.path:
                 break
             other = found.scope.get(node.name)
-            if not isinstance(other, Variable | ByName):
+            if not isinstance(other, Variable | Closure):
                 break
             found = other
-        if isinstance(found, Variable | Barred) and found not in others.names.values():
+        if isinstance(found, Variable | BarredVariable) and found not in others.names.values():
             return found
         self.barred += 1
-        if isinstance(found, ByName):
-            return Barred(found.node, found.scope, self.barred - 1)
-        return Barred(s.Apply(module.place, name), Scope({name: found}), self.barred - 1)
+        if isinstance(found, Closure):
+            return BarredVariable(found.node, found.scope, self.barred - 1)
+        return BarredVariable(s.Apply(module.place, name), Scope({name: found}), self.barred - 1)
 
     def _constant(self, name: str, module: s.Module) -> Meaning:
-        found = self.constants.get(name, Unknown(name))
-        if name == DEFAULT and isinstance(found, Unknown):  # PlusCal declares it
+        found = self.constants.get(name, UnsetConstant(name))
+        if name == DEFAULT and isinstance(found, UnsetConstant):  # PlusCal declares it
             return Value(ModelValue(name))
         if isinstance(found, str):
-            return ByName(s.Apply(module.place, found), self.scope)
+            return Closure(s.Apply(module.place, found), self.scope)
         return found
 
     def inner(self, definition: s.Definition, scope: Scope) -> dict[str, Meaning]:
@@ -333,8 +340,8 @@ class Assembly:
 
         def given(name: str) -> Meaning:
             if (node := instance.substitutions.get(name)) is not None:
-                return ByName(node, scope)
-            return scope.get(name) or Unknown(name)
+                return Closure(node, scope)
+            return scope.get(name) or UnsetConstant(name)
 
         # A module within another one also sees what surrounds it.
         declared = Scope(outer=scope if instance.module in inner else None)

@@ -16,10 +16,10 @@ from enum import IntEnum
 from typing import Any
 
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.stdlib.catalog import EMPTY, MODULES, RESERVED
+from comitia.tla.stdlib.catalog import MODULES, PROOF_MODULES, RESERVED
 from comitia.tla.stdlib.standard import PRELUDE, Builtin
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import Library
+from comitia.tla.syntax.scopes import ModuleLibrary
 
 
 class Level(IntEnum):
@@ -83,10 +83,10 @@ class Context:
         return Context(self.names.new_child(), self.modules, self.interface)
 
 
-class Semantics:
+class SemanticChecker:
     """The pass over a module and all that it uses.  Raises SpecError."""
 
-    def __init__(self, root: s.Module, library: Library) -> None:
+    def __init__(self, root: s.Module, library: ModuleLibrary) -> None:
         self._library = library
         self._read: dict[tuple[s.Module, frozenset[tuple[str, Level]]], Context] = {}
         self._reading: list[s.Module] = []
@@ -146,7 +146,9 @@ class Semantics:
             return self._module(*context.modules[name], constants).interface
         if (module := self._library.load(name, place)) is not None:
             return self._module(module, None, constants).interface
-        return Interface(_built_in(MODULES.get(name, {}), RESERVED.get(name, {})), name in EMPTY)
+        return Interface(
+            _built_in(MODULES.get(name, {}), RESERVED.get(name, {})), name in PROOF_MODULES
+        )
 
     def _unit(self, unit: s.Unit, context: Context, constants: Mapping[str, Level]) -> None:
         match unit:
@@ -309,7 +311,7 @@ class Semantics:
                 if symbol is None:
                     return CONSTANT
                 return max(before, symbol.level(self._given(node.name, node, symbol, context)))
-            case s.Former():
+            case s.OldValue():
                 if "@" not in context.names:
                     raise SpecError(
                         "@ has a meaning only in the new value of an EXCEPT", node.place
@@ -326,7 +328,7 @@ class Semantics:
                 return self._let(node, context)
             case s.Lambda():
                 raise SpecError("LAMBDA may stand only as the argument of an operator", node.place)
-            case s.Subscripted():
+            case s.SubscriptedAction():
                 action, subscript = (self._level(p, context) for p in (node.action, node.subscript))
                 _at_most(action, ACTION, "the formula in the brackets", node.place)
                 _at_most(subscript, STATE, "a subscript", node.subscript.place)

@@ -18,7 +18,7 @@ KEYWORDS = {
     "USE", "VARIABLE", "VARIABLES", "WF_", "WITH", "WITNESS",
 }  # fmt: skip
 
-SAME = {  # several ways to write one operator
+SYNONYMS = {  # several ways to write one operator
     "\\land": "/\\", "\\lor": "\\/", "\\lnot": "~", "\\neg": "~", "\\forall": "\\A",
     "\\exists": "\\E", "<=": "=<", "\\leq": "=<", "\\geq": ">=", "/=": "#", "\\intersect": "\\cap",
     "\\union": "\\cup", "\\circ": "\\o", "\\times": "\\X", "\\equiv": "<=>", "(+)": "\\oplus",
@@ -59,7 +59,7 @@ PART = re.compile(
     |(?P<number>\\[bB][01]+|\\[oO][0-7]+|\\[hH][0-9a-fA-F]+|[0-9]+)
     |(?P<word>\\[A-Za-z]+)
     |(?P<symbol>"""
-    + "|".join(map(re.escape, [*SYMBOLS, *(k for k in SAME if not k.isascii())]))
+    + "|".join(map(re.escape, [*SYMBOLS, *(k for k in SYNONYMS if not k.isascii())]))
     + ")",
     re.X,
 )
@@ -90,14 +90,14 @@ def tokens(text: str, file: str) -> list[Token]:
     return [*found, Token("stop", "the end of the file", last)]
 
 
-def module_text(text: str) -> int:
+def module_start(text: str) -> int:
     """Return where the first module of a file begins: anything may stand before it."""
     found = HEADER.search(text)
     return found.start() if found else 0
 
 
 def _tokens(text: str, file: str) -> Iterator[Token]:
-    at = module_text(text)
+    at = module_start(text)
     line, column = text.count("\n", 0, at) + 1, 1
     open_modules = 0
     while at < len(text):
@@ -137,7 +137,7 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
             if why := undecoded(word):
                 raise SpecError(why, place)
             word = re.sub(r"\\(.)", lambda m: ESCAPED.get(m[1], m[1]), word[1:-1])
-        yield Token(kind, SAME.get(word, word) if kind == "symbol" else word, place)
+        yield Token(kind, SYNONYMS.get(word, word) if kind == "symbol" else word, place)
         if kind == "end":
             open_modules -= 1
             if open_modules <= 0:

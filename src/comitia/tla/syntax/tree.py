@@ -85,7 +85,7 @@ class Bound:
 
 
 @dataclass(slots=True, eq=False)
-class Quantified(Node):
+class Quantifier(Node):
     """`\\A` or `\\E`."""
 
     universal: bool
@@ -108,7 +108,7 @@ class SetOf(Node):
 
 
 @dataclass(slots=True, eq=False)
-class Filter(Node):
+class SetFilter(Node):
     """`{x \\in S : P}`"""
 
     pattern: Pattern
@@ -117,7 +117,7 @@ class Filter(Node):
 
 
 @dataclass(slots=True, eq=False)
-class Image(Node):
+class SetMap(Node):
     """`{e : x \\in S}`"""
 
     item: Node
@@ -154,7 +154,7 @@ class TupleOf(Node):
 
 
 @dataclass(slots=True, eq=False)
-class At(Node):
+class FunctionApplication(Node):
     """`f[x]`, `r.a`"""
 
     function: Node
@@ -170,7 +170,7 @@ class Except(Node):
 
 
 @dataclass(slots=True, eq=False)
-class Former(Node):
+class OldValue(Node):
     """`@` in an EXCEPT."""
 
 
@@ -201,7 +201,7 @@ class Lambda(Node):
 
 
 @dataclass(slots=True, eq=False)
-class Subscripted(Node):
+class SubscriptedAction(Node):
     """`[A]_v`, `<<A>>_v`, `WF_v(A)` or `SF_v(A)`; `kind` is one of [] <> WF SF."""
 
     kind: str
@@ -313,9 +313,9 @@ def parameter_names(definition: Definition) -> list[str]:
 def bound(node: Node) -> list[tuple[list[str], Node | None]]:
     """The names that `node` binds in its body, and the sets they come from."""
     match node:
-        case Quantified() | Image() | FunctionOf():
+        case Quantifier() | SetMap() | FunctionOf():
             bounds = node.bounds
-        case Choose() | Filter():
+        case Choose() | SetFilter():
             bounds = [Bound([node.pattern], node.over)]
         case Lambda():
             return [([parameter.name for parameter in node.parameters], None)]
@@ -335,15 +335,15 @@ def parts(node: Node) -> list[Node]:
     match node:
         case Junction() | SetOf() | TupleOf():
             return node.items
-        case Quantified() | Choose() | Filter() | FunctionOf() | Lambda():
+        case Quantifier() | Choose() | SetFilter() | FunctionOf() | Lambda():
             return [node.body]
-        case Image():
+        case SetMap():
             return [node.item]
         case FunctionSet():
             return [node.domain, node.range]
         case RecordOf():
             return [value for _, value in node.fields]
-        case At():
+        case FunctionApplication():
             return [node.function, *node.arguments]
         case Except():
             found = [node.function]
@@ -366,7 +366,7 @@ def all_parts(node: Node) -> list[Node]:
             found += node.arguments
             for _, arguments in node.path:
                 found += arguments
-        case Subscripted():
+        case SubscriptedAction():
             found += [node.action, node.subscript]
         case Let():
             found.append(node.body)

@@ -19,7 +19,7 @@ from comitia.tla.checking.refinement import ONLY_MODELS, refinement, sees_messag
 
 
 @dataclass(frozen=True)
-class Compared:
+class ClusterTraceResult:
     """The result of a comparison."""
 
     nodes: int
@@ -40,7 +40,9 @@ class Compared:
         return {"allowed": self.refusal is None, **asdict(self)}
 
 
-def compare(recording: Recording, protocol: Protocol, file: str | Path | None = None) -> Compared:
+def compare(
+    recording: Recording, protocol: Protocol, file: str | Path | None = None
+) -> ClusterTraceResult:
     """Compare the recorded steps with the specification in `file`, by default the protocol's own.
 
     Raises TraceError, SpecError.
@@ -60,8 +62,10 @@ def compare(recording: Recording, protocol: Protocol, file: str | Path | None = 
             invariant.on_step(step.node, nodes)
         except Broken as broken:
             at = datetime.fromtimestamp(step.at_ns / 1e9, UTC)
-            return Compared(len(nodes), count, f"at {at:%H:%M:%S.%f} UTC in {step.path}: {broken}")
+            return ClusterTraceResult(
+                len(nodes), count, f"at {at:%H:%M:%S.%f} UTC in {step.path}: {broken}"
+            )
         count += invariant.state != before
     if not count:
         raise TraceError("the nodes took no step that changes a variable of the specification")
-    return Compared(len(nodes), count)
+    return ClusterTraceResult(len(nodes), count)

@@ -13,18 +13,18 @@ from itertools import zip_longest
 from textwrap import shorten
 from typing import Any, NamedTuple
 
-from comitia.tla.compiler.explanations import Reasons, Refusal, nearest
+from comitia.tla.checking.step_explanations import ActionMismatch, StepExplainer, nearest
 from comitia.tla.compiler.expressions import ACTION
+from comitia.tla.compiler.subactions import Subaction, label_of
 from comitia.tla.errors import Place
-from comitia.tla.named_steps import Part, label_of
 from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName, Local, Operator
+from comitia.tla.syntax.scopes import Closure, Local, Operator
 from comitia.tla.trace_validation.json_values import as_written, equals, members
 from comitia.tla.values import EvalError, Function, is_infinite, ordered, show
 
-Conjuncts = tuple[ByName, ...]
-SHOWN = 80
+Conjuncts = tuple[Closure, ...]
+MAX_SET_WIDTH = 80
 """A refusal shows so many characters of a set."""
 
 
@@ -44,41 +44,43 @@ class DeadEnd(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Way:
+class ActionPath:
     """How `Next` leads to a formula: the choices on the way, and the conjuncts around it."""
 
-    part: Part
+    part: Subaction
     before: Conjuncts = ()
     after: Conjuncts = ()
     binders: tuple[Binder, ...] = ()
     """One for each choice; none if no conjunct can precede a choice."""
 
 
-class Events(Reasons):
+class EventIndex(StepExplainer):
     """The routes of all events of a specification."""
 
     def __init__(self, spec: Spec) -> None:
         self.spec, self._lines = spec, {}
         self.actions, self.compiler = spec.actions, spec.compiler
         action = spec.behaviour.steps[0][0]
-        self.unnamed = [self._route(Way(part), node) for part, node in self.parts_of(action)]
+        self.unnamed = [self._route(ActionPath(part), node) for part, node in self.parts_of(action)]
         """Routes that together allow all steps, for a line without an event."""
-        found: dict[str, list[Route]] = {}
-        for route in self._named(action.node, Way(Part("Next", action.scope))):
+        found: dict[str, list[EventRoute]] = {}
+        for route in self._named(action.node, ActionPath(Subaction("Next", action.scope))):
             found.setdefault(route.name, []).append(route)
         names = dict.fromkeys(route.name for route in self.unnamed)
         self.routes = {name: [r for r in self.unnamed if r.name == name] for name in names} | found
         self.names = [name for name in self.routes if name in names or name != "Next"]
 
-    def _route(self, way: Way, node: s.Node, parameters: tuple[str, ...] | None = None) -> Route:
+    def _route(
+        self, way: ActionPath, node: s.Node, parameters: tuple[str, ...] | None = None
+    ) -> EventRoute:
         if parameters is None:
             parameters = _parameters(way.part.scope.get(way.part.name))
-        return Route(self, way, node, parameters)
+        return EventRoute(self, way, node, parameters)
 
-    def _is_action(self, node: s.Node, way: Way) -> bool:
+    def _is_action(self, node: s.Node, way: ActionPath) -> bool:
         return bool(self.compiler.traits(node, way.part.scope) & ACTION)
 
-    def _named(self, node: s.Node, way: Way) -> Iterator[Route]:
+    def _named(self, node: s.Node, way: ActionPath) -> Iterator[EventRoute]:
         """Yield the routes to all definitions that the action `node` uses."""
         if not self._is_action(node, way):
             return
@@ -95,25 +97,25 @@ class Events(Reasons):
             for inner_way, formula in self._inside(node, way):
                 yield from self._named(formula, inner_way)
 
-    def _alternatives(self, node: s.Node, way: Way) -> Iterator[tuple[Way, s.Node]]:
+    def _alternatives(self, node: s.Node, way: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
         """Take the body of an action apart at `\\/`, and at `\\E` also after conditions."""
         inside = []
-        if isinstance(node, s.Junction | s.Quantified):
+        if isinstance(node, s.Junction | s.Quantifier):
             inside = list(self._inside(node, way))
         if isinstance(node, s.Junction) and node.conjunction and len(inside) > 1:
             first = [each for each in inside if self._is_action(each[1], way)][:1]
-            inside = [each for each in first if isinstance(each[1], s.Quantified)]
+            inside = [each for each in first if isinstance(each[1], s.Quantifier)]
         if not inside:
             yield way, node
         for inner, formula in inside:
             yield from self._alternatives(formula, inner)
 
-    def _inside(self, node: s.Node, way: Way) -> Iterator[tuple[Way, s.Node]]:
+    def _inside(self, node: s.Node, way: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
         """Yield the formulas directly in `node` that a step may fulfil."""
         scope = way.part.scope
 
-        def given(*tests: s.Node) -> Way:
-            return replace(way, before=(*way.before, *(ByName(test, scope) for test in tests)))
+        def given(*tests: s.Node) -> ActionPath:
+            return replace(way, before=(*way.before, *(Closure(test, scope) for test in tests)))
 
         match node:
             case s.Junction(conjunction=False):
@@ -125,9 +127,9 @@ class Events(Reasons):
                     for item, span in zip_longest(node.items, node.spans)
                 ]
                 for at, item in enumerate(node.items):
-                    after = (*(ByName(each, scope) for each in alone[at + 1 :]), *way.after)
+                    after = (*(Closure(each, scope) for each in alone[at + 1 :]), *way.after)
                     yield replace(given(*alone[:at]), after=after), item
-            case s.Quantified(universal=False) if all(
+            case s.Quantifier(universal=False) if all(
                 bound.over is not None and not self._is_action(bound.over, way)
                 for bound in node.bounds
             ):
@@ -151,24 +153,25 @@ class Events(Reasons):
 
     # The code of a route.
 
-    def successors(self, part: Part, conjuncts: Conjuncts) -> Callable[..., list[State]]:
+    def successors(self, part: Subaction, conjuncts: Conjuncts) -> Callable[..., list[State]]:
         whole = _joined(part, conjuncts)
         return self._function(part, self.actions.searched(whole.node, whole.scope))
 
-    def shown(self, part: Part) -> Callable[..., Any]:
+    def shown(self, part: Subaction) -> Callable[..., Any]:
         return self._shown(part)
 
     def false_guards(
-        self, part: Part, binder: Binder, state: State, known: tuple[Any, ...]
-    ) -> Refusal:
+        self, part: Subaction, binder: Binder, state: State, known: tuple[Any, ...]
+    ) -> ActionMismatch:
         """Return the conditions before a choice that are false."""
         part = replace(part, locals=part.locals[: len(known)], chosen=())
         return self._judge(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
 
     def _asked(
-        self, part: Part, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
+        self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield the questions, as `Reasons` asks them, that do not depend on the next state."""
+        """Yield the questions, as `StepExplainer` asks them, that do not depend on the next
+        state."""
         for each in conjuncts:
             key = each, len(part.locals)
             if key not in self._questions:
@@ -176,14 +179,14 @@ class Events(Reasons):
             yield from (q for q in self._questions[key](state, state, *chosen) if not q[1])
 
     @cached_property
-    def _questions(self) -> dict[tuple[ByName, int], Callable[..., Any]]:
+    def _questions(self) -> dict[tuple[Closure, int], Callable[..., Any]]:
         return {}
 
     def refusals(
-        self, routes: list[Route], state: State, recorded: Mapping[str, Any]
-    ) -> list[Refusal]:
+        self, routes: list[EventRoute], state: State, recorded: Mapping[str, Any]
+    ) -> list[ActionMismatch]:
         """Return the conditions that are false in `state`, for the nearest routes."""
-        found, stuck = dict[str, Refusal](), dict[str, Refusal]()
+        found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
             part = route.way.part
             ends: list[DeadEnd] = []
@@ -206,13 +209,15 @@ class Events(Reasons):
         return nearest(list((stuck | found).values()))
 
 
-class Route:
+class EventRoute:
     """The steps that `Next` allows through one use of an action."""
 
-    def __init__(self, events: Events, way: Way, node: s.Node, parameters: tuple[str, ...]) -> None:
+    def __init__(
+        self, events: EventIndex, way: ActionPath, node: s.Node, parameters: tuple[str, ...]
+    ) -> None:
         part = way.part
         self.events, self.way, self.name = events, way, part.name
-        self.conjuncts = (*way.before, ByName(node, part.scope), *way.after)
+        self.conjuncts = (*way.before, Closure(node, part.scope), *way.after)
         self.parameters, self._variables = parameters, [name for name, _ in part.chosen]
         self.fields = {*parameters, *self._variables}
         """The names under which a line may record arguments."""
@@ -278,7 +283,9 @@ class Route:
         if not values and binders and ends is not None:
             needs = "a member of this set, which is empty"
             if field and field in recorded:
-                needs = f"{field} = {as_written(recorded[field])} in {shorten(show(of), SHOWN)}"
+                needs = (
+                    f"{field} = {as_written(recorded[field])} in {shorten(show(of), MAX_SET_WIDTH)}"
+                )
             ends.append(DeadEnd(binders[at], known, needs))
         for value in values:
             more = value if split else (value,)
@@ -291,15 +298,15 @@ def _parameters(meaning: object) -> tuple[str, ...]:
     return tuple(parameter.name for parameter in meaning.definition.parameters)
 
 
-def _is_parameter(node: s.Apply, part: Part, meaning: object) -> bool:
+def _is_parameter(node: s.Apply, part: Subaction, meaning: object) -> bool:
     """Is `node` the name under which an operator has got an action as its argument?"""
-    return isinstance(meaning, ByName) and meaning is part.scope.get(node.name)
+    return isinstance(meaning, Closure) and meaning is part.scope.get(node.name)
 
 
-def _local(argument: ByName) -> str | None:
+def _local(argument: Closure) -> str | None:
     """Return Python's name for the variable of `\\E` that `argument` is, if it is one."""
     found: object = argument
-    while isinstance(found, ByName):
+    while isinstance(found, Closure):
         node = found.node
         if not isinstance(node, s.Apply) or node.arguments or node.path:
             return None
@@ -311,9 +318,9 @@ def _negated(test: s.Node) -> s.Node:
     return s.Apply(test.place, "~", [test])
 
 
-def _joined(part: Part, conjuncts: Conjuncts) -> ByName:
+def _joined(part: Subaction, conjuncts: Conjuncts) -> Closure:
     """Return the conjunction of formulas that have different scopes."""
     names = {f"conjunct {at}": each for at, each in enumerate(conjuncts)}
     place = conjuncts[0].node.place
     whole = s.Junction(place, True, [s.Apply(place, name) for name in names])
-    return ByName(whole, part.scope.within(names))
+    return Closure(whole, part.scope.within(names))

@@ -23,26 +23,26 @@ from comitia.tla.values import (
     show,
 )
 
-READINGS = 256
+MAX_INTERPRETATIONS = 256
 """A recorded value that can be read in more ways is searched for in its set."""
 
 
 @dataclass(frozen=True)
-class Given:
+class ExactValue:
     """A value of TLA+ in the place of a recorded one."""
 
     value: Any
 
 
 def as_written(recorded: Any) -> str:
-    return show(recorded.value) if isinstance(recorded, Given) else json.dumps(recorded)
+    return show(recorded.value) if isinstance(recorded, ExactValue) else json.dumps(recorded)
 
 
 def members(of: Any, recorded: Any) -> list[Any]:
     """Return the members of a set that `recorded` may mean, if possible without enumerating it."""
-    readings = _readings(recorded)
+    readings = _interpretations(recorded)
     found = [each for each in readings if _is_member(each, of)]
-    complete = len(readings) < READINGS
+    complete = len(readings) < MAX_INTERPRETATIONS
     if (found and complete) or not isinstance(recorded, list | dict):
         return found
     if is_infinite(of) and (found or complete):
@@ -58,11 +58,11 @@ def _is_member(value: Any, of: Any) -> bool:
     return False
 
 
-def _readings(recorded: Any) -> list[Any]:
+def _interpretations(recorded: Any) -> list[Any]:
     """Return values that `equals` takes for `recorded`; keys such as tuples are not among them."""
     found: Iterable[Any] = ()
     match recorded:
-        case Given():
+        case ExactValue():
             found = [recorded.value]
         case bool():
             found = [TRUE if recorded else FALSE]
@@ -71,18 +71,18 @@ def _readings(recorded: Any) -> list[Any]:
         case str():
             found = [recorded, *ModelValue.named(recorded)]
         case list():
-            items = product(*map(_readings, recorded))
+            items = product(*map(_interpretations, recorded))
             found = (made for each in items for made in (each, frozenset(each)))
         case dict():
-            pairs = [product(_keys(key), _readings(item)) for key, item in recorded.items()]
+            pairs = [product(_keys(key), _interpretations(item)) for key, item in recorded.items()]
             found = (function(dict(each)) for each in product(*pairs))
-    return list(islice(found, READINGS))
+    return list(islice(found, MAX_INTERPRETATIONS))
 
 
 def _keys(key: str) -> Iterator[Any]:
-    yield from _readings(key)
+    yield from _interpretations(key)
     if re.fullmatch(r"0|-?[1-9][0-9]*|true|false", key):
-        yield from _readings(json.loads(key))
+        yield from _interpretations(json.loads(key))
 
 
 def equals(value: Any, recorded: Any) -> bool:
@@ -91,7 +91,7 @@ def equals(value: Any, recorded: Any) -> bool:
     JSON has no sets: a list may be one, in any order.  The names of model values are strings, and
     so are all keys of objects.
     """
-    if isinstance(recorded, Given):
+    if isinstance(recorded, ExactValue):
         return bool(value == recorded.value)
     match value:
         case ModelValue():

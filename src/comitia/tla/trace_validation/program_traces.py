@@ -5,7 +5,7 @@ Each line of a trace is one step, as JSON:
     {"event": "Send", "m": "a", "state": {"sending": ["a"]}}
 
 `event` names an action, and the other fields its arguments.  `state` holds variables after the
-step.  Everything may be missing; `Follower` then keeps every state that is possible.
+step.  Everything may be missing; `TraceValidator` then keeps every state that is possible.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from typing import Any, NamedTuple
 from comitia.tla.errors import SpecError
 from comitia.tla.spec import Spec, State
 from comitia.tla.stdlib.standard import as_json
-from comitia.tla.trace_validation.events import Events, Route
+from comitia.tla.trace_validation.events import EventIndex, EventRoute
 from comitia.tla.trace_validation.json_values import equals
 from comitia.tla.values import Function, show, true
 
 EVENT, STATE = "event", "state"
-MOST = 10_000
+MAX_CANDIDATES = 10_000
 """A trace that leaves more states possible at once says too little."""
 
 
 @dataclass(frozen=True)
-class Line:
+class TraceLine:
     """One line of a trace."""
 
     number: int
@@ -47,12 +47,12 @@ class Line:
         return f"{self.event or 'a step'}({told})" if told else self.event or "a step"
 
 
-class Breach(NamedTuple):
+class InvariantViolation(NamedTuple):
     """An invariant that is false in a state."""
 
     invariant: str
     state: State
-    line: Line | None
+    line: TraceLine | None
     """The line that leads there; None for an initial state before the first line."""
 
     def __str__(self) -> str:
@@ -61,24 +61,24 @@ class Breach(NamedTuple):
         return f"{self.line.place}: {self.invariant} is false after {self.line}"
 
 
-Possible = dict[State, Breach | None]
+CandidateStates = dict[State, InvariantViolation | None]
 """The states that the trace allows so far, each with the breach that every run to it has."""
 
 
 @dataclass
-class Followed:
+class TraceResult:
     """How far a specification allows a trace."""
 
     lines: int = 0
     """The lines that are allowed."""
-    refused: Line | None = None
+    refused: TraceLine | None = None
     """The first line that is not."""
     state: Function | None = None
     """A state before that line, or the one that breaks an invariant."""
     reasons: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
     """Fields of lines that are neither arguments nor variables, and were not compared."""
-    broken: Breach | None = None
+    broken: InvariantViolation | None = None
     invariants: list[str] = field(default_factory=list)
     """Those that were checked."""
     notes: list[str] = field(default_factory=list)
@@ -119,7 +119,7 @@ class Followed:
         }
 
 
-def read_trace(lines: Iterable[str]) -> Iterator[Line]:
+def read_trace(lines: Iterable[str]) -> Iterator[TraceLine]:
     """Yield the steps of a trace: one on each line, or one array of all.  Raises SpecError."""
     rest, first = iter(lines), True
     for number, text in enumerate(rest, 1):
@@ -146,7 +146,7 @@ def _decoded(text: str, first_line: int) -> Any:
         raise SpecError(f"line {first_line} of the trace cannot be read: {error}") from error
 
 
-def _line(found: Any, number: int, unit: str) -> Line:
+def _line(found: Any, number: int, unit: str) -> TraceLine:
     if not isinstance(found, dict):
         raise SpecError(f"{unit} {number} of the trace is no JSON object")
     event, state = found.pop(EVENT, None), found.pop(STATE, None) or {}
@@ -154,20 +154,20 @@ def _line(found: Any, number: int, unit: str) -> Line:
         raise SpecError(
             f'{unit} {number} of the trace: "event" is a name, and "state" an object of variables'
         )
-    return Line(number, event, found, state, unit)
+    return TraceLine(number, event, found, state, unit)
 
 
-def follow(spec: Spec, lines: Iterable[Line]) -> Followed:
+def follow(spec: Spec, lines: Iterable[TraceLine]) -> TraceResult:
     """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
     with spec.searching():
-        return Follower(spec).follow(lines)
+        return TraceValidator(spec).follow(lines)
 
 
-class Reading(NamedTuple):
+class ResolvedLine(NamedTuple):
     """The content of a line, in the terms of the specification."""
 
-    line: Line
-    routes: list[Route]
+    line: TraceLine
+    routes: list[EventRoute]
     values: list[tuple[int, Any]]
     """The recorded variables, by their positions in a state."""
     is_step: bool
@@ -178,7 +178,7 @@ class Reading(NamedTuple):
         return [(at, told) for at, told in self.values if not equals(state[at], told)]
 
 
-class Follower:
+class TraceValidator:
     """Follows a trace through the states of a specification."""
 
     def __init__(self, spec: Spec) -> None:
@@ -187,15 +187,15 @@ class Follower:
         if len(spec.behaviour.steps) > 1:
             place = spec.behaviour.steps[1][0].node.place
             raise SpecError("a trace can follow only one [][Next]_vars: join the actions", place)
-        self.spec, self.events = spec, Events(spec)
+        self.spec, self.events = spec, EventIndex(spec)
 
-    def follow(self, lines: Iterable[Line]) -> Followed:
+    def follow(self, lines: Iterable[TraceLine]) -> TraceResult:
         """Return how far the specification allows `lines`."""
         spec = self.spec
-        possible: Possible = {state: self._breach(state, None) for state in spec.first()}
+        possible: CandidateStates = {state: self._breach(state, None) for state in spec.first()}
         if not possible:
             raise SpecError("no state fulfils the initial predicate", spec.module.place)
-        found, unknown = Followed(invariants=list(spec.invariants)), dict[str, None]()
+        found, unknown = TraceResult(invariants=list(spec.invariants)), dict[str, None]()
         told = False
         for line in lines:
             reading = self._read(line)
@@ -212,7 +212,7 @@ class Follower:
             except SpecError as error:
                 text = f"{error.text} ({line.place} of the trace)"
                 raise type(error)(text, error.place) from error
-            if len(after) > MOST:
+            if len(after) > MAX_CANDIDATES:
                 raise SpecError(
                     f"{line.place}: {len(after):,} states are possible; record more variables"
                 )
@@ -231,7 +231,7 @@ class Follower:
             self._add_limits(found, possible)
         return found
 
-    def _add_limits(self, found: Followed, possible: Possible) -> None:
+    def _add_limits(self, found: TraceResult, possible: CandidateStates) -> None:
         """Say what a success does not cover."""
         for breach in {each.invariant: each for each in possible.values() if each}.values():
             found.invariants.remove(breach.invariant)
@@ -241,7 +241,7 @@ class Follower:
         if properties := self.spec.config.properties:
             found.notes.append(f"a trace is not checked against PROPERTY {', '.join(properties)}")
 
-    def _read(self, line: Line) -> Reading:
+    def _read(self, line: TraceLine) -> ResolvedLine:
         """Raises SpecError for a name that the specification does not have."""
         module, variables = self.spec.module.name, self.spec.variables
         if line.event is not None and line.event not in self.events.routes:
@@ -259,17 +259,21 @@ class Follower:
         beside = [(name, line.arguments[name]) for name in others if name in variables]
         values = [(variables.index(name), told) for name, told in (*line.state.items(), *beside)]
         is_step = line.event is not None or (not values and len(others) < len(line.arguments))
-        return Reading(line, routes, values, is_step, [n for n in others if n not in variables])
+        return ResolvedLine(
+            line, routes, values, is_step, [n for n in others if n not in variables]
+        )
 
-    def _breach(self, state: State, line: Line | None) -> Breach | None:
+    def _breach(self, state: State, line: TraceLine | None) -> InvariantViolation | None:
         for name, holds in self.spec.invariants.items():
             if not self.spec.run(lambda test: true(test(state)), holds):
-                return Breach(name, state, line)
+                return InvariantViolation(name, state, line)
         return None
 
-    def _after(self, reading: Reading, possible: Possible, begins: bool) -> Possible:
+    def _after(
+        self, reading: ResolvedLine, possible: CandidateStates, begins: bool
+    ) -> CandidateStates:
         """Return the states in which a line may end; with `begins`, it is an initial state."""
-        found: Possible = {}
+        found: CandidateStates = {}
         # The runs without a breach come first, so a state keeps one only if all its runs have one.
         for state, breach in sorted(possible.items(), key=lambda item: item[1] is not None):
             if not reading.is_step and not reading.differences(state):
@@ -280,7 +284,7 @@ class Follower:
                         found[after] = breach or self._breach(after, reading.line)
         return found
 
-    def _why(self, reading: Reading, state: State, begins: bool) -> list[str]:
+    def _why(self, reading: ResolvedLine, state: State, begins: bool) -> list[str]:
         """Say why a line is not possible in `state`: each action is impossible there, or leads to
         other values."""
         if begins:
@@ -296,7 +300,7 @@ class Follower:
         found += map(str, self.events.refusals(impossible, state, line.arguments))
         return found or [f"    no action has the arguments of {line}"]
 
-    def _other_values(self, reading: Reading, how: str, state: State) -> list[str]:
+    def _other_values(self, reading: ResolvedLine, how: str, state: State) -> list[str]:
         names = self.spec.variables
         return [f"    {how}"] + [
             f"      {names[at]} = {show(state[at])}, and the trace has {json.dumps(told)}"

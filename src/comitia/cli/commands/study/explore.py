@@ -19,7 +19,7 @@ from comitia.text_files import TextError, lines_in, text_in
 if TYPE_CHECKING:
     from starlette.applications import Starlette
 
-    from comitia.tla.step_navigation import Recording
+    from comitia.tla.step_navigation import SavedBehaviour
 
 DEFAULT_PORT = 8137
 """A fixed port, so that links keep working from one day to the next."""
@@ -77,7 +77,7 @@ def command(
     serve(app, f"{what} is at", port, DEFAULT_PORT, not no_browser)
 
 
-def _specification_app(wanted: Recording) -> Starlette:
+def _specification_app(wanted: SavedBehaviour) -> Starlette:
     from comitia.explorer.specification_page import SpecificationPage
 
     return SpecificationPage(wanted, load_specification(wanted)).app()
@@ -86,11 +86,11 @@ def _specification_app(wanted: Recording) -> Starlette:
 def _counterexample_app(what: str) -> Starlette | None:
     """Return the page of a run that `comitia check` found in a specification, if it is one."""
     from comitia.tla import SpecError
-    from comitia.tla.step_navigation import recorded
+    from comitia.tla.step_navigation import decode_behaviour
 
     try:
         text = text_in(Path(what).read_bytes()).encode() if what.endswith(".json") else b""
-        return _specification_app(recorded(text)) if b'"specification"' in text else None
+        return _specification_app(decode_behaviour(text)) if b'"specification"' in text else None
     except OSError as error:
         raise click.ClickException(f"{what} cannot be read: {error.strerror}") from error
     except (SpecError, TextError) as error:

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from comitia.check import Limits, Progress, Report, Space, System
     from comitia.kernel import Codec, Invariant, Model, Protocol, View
     from comitia.tla import Spec
-    from comitia.tla.step_navigation import Recording
+    from comitia.tla.step_navigation import SavedBehaviour
 
 KINDS = {bool: "yes or no", int: "a whole number", float: "a number", str: "a word"}
 
@@ -225,7 +225,7 @@ def command(
 
 def _check_specification(
     spec: Spec,
-    wanted: Recording,
+    wanted: SavedBehaviour,
     limits: Limits,
     jobs: int | None,
     seed: int | None,

@@ -19,7 +19,7 @@ from comitia.cli.support.specification_options import (
 from comitia.text_files import TextError, lines_in
 
 if TYPE_CHECKING:
-    from comitia.tla.trace_validation.cluster_traces import Compared
+    from comitia.tla.trace_validation.cluster_traces import ClusterTraceResult
 
 
 @click.group()
@@ -134,7 +134,7 @@ def check(
     sys.exit(0 if found.holds else 1)
 
 
-def _check_node_traces(folder: Path, protocol: str | None, path: str | None) -> Compared:
+def _check_node_traces(folder: Path, protocol: str | None, path: str | None) -> ClusterTraceResult:
     from comitia import protocols
     from comitia.node.step_trace import Recording, TraceError
     from comitia.tla import SpecError

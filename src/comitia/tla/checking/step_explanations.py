@@ -14,25 +14,25 @@ from typing import Any, NamedTuple
 from comitia.text_files import text_in
 from comitia.tla.compiler.expressions import (
     ACTION,
-    NOW,
-    THEN,
-    Around,
+    CURRENT,
+    NEXT,
+    Environment,
     call,
     const,
     function,
     tuple_,
 )
+from comitia.tla.compiler.subactions import NamedActions, Subaction, choices_of, label_of
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.named_steps import Named, Part, choices_of, label_of
 from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
 from comitia.tla.values import EvalError
 
-NEAR = 1
+EXTRA_FALSE_CONJUNCTS = 1
 """Actions are named that have at most so many more false parts than the nearest one."""
 
 
-class Refusal(NamedTuple):
+class ActionMismatch(NamedTuple):
     """One action that does not allow a step, and the parts of it that are false."""
 
     action: str
@@ -45,19 +45,19 @@ class Refusal(NamedTuple):
         return "\n".join([f"    {self.label} would need", *parts])
 
 
-class Reasons(Named):
+class StepExplainer(NamedActions):
     """The actions of a specification, each with its parts as separate questions."""
 
     def __init__(self, spec: Spec) -> None:
         self.spec, self._lines = spec, dict[str, list[str]]()
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
 
-    def of(self, before: State, after: State, node: Any = None) -> list[Refusal]:
+    def of(self, before: State, after: State, node: Any = None) -> list[ActionMismatch]:
         """Return the actions that come nearest to allowing the step, the nearest first.
 
         Actions of `node`, whose first argument it is, are preferred to those of others.
         """
-        found: dict[str, tuple[tuple[int, int], Refusal]] = {}
+        found: dict[str, tuple[tuple[int, int], ActionMismatch]] = {}
         for part, asked, shown in self.parts:
             for chosen in self._chosen_in(part, before):
                 arguments, values = shown(before, *chosen)
@@ -68,7 +68,7 @@ class Reasons(Named):
                     found[part.name] = far, refusal
         return nearest([refusal for _, refusal in found.values()])
 
-    def _chosen_in(self, part: Part, state: State) -> Iterator[tuple[Any, ...]]:
+    def _chosen_in(self, part: Subaction, state: State) -> Iterator[tuple[Any, ...]]:
         try:
             yield from choices_of(part.choices, state, ())
         except EvalError:
@@ -76,11 +76,11 @@ class Reasons(Named):
 
     def _judge(
         self,
-        part: Part,
+        part: Subaction,
         asked: tuple[Any, ...],
         arguments: tuple[Any, ...],
         values: tuple[Any, ...],
-    ) -> Refusal:
+    ) -> ActionMismatch:
         false = []
         for span, _, holds in asked:
             try:
@@ -92,11 +92,11 @@ class Reasons(Named):
             false.append((said, span.first))
         names = [variable for variable, _ in part.chosen]
         label = label_of(part.name, arguments, dict(zip(names, values, strict=True)))
-        return Refusal(part.name, label, tuple(false))
+        return ActionMismatch(part.name, label, tuple(false))
 
-    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
+    def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
         """Return a function of two states: the parts of the action, each with its question."""
-        around = Around(part.scope, NOW, THEN)
+        around = Environment(part.scope, CURRENT, NEXT)
         parts = []
         line = s.Span(node.place._replace(column=1), node.place.line, None)
         for item, span in conjuncts(node, line):
@@ -116,7 +116,7 @@ class Reasons(Named):
         lines = span.within(self._source(span.first.file))
         if not any(lines):
             return "this part"
-        return " ".join(filter(None, map(_bare, lines)))
+        return " ".join(filter(None, map(_without_comments, lines)))
 
     def _source(self, file: str) -> list[str]:
         if file not in self._lines:
@@ -127,10 +127,10 @@ class Reasons(Named):
         return self._lines[file]
 
 
-def nearest(refusals: list[Refusal]) -> list[Refusal]:
+def nearest(refusals: list[ActionMismatch]) -> list[ActionMismatch]:
     """Return those with the fewest false parts, in this order."""
     refusals = sorted(refusals, key=lambda refusal: len(refusal.false))
-    return [r for r in refusals if len(r.false) <= len(refusals[0].false) + NEAR]
+    return [r for r in refusals if len(r.false) <= len(refusals[0].false) + EXTRA_FALSE_CONJUNCTS]
 
 
 def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
@@ -151,6 +151,6 @@ def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
             yield node, span
 
 
-def _bare(line: str) -> str:
+def _without_comments(line: str) -> str:
     """Return `line` without comments."""
     return re.sub(r"\\\*.*|\(\*.*?\*\)", "", line).strip()

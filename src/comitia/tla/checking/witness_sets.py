@@ -15,11 +15,11 @@ from typing import Any
 from comitia.tla.errors import SpecError
 from comitia.tla.spec import Spec
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName, Meaning, Operator, Scope, Value
-from comitia.tla.values import Function, Infinite
+from comitia.tla.syntax.scopes import Closure, Meaning, Operator, Scope, Value
+from comitia.tla.values import Function, InfiniteSet
 
 
-class Occurring(Infinite):
+class WitnessSet(InfiniteSet):
     """All numbers, all strings or all sets; as elements, those that occur in the present step."""
 
     def __init__(self, kind: type) -> None:
@@ -43,14 +43,14 @@ class Occurring(Infinite):
         self._now = frozenset([value for value in values if type(value) is self.kind])
 
 
-def news(old: Any, new: Any) -> set[Any]:
+def introduced_values(old: Any, new: Any) -> set[Any]:
     """Return the numbers, strings and sets that a change of a value brings in."""
     found: set[Any] = set()
-    _news(old, new, found.add)
+    _add_introduced(old, new, found.add)
     return found
 
 
-def _news(old: Any, new: Any, add: Callable[[Any], None]) -> None:
+def _add_introduced(old: Any, new: Any, add: Callable[[Any], None]) -> None:
     if type(old) is type(new):
         if old == new:
             return
@@ -60,13 +60,13 @@ def _news(old: Any, new: Any, add: Callable[[Any], None]) -> None:
             return
         if isinstance(new, tuple):
             for one, other in zip(old, new, strict=False):
-                _news(one, other, add)
+                _add_introduced(one, other, add)
             _leaves(new[len(old) :], add)
             return
         if isinstance(new, Function):
             for key, item in new.items():
                 if key in old:
-                    _news(old[key], item, add)
+                    _add_introduced(old[key], item, add)
                 else:
                     _leaves((key, item), add)
             return
@@ -83,23 +83,23 @@ def _leaves(value: Any, add: Callable[[Any], None]) -> None:
         add(value)
 
 
-def must_be_witnessed(spec: Spec) -> None:
+def require_existential_use(spec: Spec) -> None:
     """Raise SpecError if a step asks such a set for more than the existence of an element."""
     seen: set[tuple[int, bool]] = set()
 
     def visit(node: s.Node, scope: Scope, finds: bool) -> None:
         """`finds`: does a witness make the whole formula true?"""
         overs = [bound.over for bound in getattr(node, "bounds", ())]
-        overs += [node.over] if isinstance(node, s.Filter | s.Choose) else []
-        exists = isinstance(node, s.Quantified) and not node.universal and finds
-        if not exists and any(isinstance(value_of(over, scope), Occurring) for over in overs):
+        overs += [node.over] if isinstance(node, s.SetFilter | s.Choose) else []
+        exists = isinstance(node, s.Quantifier) and not node.universal and finds
+        if not exists and any(isinstance(value_of(over, scope), WitnessSet) for over in overs):
             raise SpecError(
                 "this set has no end: only `\\E` may choose from it, and under no negation",
                 node.place,
             )
         if isinstance(node, s.Apply):
             found = meaning(node, scope)
-            if isinstance(found, Operator | ByName) and (id(found), finds) not in seen:
+            if isinstance(found, Operator | Closure) and (id(found), finds) not in seen:
                 seen.add((id(found), finds))
                 body = found.definition.body if isinstance(found, Operator) else found.node
                 if isinstance(body, s.Node):
@@ -119,7 +119,7 @@ def must_be_witnessed(spec: Spec) -> None:
             match meaning(over, scope):
                 case Value(value=value):
                     return value
-                case ByName(node=node, scope=inner):
+                case Closure(node=node, scope=inner):
                     over, scope = node, inner
                 case Operator(definition=definition, scope=inner) if not definition.parameters:
                     assert isinstance(definition.body, s.Node)
@@ -137,7 +137,7 @@ def parts(node: Any) -> Iterator[tuple[s.Node, bool]]:
     match node:
         case s.Junction():
             yield from ((item, True) for item in node.items)
-        case s.Quantified():
+        case s.Quantifier():
             yield node.body, True
             yield from ((bound.over, False) for bound in node.bounds if bound.over is not None)
         case s.Let():

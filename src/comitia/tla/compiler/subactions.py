@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from comitia.tla.compiler.actions import CONDITIONS, Actions
-from comitia.tla.compiler.expressions import ACTION, NOW, Around, name, target, tuple_
+from comitia.tla.compiler.expressions import ACTION, CURRENT, Environment, name, target, tuple_
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName, Local, Meaning, Operator, Scope
+from comitia.tla.syntax.scopes import Closure, Local, Meaning, Operator, Scope
 from comitia.tla.values import EvalError, Function, ordered, show
 
 
@@ -45,12 +45,12 @@ Choice = tuple[Callable[..., Any], bool]
 
 
 @dataclass(frozen=True)
-class Part:
+class Subaction:
     """One of the actions of which `Next` is made."""
 
     name: str
     scope: Scope
-    arguments: tuple[ByName, ...] = ()
+    arguments: tuple[Closure, ...] = ()
     locals: tuple[str, ...] = ()
     """Python's names for the variables of the `\\E` around it."""
     choices: tuple[Choice, ...] = ()
@@ -62,26 +62,26 @@ class Part:
     """On which variables the sets of these loops depend."""
 
 
-class Apart:
+class ActionSplitter:
     """Takes an action apart."""
 
     def __init__(self, actions: Actions) -> None:
         self.actions, self.compiler = actions, actions.compiler
 
-    def parts_of(self, action: ByName) -> Iterator[tuple[Part, s.Node]]:
+    def parts_of(self, action: Closure) -> Iterator[tuple[Subaction, s.Node]]:
         """Yield the actions of which `action` is made, each with its formula."""
-        return self._taken_apart(action.node, Part("Next", action.scope))
+        return self._taken_apart(action.node, Subaction("Next", action.scope))
 
-    def _function(self, part: Part, body: Any) -> Callable[..., Any]:
+    def _function(self, part: Subaction, body: Any) -> Callable[..., Any]:
         made: Callable[..., Any] = self.compiler.globals[
             self.compiler.code(["s", *part.locals], body)
         ]
         return made
 
-    def _shown(self, part: Part) -> Callable[..., Any]:
+    def _shown(self, part: Subaction) -> Callable[..., Any]:
         compiler = self.compiler
         arguments = [
-            compiler.plain(a.node, Around(a.scope, NOW, None))
+            compiler.plain(a.node, Environment(a.scope, CURRENT, None))
             if not compiler.traits(a.node, a.scope) & ACTION
             else compiler.constant("?")
             for a in part.arguments
@@ -89,12 +89,12 @@ class Apart:
         values = [name(python) for _, python in part.chosen]
         return self._function(part, tuple_([tuple_(arguments), tuple_(values)]))
 
-    def _taken_apart(self, node: s.Node, part: Part) -> Iterator[tuple[Part, s.Node]]:
+    def _taken_apart(self, node: s.Node, part: Subaction) -> Iterator[tuple[Subaction, s.Node]]:
         match node:
             case s.Junction(conjunction=False):
                 for item in node.items:
                     yield from self._taken_apart(item, part)
-            case s.Quantified(universal=False) if all(b.over is not None for b in node.bounds):
+            case s.Quantifier(universal=False) if all(b.over is not None for b in node.bounds):
                 yield from self._taken_apart(node.body, self._chosen(node, part))
             case s.Apply() if (inner := self._opened(node, part)) is not None:
                 yield from self._taken_apart(*inner)
@@ -103,19 +103,19 @@ class Apart:
             case _:
                 yield part, node
 
-    def _guarded(self, node: s.Junction, part: Part) -> Part | None:
+    def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
         """In `Next`, `guard /\\ Action(a)` has the name of its only action."""
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.compiler.traits(each, part.scope) & ACTION]
         found = [inner for each in actions if (inner := self._opened(each, part))]
         return found[0][1] if len(found) == 1 else None
 
-    def _opened(self, node: s.Apply, part: Part) -> tuple[s.Node, Part] | None:
+    def _opened(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
         if node.name in CONDITIONS:
             return None
         compiler, scope = self.compiler, part.scope
         meaning, _ = compiler.meaning(node, scope)
-        if isinstance(meaning, ByName) and not node.arguments:
+        if isinstance(meaning, Closure) and not node.arguments:
             shown = node.name if node.name.isidentifier() else part.name
             return meaning.node, replace(part, name=shown, scope=meaning.scope, arguments=())
         if (
@@ -125,18 +125,18 @@ class Apart:
             or any(parameter.arity for parameter in meaning.definition.parameters)
         ):
             return None
-        body, around = compiler.inlined(meaning, node.arguments, Around(scope, NOW, None))
-        arguments = tuple(ByName(argument, scope) for argument in node.arguments)
+        body, around = compiler.inlined(meaning, node.arguments, Environment(scope, CURRENT, None))
+        arguments = tuple(Closure(argument, scope) for argument in node.arguments)
         inner = replace(part, name=node.name, scope=around.scope, arguments=arguments, chosen=())
         return body, inner
 
-    def _chosen(self, node: s.Quantified, part: Part) -> Part:
+    def _chosen(self, node: s.Quantifier, part: Subaction) -> Subaction:
         names: dict[str, Meaning] = {}
         locals_, choices, chosen = list(part.locals), list(part.choices), list(part.chosen)
         loops, touches = list(part.loops), part.touches
         for bound in node.bounds:
             assert bound.over is not None
-            over = self.compiler.expression(bound.over, Around(part.scope, NOW, None))
+            over = self.compiler.expression(bound.over, Environment(part.scope, CURRENT, None))
             function = self._function(part, over)
             touches |= self.compiler.touched(bound.over, part.scope)
             for pattern in bound.patterns:
@@ -161,10 +161,10 @@ class Apart:
         )
 
 
-class Named(Apart):
+class NamedActions(ActionSplitter):
     """The successors of a state, each with the action that leads to it."""
 
-    def __init__(self, actions: Actions, action: ByName) -> None:
+    def __init__(self, actions: Actions, action: Closure) -> None:
         super().__init__(actions)
         self.parts = [
             (part, self._code(part, node), self._shown(part))
@@ -200,15 +200,15 @@ class Named(Apart):
                 return label
         return ""
 
-    def _code(self, part: Part, node: s.Node) -> Callable[..., Any]:
+    def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
         return self._function(part, self.actions.searched(node, part.scope))
 
 
-def by_variables(actions: Actions, action: ByName) -> list[tuple[int, Callable[[Any], list[Any]]]]:
+def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[[Any], list[Any]]]]:
     """Return functions that together list the successors of a state, each with what it touches: the
     variables on whose values the steps depend, or that they change."""
     groups: dict[int, list[ast.stmt]] = {}
-    for part, node in Apart(actions).parts_of(action):
+    for part, node in ActionSplitter(actions).parts_of(action):
         touches = part.touches | actions.compiler.touched(node, part.scope)
         shown = f"Next (line {node.place.line})" if part.name == "Next" else part.name
         found = actions.steps(node, part.scope, shown)

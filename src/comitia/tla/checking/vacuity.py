@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations
 
-from comitia.tla.compiler.expressions import ACTION, FIRST, IMPURE, STATE, TEMPORAL
+from comitia.tla.compiler.expressions import ACTION, FIRST_VARIABLE, IMPURE, STATE, TEMPORAL
 from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName, Operator
+from comitia.tla.syntax.scopes import Closure, Operator
 from comitia.tla.values import ordered, plain, show
 
 
-def weaknesses(spec: Spec, first: State) -> Iterator[str]:
+def vacuity_warnings(spec: Spec, first: State) -> Iterator[str]:
     """Yield the notes about `spec`, of which `first` is an initial state."""
     config = spec.config
     yield from _shared_identifiers(spec, first)
@@ -28,7 +28,7 @@ def weaknesses(spec: Spec, first: State) -> Iterator[str]:
         elif name not in config.invariants and not traits & TEMPORAL:
             yield f"PROPERTY {name} speaks only of initial states: for all, name it in INVARIANT"
     watched = spec.behaviour.steps[0][1]
-    traits = spec.compiler.traits(watched.node, watched.scope) >> FIRST
+    traits = spec.compiler.traits(watched.node, watched.scope) >> FIRST_VARIABLE
     if free := [name for at, name in enumerate(spec.variables) if not traits >> at & 1]:
         yield (
             f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
@@ -53,7 +53,7 @@ def _shared_identifiers(spec: Spec, first: State) -> Iterator[str]:
             rest, last = rest.arguments
             parts.insert(0, last)
         assert isinstance(rest, s.Node)
-        sets = [plain(spec.predicate(ByName(n, everybody.scope))(first)) for n in (rest, *parts)]
+        sets = [plain(spec.predicate(Closure(n, everybody.scope))(first)) for n in (rest, *parts)]
         named = zip(algorithm.processes, sets, strict=True)
         for (one, its), (other, theirs) in combinations(named, 2):
             if shared := its & theirs:

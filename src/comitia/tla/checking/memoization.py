@@ -13,23 +13,23 @@ from typing import Any
 
 from comitia.check.state_encoding import BITS, MASK
 from comitia.check.transition_system import SystemSpace
-from comitia.tla.compiler.expressions import FIRST, IMPURE
+from comitia.tla.compiler.expressions import FIRST_VARIABLE, IMPURE
 from comitia.tla.errors import SpecError
 from comitia.tla.spec import Spec
-from comitia.tla.stdlib.standard import Running, at_level
+from comitia.tla.stdlib.standard import SearchContext, at_level
 from comitia.tla.syntax import tree as s
-from comitia.tla.syntax.scopes import ByName, Operator
+from comitia.tla.syntax.scopes import Closure, Operator
 from comitia.tla.values import plain, true
 
 Packed = int
-LEAST = 1 << 15
+MIN_ENTRIES = 1 << 15
 """A memory keeps this many answers before it considers whether they are worth their place.  Early
 in a search nearly all questions are new, even those that are repeated often later."""
-SHARE = 8
+LOOKUPS_PER_ENTRY = 8
 """A memory never keeps more than one answer for so many questions."""
 
 
-class Memory:
+class MemoTable:
     """Answers of `ask` by the fields of a state, or of two, on which they depend."""
 
     __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
@@ -38,7 +38,7 @@ class Memory:
         """`asked` says how many questions there were, more or less."""
         self.mask, self.remembers, self.asked = mask, remembers, asked
         self.known: dict[Any, Any] = {}
-        self._most, self._began = LEAST, 0
+        self._most, self._began = MIN_ENTRIES, 0
 
     def keep(self, key: Any, answer: Any) -> None:
         """Remember `answer`, unless experience shows that few questions are repeated."""
@@ -48,13 +48,13 @@ class Memory:
         if len(known) >= self._most:
             asked = self.asked()
             self.remembers = 4 * len(known) < 3 * (asked - self._began)
-            self._most, self._began = max(LEAST, asked // SHARE), asked
+            self._most, self._began = max(MIN_ENTRIES, asked // LOOKUPS_PER_ENTRY), asked
             if len(known) >= self._most or not self.remembers:
                 known.clear()
         known[key] = answer
 
 
-class Questions:
+class MemoizedEvaluator:
     """The questions of a search about the states of a specification."""
 
     def __init__(self, spec: Spec, space: SystemSpace) -> None:
@@ -75,17 +75,17 @@ class Questions:
     def fields(self, traits: int) -> int:
         """Return the mask of the variables in `traits`."""
         places = range(len(self.spec.variables))
-        return sum(MASK << BITS * at for at in places if traits >> FIRST + at & 1)
+        return sum(MASK << BITS * at for at in places if traits >> FIRST_VARIABLE + at & 1)
 
-    def is_impure(self, formula: ByName) -> bool:
+    def is_impure(self, formula: Closure) -> bool:
         """May `formula` have other values for equal states?"""
         return bool(self.compiler.traits(formula.node, formula.scope) & IMPURE)
 
-    def _memory(self, traits: int) -> Memory:
+    def _memory(self, traits: int) -> MemoTable:
         self.impure |= bool(traits & IMPURE)
-        return Memory(self.fields(traits), not traits & IMPURE, lambda: self.states)
+        return MemoTable(self.fields(traits), not traits & IMPURE, lambda: self.states)
 
-    def holds(self, formula: ByName) -> Callable[[Packed], bool]:
+    def holds(self, formula: Closure) -> Callable[[Packed], bool]:
         """Return the question whether `formula` is true in a state.  It raises EvalError."""
         memory = self._memory(self.compiler.traits(formula.node, formula.scope))
         test = self.spec.predicate(formula)
@@ -101,7 +101,7 @@ class Questions:
 
         return ask
 
-    def allows(self, formula: ByName) -> Callable[[Packed, Packed], bool]:
+    def allows(self, formula: Closure) -> Callable[[Packed, Packed], bool]:
         """Return the question whether `formula` is true of a step.  It raises EvalError."""
         memory = self._memory(self.compiler.traits(formula.node, formula.scope))
         test, unpack = self.spec.relation(formula), self.space.unpack
@@ -126,11 +126,15 @@ class Questions:
         for touches, code in self.spec.parts:
             memory = self._memory(touches)
             memory.remembers &= not self.spec.actions.composes  # its code must run to count
-            mine = [(at, *columns[at]) for at in range(len(columns)) if touches >> FIRST + at & 1]
+            mine = [
+                (at, *columns[at])
+                for at in range(len(columns))
+                if touches >> FIRST_VARIABLE + at & 1
+            ]
             code = self._with_dice(code) if touches & IMPURE else code
             parts.append((memory.mask, memory.known, memory, code, mine))
 
-        def learn(state: Packed, memory: Memory, code: Any, mine: Any) -> tuple[int, ...]:
+        def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
             """Return the fields that `code` gives the next states."""
             found = []
             for after in code(self.value(state)):
@@ -164,13 +168,13 @@ class Questions:
         same in equal states."""
 
         def search(state: Any) -> list[Any]:
-            now = Running.now
+            now = SearchContext.now
             now.dice.seed(self.space.pack(state) ^ now.seed * now.level)
             return code(state)
 
         return partial(at_level, -1, search)
 
-    def view(self, formula: ByName) -> Callable[[Packed], Any]:
+    def view(self, formula: Closure) -> Callable[[Packed], Any]:
         """Return what tells the states apart that differ in the value of `formula`."""
         traits = self.compiler.traits(formula.node, formula.scope)
         if self.compiler.only_variables(formula.node, formula.scope):
@@ -188,24 +192,24 @@ class Questions:
 
         return look
 
-    def conjuncts(self, formula: ByName) -> Iterator[ByName]:
+    def conjuncts(self, formula: Closure) -> Iterator[Closure]:
         """Yield the parts of a conjunction, through names: each depends on fewer variables."""
         node, scope = formula.node, formula.scope
         if isinstance(node, s.Junction) and node.conjunction:
             for item in node.items:
-                yield from self.conjuncts(ByName(item, scope))
+                yield from self.conjuncts(Closure(item, scope))
             return
         if isinstance(node, s.Apply) and not node.arguments:
             try:
                 meaning, _ = self.compiler.meaning(node, scope)
             except SpecError:
                 meaning = None
-            if type(meaning) is ByName:
+            if type(meaning) is Closure:
                 yield from self.conjuncts(meaning)
                 return
             if isinstance(meaning, Operator) and not meaning.definition.parameters:
                 definition = meaning.definition
                 if isinstance(definition.body, s.Node) and not definition.function:
-                    yield from self.conjuncts(ByName(definition.body, meaning.scope))
+                    yield from self.conjuncts(Closure(definition.body, meaning.scope))
                     return
         yield formula

@@ -7,15 +7,7 @@ from collections.abc import Iterable, Iterator
 from comitia.tla.errors import SpecError
 from comitia.tla.pluscal import syntax as p
 from comitia.tla.pluscal.labels import is_tail
-from comitia.tla.pluscal.layout import (
-    ABOVE_EQUALS,
-    Block,
-    Word,
-    below,
-    beside,
-    commas,
-    listed,
-)
+from comitia.tla.pluscal.text_blocks import ABOVE_EQUALS, Block, Word, below, beside, commas, listed
 
 DEFAULT = "defaultInitValue"
 """The value of a variable that is declared without one."""
@@ -24,7 +16,7 @@ WIDTH = 64
 """A list of names is wrapped after so many characters."""
 
 
-class Steps:
+class RoutineTranslator:
     """Translates the statements of one process or procedure.
 
     `changed` holds the variables that the step has assigned so far: later statements read them
@@ -115,7 +107,7 @@ class Steps:
             ends = isinstance(statement, p.While) or p.jumps(statement)
             if isinstance(statement, p.While):
                 made = self._while(statement, body[at + 1 :], after, changed)
-            elif isinstance(statement, p.Call) and is_tail(body, at + 1):
+            elif isinstance(statement, p.ProcedureCall) and is_tail(body, at + 1):
                 made = self._call(statement, body[at + 1], changed)
             else:
                 following = _following(body, at, after) if ends else None
@@ -131,7 +123,7 @@ class Steps:
         match statement:
             case p.Assign():
                 return self._assign(statement, changed)
-            case p.Simple():
+            case p.SimpleStatement():
                 return [self._simple(statement, changed)]
             case p.If():
                 branches = [(body, after) for body in statement.bodies]
@@ -143,7 +135,7 @@ class Steps:
                 return [self._with(statement, after, changed)]
             case p.Goto():
                 return self._goto(self._destination(statement), changed)
-            case p.Call():
+            case p.ProcedureCall():
                 assert after is not None
                 return self._call(statement, after, changed)
         return self._return(changed)
@@ -184,7 +176,7 @@ class Steps:
         changed.update(parts)
         return [_assignment(name, changes) for name, changes in parts.items()]
 
-    def _simple(self, statement: p.Simple, changed: set[str]) -> Block:
+    def _simple(self, statement: p.SimpleStatement, changed: set[str]) -> Block:
         value = self.value(statement.value, changed)
         if statement.keyword == "print":
             return beside("PrintT(", value, ")")
@@ -244,7 +236,9 @@ class Steps:
         body = listed("/\\", self._body(statement.bodies[0], after, changed))
         return below([*heads, beside("  ", body)])
 
-    def _call(self, call: p.Call, then: str | p.Statement, changed: set[str]) -> list[Block]:
+    def _call(
+        self, call: p.ProcedureCall, then: str | p.Statement, changed: set[str]
+    ) -> list[Block]:
         """`then` is the label after the call, or the `goto` or `return` that stands there."""
         callee, stack = self.algorithm.procedure(call.procedure), self.read(STACK)
         arguments = [self.value(each, changed) for each in call.arguments]
@@ -262,7 +256,7 @@ class Steps:
             needed = self.algorithm.is_reentered(self.routine)
             own = self.routine.declared if needed else self.routine.variables
             found += self._restore(own, changed)
-        within = Steps(self.algorithm, callee, self.variables)
+        within = RoutineTranslator(self.algorithm, callee, self.variables)
         within.identity = self.identity
         for variable in callee.variables:
             value = within.initially(variable, changed)

@@ -9,7 +9,7 @@ from typing import ClassVar
 from comitia.check.state_encoding import Learning, Unlearnt
 
 
-class Topic(Enum):
+class NoteTopic(Enum):
     """A report has at most one note about each."""
 
     EXCEPT = auto()
@@ -18,14 +18,14 @@ class Topic(Enum):
     """An operator has made a string that TLC writes in another way."""
 
 
-class Notes(dict[Topic, str]):
+class Notes(dict[NoteTopic, str]):
     """The notes about one specification."""
 
     now: ClassVar[Notes | None] = None
     """Those of the specification that is being loaded or searched."""
 
 
-def note(topic: Topic, text: Callable[[], str]) -> None:
+def note(topic: NoteTopic, text: Callable[[], str]) -> None:
     """Keep `text` if it is the first about its topic."""
     if Notes.now is not None and topic not in Notes.now:
         if not Learning.allowed:
