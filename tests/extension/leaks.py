@@ -40,7 +40,7 @@ def doors() -> None:
     call = frame(HEADERS, END_HEADERS, 1001, b"block") + frame(DATA, END_STREAM, 1001, body)
     for _ in range(40):
         zookeeper.apply(inner(b"zookeeper", of_zookeeper(random, zookeeper)), 1 << 40, 1, len)
-        zookeeper.tree.simply(string(b"/a") + b"\0")
+        zookeeper.tree.get_data_fast(string(b"/a") + b"\0")
         etcd.apply(inner(b"etcd", of_etcd(random, etcd.store, writing=True)))
         assert inner(b"etcd", [[b"PUT"], [b"RANGE"], [b"PUT"]]).names() == {b"PUT": 2, b"RANGE": 1}
         etcd.read(of_etcd(random, etcd.store, writing=False))

@@ -15,7 +15,7 @@ from plain_commands import damaged
 
 from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.dispatch import Dispatcher
-from comitia.machines.etcd.key_value import following, record
+from comitia.machines.etcd.key_value import next_record, record
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
@@ -94,7 +94,7 @@ def test_trees_stay_equal_and_hand_out_the_same_replies_at_the_same_moments(take
         alike(machines, lambda m, tell: m.apply(batch, time_ms, 1, tell if tells else None))  # noqa: B023
         alike(machines, lambda m, tell: (m.tree.zxid, m.tree.size, m.sessions))
         request = damaged(random, string(random.choice(PATHS)) + b"\0")
-        if (found := machines[0].tree.simply(request)) is not None:
+        if (found := machines[0].tree.get_data_fast(request)) is not None:
             path, at = read_string(request, 0)
             assert found == READS[GET_DATA](machines[1].tree, path, b"") and request[at] == 0
             read += 1
@@ -204,7 +204,7 @@ def test_records_follow_each_other_alike_at_every_length_of_their_numbers(native
         key, value = b"k" * random.choice((1, 127, 128)), b"0" * random.choice((0, 1, 128))
         before = record(key, create, mod, version, old, value)
         with extension(False):
-            assert native.following(before, later, new, value) == following(
+            assert native.next_record(before, later, new, value) == next_record(
                 before, later, new, value
             )
 

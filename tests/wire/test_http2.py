@@ -161,7 +161,7 @@ def test_a_server_that_leaves_names_the_last_stream_and_refuses_later_ones():
     pair = Pair()
     id = pair.ask(b"")
     pair.settle()
-    pair.server.leave()
+    pair.server.send_goaway()
     pair.ask(b"")
     pair.server.feed(pair.client.data_to_send())
     assert pair.server.output() == frame(

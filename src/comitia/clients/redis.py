@@ -14,7 +14,7 @@ from comitia.clients.errors import REQUEST_TIMEOUT_S, IndeterminateOutcome, Requ
 from comitia.clients.streams import Targets
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import bulk_command
-from comitia.wire.redis.outcomes import CommandOutcome, said
+from comitia.wire.redis.outcomes import CommandOutcome, outcome_of
 
 
 class RedisConnection:
@@ -81,7 +81,7 @@ class RedisClient:
         if isinstance(reply, hiredis.ReplyError):
             if self._rng.random() < 0.5:
                 self.disconnect()  # another node may be able to serve
-            refused = said(str(reply)) is CommandOutcome.NOT_EXECUTED
+            refused = outcome_of(str(reply)) is CommandOutcome.NOT_EXECUTED
             raise (RequestRefused if refused else IndeterminateOutcome)(str(reply))
         return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
 

@@ -212,7 +212,7 @@ static PyObject *execute_keys(
     return NULL;
 }
 
-/* Like `key_value.following`, which all other puts use, also those in transactions. */
+/* Like `key_value.next_record`, which all other puts use, also those in transactions. */
 static PyObject *record_after(PyObject *before, PyObject *mod, PyObject *lease, PyObject *value)
 {
     Word old, content;

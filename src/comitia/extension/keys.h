@@ -13,7 +13,7 @@ static uint32_t CRC[256];
 
 /* The attributes of a `Keyspace`. */
 typedef struct {
-    PyObject *shards, *deadlines, *frozen, *ears, *time_ms;
+    PyObject *shards, *deadlines, *frozen, *listeners, *time_ms;
 } Keyspace;
 
 typedef struct {
@@ -196,7 +196,7 @@ static PyObject *value_of(const Keyspace *db, const Key *key)
 /* Returns whether changing `key` affects only its shard: no listener, snapshot or deadline. */
 static bool is_simple(const Keyspace *db, const Key *key)
 {
-    return !PyList_GET_SIZE(db->ears) && of_shard(db->frozen, key) != shard_of(db, key)
+    return !PyList_GET_SIZE(db->listeners) && of_shard(db->frozen, key) != shard_of(db, key)
            && !deadline_of(db, key);
 }
 

@@ -236,7 +236,7 @@ FUNCTION(etcd_commands, 4, execute_keys(args[0], args[1], args[2], args[3]))
 FUNCTION(whole_stream, 1, split_stream(args[0]))
 FUNCTION(key_request, 2, translate_request(args[0], args[1]))
 FUNCTION(response, 5, make_response(args))
-FUNCTION(following, 4, record_after(args[0], args[1], args[2], args[3]))
+FUNCTION(next_record, 4, record_after(args[0], args[1], args[2], args[3]))
 
 /* -- The module -- */
 
@@ -256,7 +256,7 @@ static PyModuleDef definition = {
         FAST(whole_stream),
         FAST(key_request),
         FAST(response),
-        FAST(following),
+        FAST(next_record),
         {0}},
 };
 

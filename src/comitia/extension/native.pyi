@@ -35,7 +35,7 @@ class Packed(Sequence[list[bytes]]):
         shards: list[Any],
         deadlines: dict[int, Any],
         frozen: dict[int, Any],
-        ears: list[Any],
+        listeners: list[Any],
         time_ms: int,
         otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Any]],
         /,
@@ -121,5 +121,5 @@ def response(
     `who` holds the encoded fields of the response header, except for the revision.
     """
 
-def following(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
+def next_record(before: bytes, mod: int, lease: int, value: bytes, /) -> bytes | None:
     """Return the record that replaces `before` when its etcd key is put again."""

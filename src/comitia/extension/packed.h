@@ -282,7 +282,7 @@ static PyObject *packed_execute(PyObject *object, PyObject *args)
     Keyspace *db = &run.db;
     if (!PyArg_ParseTuple(args, "nnO!O!O!O!O!O", &start, &stop, &PyList_Type, &db->shards,
                           &PyDict_Type, &db->deadlines, &PyDict_Type, &db->frozen, &PyList_Type,
-                          &db->ears, &PyLong_Type, &db->time_ms, &run.otherwise))
+                          &db->listeners, &PyLong_Type, &db->time_ms, &run.otherwise))
         return NULL;
     if (start < 0 || PyList_GET_SIZE(db->shards) != SHARDS)
         return PyErr_Format(PyExc_ValueError, "want a start from 0 on, and %d shards", SHARDS);

@@ -5,7 +5,7 @@
  */
 
 /* The constants of tree.py. */
-enum { APART = 4096, OLD_TIME_BITS = 20, SHORT_NODE = 0x80, DATA_CHANGED = 3 };
+enum { MAX_INLINE_DATA = 4096, OLD_TIME_BITS = 20, SHORT_NODE = 0x80, DATA_CHANGED = 3 };
 /* The offsets of a Stat's fields; its size, and that of the zxid and error before a reply. */
 enum { CZXID = 0, MZXID = 8, CTIME = 16, MTIME = 24, VERSION = 32, LENGTH = 52, PZXID = 60 };
 enum { STAT = 68, RESULT = 12 };
@@ -87,7 +87,7 @@ static PyObject *set_data(Tree *tree, PyObject *sessions, const Word *words, Sen
     SetData request;
     uint8_t stat[STAT], *out;
     if (!read_sender(words[1], sender) || !read_set_data(words[2], &request)
-        || request.data.size > APART)
+        || request.data.size > MAX_INLINE_DATA)
         return NULL;
     OWNED session = session_of(sessions, sender);
     OWNED directory

@@ -13,7 +13,7 @@ from etcd_stage import post, until
 from comitia.machines.etcd import long_reads as reads
 from comitia.machines.etcd import requests
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import listed
+from comitia.machines.etcd.key_value import repeated_field
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.sliced_work import run_to_completion
 from comitia.wire.etcd.messages import MESSAGES
@@ -38,7 +38,7 @@ def sliced(machine, word, request):
             return (yield from reads.transaction(machine, b"", wanted))
         wanted = msgspec.convert(request, requests.Range)
         revision, records, last = yield from reads.select(machine, b"", wanted)
-        return revision, listed(2, records) + last
+        return revision, repeated_field(2, records) + last
     except EtcdError as refusal:
         return refusal.status.failure()
 

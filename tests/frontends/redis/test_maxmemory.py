@@ -95,11 +95,11 @@ def test_what_was_read_at_one_member_is_known_to_all() -> None:
     for machine in (first, second):
         machine.apply(log)
     first.read([[b"GET", b"7"], [b"3", b"GET", b"8"], [b"GET", b"7"]])
-    told = first.untold()
+    told = first.take_unreported()
     assert told == [[b"USED", b"7"], [b"3", b"USED", b"8"]]
-    assert first.untold() == []
+    assert first.take_unreported() == []
     second.apply(told)
-    ages = second._databases.uses
+    ages = second._databases.lru
     assert ages is not None
     assert [ages.age(place) for place in ((0, b"7"), (3, b"8"), (0, b"1"))] == [0, 0, 2]
 

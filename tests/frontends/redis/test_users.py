@@ -14,7 +14,7 @@ from redis_peer import Peer
 from served_member import Stage
 
 from comitia.machines.redis import Redis
-from comitia.machines.redis.acl import AclUser, categories_of, hashed, ruled
+from comitia.machines.redis.acl import AclUser, apply_rules, categories_of, hash_password
 from comitia.machines.redis.command_spec import Command
 from comitia.system import login_throttle
 from comitia.system.login_throttle import DIFFERENT, WITHIN_S, TooManyAttempts
@@ -274,26 +274,26 @@ def test_every_command_needs_its_right(
 
 
 def test_a_user_without_keys_for_sasl_is_stored_as_earlier_versions_store_it() -> None:
-    user = ruled(AclUser(b"bob"), [b"on", b"#" + hashed(b"x"), b"(+set ~a)"])
+    user = apply_rules(AclUser(b"bob"), [b"on", b"#" + hash_password(b"x"), b"(+set ~a)"])
     assert (len(user.row()), len(user.row()[-1][0])) == (10, 10)
     machine, copy, seen = Redis(1), Redis(), []
-    machine.apply([[b"USER", b"bob", b"#" + hashed(b"x"), b"$%b:key" % hashed(b"x")]])
+    machine.apply([[b"USER", b"bob", b"#" + hash_password(b"x"), b"$%b:key" % hash_password(b"x")]])
     copy.restore(list(machine.snapshot()))
     copy.admit(seen.append)
-    assert seen[-1][b"bob"].sasl == ((hashed(b"x"), b"key"),)
-    assert ruled(seen[-1][b"bob"], [b"resetpass"]).sasl == ()
+    assert seen[-1][b"bob"].sasl == ((hash_password(b"x"), b"key"),)
+    assert apply_rules(seen[-1][b"bob"], [b"resetpass"]).sasl == ()
 
 
 def test_users_are_in_snapshots_and_passwords_are_nowhere() -> None:
     machine, seen = Redis(1), []
     machine.admit(seen.append)
-    rules = [b"on", b"#" + hashed(b"geheim"), b"+get", b"(+set ~a)"]
+    rules = [b"on", b"#" + hash_password(b"geheim"), b"+get", b"(+set ~a)"]
     machine.apply([[b"USER", b"bob", *rules]])
     copy = Redis()
     copy.restore(list(machine.snapshot()))
     assert copy.digest() == machine.digest()
     assert b"geheim" not in b"".join(machine.snapshot())
-    assert seen[-1][b"bob"].passwords == (hashed(b"geheim"),)
+    assert seen[-1][b"bob"].passwords == (hash_password(b"geheim"),)
     assert seen[-1][b"bob"].selectors[0].keys == (b"a",)
 
 

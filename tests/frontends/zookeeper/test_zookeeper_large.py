@@ -167,7 +167,7 @@ def test_a_client_that_reads_gets_events_and_replies_of_any_size(
 
 @pytest.fixture
 def few(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(machine, "AT_ONCE", 4)
+    monkeypatch.setattr(machine, "MAX_ATOMIC_DELETES", 4)
     monkeypatch.setattr(machine, "REMOVALS", 2)
 
 

@@ -18,7 +18,7 @@ ADMINISTERED = acl.encoded([(acl.ADMIN, *acl.ANYONE)])
 
 @pytest.fixture
 def tree() -> DataTree:
-    tree = DataTree.planted()
+    tree = DataTree.initial()
     tree.zxid, tree.upgraded = 1000, True
     return tree
 

@@ -23,13 +23,13 @@ from zookeeper_raw import (
 )
 
 from comitia.kernel import DecodeError
-from comitia.machines.zookeeper.acl import joined
+from comitia.machines.zookeeper.acl import encode_identities
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
 from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.machines.zookeeper.tree import CHUNK, CONTAINER_MS
 from comitia.machines.zookeeper.writes import WORDS
 
-HERE = joined([(b"ip", b"127.0.0.1")])
+HERE = encode_identities([(b"ip", b"127.0.0.1")])
 
 
 class Writer:
@@ -64,7 +64,7 @@ class Writer:
 
 def derived(machine: ZooKeeper) -> Any:
     tree = machine.tree
-    return len(tree), tree.ephemerals, tree.size, tree._ends, [*tree._queue]
+    return len(tree), tree.ephemerals, tree.size, tree._expiry_ms, [*tree._queue]
 
 
 @pytest.mark.parametrize(

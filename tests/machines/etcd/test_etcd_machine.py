@@ -99,7 +99,7 @@ def test_a_compaction_frees_everything_that_no_revision_shows():
     while machine.store.free():
         pass
     kept = machine.store
-    assert (kept._older, list(kept._gone), len(kept._log), kept.attached) == ({}, [], 1, {})
+    assert (kept._older, list(kept._deleted_keys), len(kept._log), kept.attached) == ({}, [], 1, {})
 
 
 def test_freeing_keeps_up_with_transactions_of_many_puts():
@@ -120,7 +120,7 @@ def test_a_record_gives_its_numbers_back_even_if_they_look_like_tags():
             made = key_value.record(key, create, mod, mod, lease, value)
             assert (key_value.mod_of(made), key_value.lease_of(made)) == (mod, lease)
             following = key_value.record(key, create, 5, mod + 1, 7, b"new")
-            assert key_value.following(made, 5, 7, b"new") == following
+            assert key_value.next_record(made, 5, 7, b"new") == following
 
 
 @pytest.mark.parametrize("word", [b"DELETE", b"REVOKE"])
@@ -141,7 +141,7 @@ def test_many_keys_are_deleted_at_once_and_freed_in_pieces(word, monkeypatch):
         assert kept.free(10)
     assert len(doomed) - 10 <= len(kept._older) < len(doomed)
     assert not kept.free(300)
-    assert (kept._older, list(kept._gone), kept.attached) == ({}, [], {})
+    assert (kept._older, list(kept._deleted_keys), kept.attached) == ({}, [], {})
 
 
 def test_nested_transactions_do_not_compare_every_put_with_every_deletion(monkeypatch):

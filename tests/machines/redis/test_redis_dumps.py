@@ -13,7 +13,7 @@ from redis_peer import Peer
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.rdb.encoding import opened, sealed
+from comitia.machines.redis.rdb.encoding import add_trailer, strip_trailer
 from comitia.machines.reply import Failure, TypedReply
 from comitia.wire.redis.encoder import ENCODERS, bulk_command
 
@@ -113,7 +113,7 @@ def test_calls_are_answered_alike(version: int, peer: Callable[[], Peer]) -> Non
     damaged = dump[:-1] + bytes((dump[-1] ^ 1,))
     machine.apply([[b"SET", b"k", b"v"]])
     for line in filter(str.strip, CALLS_TO_COMPARE.replace("\n", "|").split("|")):
-        given = {b"D": dump, b"X": damaged, b"S": b"short", b"E": sealed(b"\x01\x00")}
+        given = {b"D": dump, b"X": damaged, b"S": b"short", b"E": add_trailer(b"\x01\x00")}
         call = [given.get(word, word) for word in words(line)]
         (reply,) = machine.apply([call], time.time_ns() // 1_000_000)
         assert ENCODERS[version](reply) == server.call(bulk_command(call)), line
@@ -132,7 +132,9 @@ def test_damaged_payloads_are_refused_and_nothing_else_happens() -> None:
                 content[dice.randrange(min(len(content), 300))] = dice.randrange(256)
             if dice.random() < 0.3:
                 del content[dice.randrange(len(content)) :]
-            (reply,) = machine.apply([[b"RESTORE", b"j", b"0", sealed(bytes(content)), b"REPLACE"]])
+            (reply,) = machine.apply(
+                [[b"RESTORE", b"j", b"0", add_trailer(bytes(content)), b"REPLACE"]]
+            )
             assert reply == "OK" or isinstance(reply, Failure)
             other = Redis()
             other.restore(machine.snapshot())  # whatever it was taken for is a sound value
@@ -181,7 +183,7 @@ def test_a_payload_is_judged_by_its_type_and_not_by_its_version(name: str) -> No
     assert machine.apply([[b"RESTORE", b"k", b"0", bytes.fromhex(payload)]]) == ["OK"]
     (reply,) = machine.apply([words(line)])
     assert (reply.items if isinstance(reply, TypedReply) else reply) == seen
-    later = sealed(b"\x00\x01v", 99)
+    later = add_trailer(b"\x00\x01v", 99)
     assert machine.apply([[b"RESTORE", b"v", b"0", later], [b"GET", b"v"]]) == ["OK", b"v"]
 
 
@@ -189,10 +191,10 @@ def test_a_payload_is_judged_by_its_type_and_not_by_its_version(name: str) -> No
 def test_members_of_the_last_release_and_of_this_one_refuse_the_same_payloads(name: str) -> None:
     payload = bytes.fromhex(LATER[name][0])
     machine = Redis(1)
-    for given in (payload, sealed(b"\x00\x01v", 11)):
+    for given in (payload, add_trailer(b"\x00\x01v", 11)):
         (reply,) = machine.apply([[b"RESTORE", b"k", b"0", given]])
         assert reply == Failure("ERR DUMP payload version or checksum are wrong")
-    (reply,) = machine.apply([[b"RESTORE", b"k", b"0", sealed(opened(payload))]])
+    (reply,) = machine.apply([[b"RESTORE", b"k", b"0", add_trailer(strip_trailer(payload))]])
     assert reply == Failure("ERR Bad data format")
     machine.apply([[b"SET", b"k", b"v"]])
     (dump,) = machine.apply([[b"DUMP", b"k"]])
@@ -203,7 +205,7 @@ def test_what_has_no_counterpart_here_is_refused_by_its_name() -> None:
     fields = "19f58d95a7a20100001d1d00000006008161020101f4f58d95a7a20100000981620202010001ff"
     module = "078127 b3 0f dc ad ec 74 01 0201 0503616263 0400000000000000f0 00".replace(" ", "")
     for content, what in ((fields, "fields expire one by one"), (module, "the module type")):
-        payload = sealed(bytes.fromhex(content))
+        payload = add_trailer(bytes.fromhex(content))
         (reply,) = Redis(LEVEL).apply([[b"RESTORE", b"k", b"0", payload]])
         assert isinstance(reply, Failure) and what in reply.text
 
@@ -224,5 +226,5 @@ def test_a_string_that_is_packed_is_refused_for_its_length_and_not_for_its_form(
     packed = b"\x00\xc3\x80%b\x80%b\x00x%b" % (
         (len(again) + 2).to_bytes(4, "big"), size.to_bytes(4, "big"), again,
     )  # fmt: skip
-    (reply,) = Redis(LEVEL).apply([[b"RESTORE", b"k", b"0", sealed(packed)]])
+    (reply,) = Redis(LEVEL).apply([[b"RESTORE", b"k", b"0", add_trailer(packed)]])
     assert reply == Failure("ERR string exceeds maximum allowed size (proto-max-bulk-len)")

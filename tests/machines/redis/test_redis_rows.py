@@ -118,7 +118,7 @@ def test_what_is_large_is_freed_a_few_rows_at_a_time() -> None:
     assert len(lazy_free._parts) == count
     lazy_free.free()
     assert len(lazy_free._parts) == count - lazy_free.FEW
-    lazy_free.bury([{} for _ in range(64 * lazy_free.FEW)])
+    lazy_free.free_later([{} for _ in range(64 * lazy_free.FEW)])
     before = len(lazy_free._parts)
     lazy_free.free()
     assert len(lazy_free._parts) < before - lazy_free.FEW  # the more there are, the more

@@ -170,7 +170,7 @@ def strict(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "STEPS", 300_000)
     monkeypatch.setattr(engine, "CALLS", 3_000)
     monkeypatch.setattr(engine, "MEMORY", 8 << 20)
-    monkeypatch.setattr(engine, "FUSE", 32 << 20)
+    monkeypatch.setattr(engine, "HARD_MEMORY_LIMIT", 32 << 20)
 
 
 @pytest.mark.parametrize("kind", ENDLESS)
@@ -347,7 +347,7 @@ def test_patterns_match_alike_where_somebody_counts(
     machine: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run(machine, "return 1")
-    monkeypatch.setattr(engine, "WAYS", 0)  # from here none is matched by C
+    monkeypatch.setattr(engine, "MATCH_BUDGET", 0)  # from here none is matched by C
     counting, dice = Redis(LEVEL), Random(1)
     for _ in range(1500):
         text = "".join(dice.choices("aabbc 1(x)-$^", k=dice.randrange(12)))

@@ -9,14 +9,21 @@ import pytest
 
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
-from comitia.machines.redis.types.geohash import EAST, NORTH, SearchShape, cell, distance, place
+from comitia.machines.redis.types.geohash import (
+    EAST,
+    NORTH,
+    SearchShape,
+    cell,
+    decode_score,
+    distance,
+)
 from comitia.machines.redis.types.hyperloglog import (
     DenseRegisters,
     SparseRegisters,
+    decode_sketch,
+    dense_from,
     estimate,
-    filled,
     murmur,
-    opened,
 )
 from comitia.machines.reply import Failure
 
@@ -36,10 +43,10 @@ def test_hashes_are_those_of_redis(data: bytes, want: int) -> None:
 def test_dense_registers_hold_what_they_were_given() -> None:
     dice = Random(1)
     registers = bytes(dice.randrange(52) for _ in range(1 << 14))
-    dense = filled(registers)
+    dense = dense_from(registers)
     assert dense.registers() == registers
-    assert not dense.raised(77, registers[77])
-    assert dense.raised(77, 60)
+    assert not dense.raise_to(77, registers[77])
+    assert dense.raise_to(77, 60)
     assert dense.registers() == registers[:77] + bytes([60]) + registers[78:]
 
 
@@ -51,10 +58,10 @@ def test_a_sparse_sketch_becomes_a_dense_one_with_the_same_registers() -> None:
         if number == 500:
             ((before,),) = (machine.apply([[b"GET", b"both"]]),)
             assert isinstance(before, bytes)
-            assert isinstance(opened(before), SparseRegisters)
+            assert isinstance(decode_sketch(before), SparseRegisters)
     (after,) = machine.apply([[b"GET", b"both"]])
     assert isinstance(after, bytes)
-    sketch = opened(after)
+    sketch = decode_sketch(after)
     assert isinstance(sketch, DenseRegisters)
     assert abs(estimate(sketch.registers()) - 3000) < 100
 
@@ -76,12 +83,14 @@ def test_a_search_finds_every_place_inside() -> None:
     for _ in range(200):
         center = (dice.uniform(-170, 170), dice.uniform(-60, 60))
         shape = SearchShape(center, dice.choice([1e4, 1e5, 1e6]))
-        inside = {each for score, each in scores if distance(center, place(score)) <= shape.radius}
+        inside = {
+            each for score, each in scores if distance(center, decode_score(score)) <= shape.radius
+        }
         found = {
             each
             for low, high in shape.ranges()
             for score, each in scores
-            if low <= score < high and shape.distance(place(score)) is not None
+            if low <= score < high and shape.distance(decode_score(score)) is not None
         }
         assert found == inside
 

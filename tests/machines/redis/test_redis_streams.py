@@ -116,13 +116,13 @@ def test_a_consumer_leaves_with_all_it_has_and_nothing_else(others: int) -> None
     group = ConsumerGroup(0, 0)
     names = [b"gone", *(b"%d" % number for number in range(others))]
     for name in names:
-        group.see(name, 1)
+        group.touch(name, 1)
     for id in range(1, 2001):
         group.assign(id << 64, (names[id % len(names)], 1, 1))
     copy = group.copy()
     had = len([id for id in range(1, 2001) if id % len(names) == 0])
-    assert group.dismiss(b"gone") == had
-    assert group.dismiss(b"gone") == 0
+    assert group.remove_consumer(b"gone") == had
+    assert group.remove_consumer(b"gone") == 0
     assert len(group.pending) == 2000 - had
     left = {each: [*one.pending.between(0)] for each, one in copy.consumers() if each != b"gone"}
     assert {each: [*one.pending.between(0)] for each, one in group.consumers()} == left

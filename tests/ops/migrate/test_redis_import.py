@@ -21,9 +21,9 @@ from comitia.clients.redis import RedisConnection
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis import Redis
 from comitia.machines.redis.large_values import last_step, steps
-from comitia.machines.redis.rdb.encoding import checksum, opened, sealed
+from comitia.machines.redis.rdb.encoding import add_trailer, checksum, strip_trailer
 from comitia.machines.redis.rdb.reader import CorruptRdb, RdbEntry, RdbFile
-from comitia.machines.redis.rdb.values import restored
+from comitia.machines.redis.rdb.values import decode_value
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.redis import importer
 from comitia.system.ports import free_ports
@@ -386,7 +386,7 @@ def test_a_value_that_is_built_step_by_step_is_the_same(file: Path) -> None:
         assert machine.apply([[b"EXISTS", b"part"], [b"TTL", item.key]]) == [0, -1]
         (dump,) = machine.apply([[b"DUMP", item.key]])
         assert isinstance(dump, bytes)
-        built = restored(opened(dump), LEVEL, 1 << 20)
+        built = decode_value(strip_trailer(dump), LEVEL, 1 << 20)
         assert isinstance(built, Container)
         for made, read in zip(built.pieces(), item.value.pieces(), strict=True):
             if item.value.kind == "stream":  # when a consumer was seen last is not kept
@@ -428,7 +428,7 @@ def test_a_large_payload_is_refused_where_a_small_one_is(port: int, client: redi
     assert isinstance(dump, bytes) and len(dump) > 4 << 20
     assert client.restore("gone", 5, dump, absttl=True)
     assert not client.exists("gone")
-    for damaged, why in ((dump[:-1], "checksum"), (sealed(dump[:-20]), "Bad data format")):
+    for damaged, why in ((dump[:-1], "checksum"), (add_trailer(dump[:-20]), "Bad data format")):
         with pytest.raises(redis.ResponseError, match=why):
             client.restore("l", 0, damaged)  # type: ignore[arg-type]
     with pytest.raises(redis.ResponseError, match="Invalid TTL"):

@@ -19,7 +19,7 @@ from comitia.coordination.backends.redis_client import Master, NoAnswer, Refused
 from comitia.coordination.endpoints import Server
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable, Unsupported
 from comitia.coordination.lease import Lease, Shared, elapsed_s
-from comitia.wire.redis.outcomes import said
+from comitia.wire.redis.outcomes import outcome_of
 
 AWAIT_S = 2
 """How long a member is asked to wait for news before the client asks again."""
@@ -114,7 +114,7 @@ class Cluster(Backend):
                 except NoAnswer as error:
                     problems[str(member)] = str(error)
                 except Refused as error:
-                    if said(str(error)) is None:  # an error is an answer, too
+                    if outcome_of(str(error)) is None:  # an error is an answer, too
                         raise self._explained(error) from error
                     problems[str(member)], self._refused_s = str(error), elapsed_s()
                 else:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from comitia.frontends.etcd import call_stats
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, listed
+from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.reply import Failure
 from comitia.machines.varints import varint
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
@@ -212,7 +212,7 @@ class RpcCall:
         for page in pages:
             size += sum([1 + len(varint(len(each))) + len(each) for each in page])
             await self.turn()
-        await self.send_parts(chain([first], map(partial(listed, 2), pages), [last]), size)
+        await self.send_parts(chain([first], map(partial(repeated_field, 2), pages), [last]), size)
 
     async def turn(self) -> None:
         """Let others have a turn; only a few calls go on in each."""

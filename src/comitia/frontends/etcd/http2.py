@@ -96,7 +96,7 @@ class Http2Transport:
                     return self._take_alone(id, headers, body)
             unwritten = self.session.feed(data)
         except Http2Error as violation:
-            self.session.leave(violation.code, str(violation))
+            self.session.send_goaway(violation.code, str(violation))
             self.session.close()
             client.finish()
             return True
@@ -185,7 +185,7 @@ class Http2Transport:
         return min([stream.check(now_s) for stream in streams], default=inf)
 
     def leave(self) -> None:
-        self.session.leave()
+        self.session.send_goaway()
         for stream in list(self.session.streams.values()):
             call = stream.call if isinstance(stream, HttpStream) else stream
             if isinstance(call, RpcCall) and not call.asked:  # the rest will not be read

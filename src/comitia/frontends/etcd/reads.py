@@ -12,10 +12,10 @@ import msgspec
 from comitia.frontends.etcd.call import RpcCall
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus
-from comitia.machines.etcd.key_value import Record, listed
+from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import PAGE
-from comitia.machines.etcd.record_pages import gathered, light_pages_of
+from comitia.machines.etcd.record_pages import bounded_pages_of, collect
 from comitia.machines.reply import Failure
 from comitia.machines.sliced_work import SlicedWork
 from comitia.wire.etcd.protobuf import Values
@@ -91,12 +91,12 @@ class ReadService:
             await self._send(call, revision, records, last)
 
     async def _send(self, call: RpcCall, revision: int, records: list[Record], last: bytes) -> None:
-        pages = await self.run(gathered([page] for page in light_pages_of(records)))
+        pages = await self.run(collect([page] for page in bounded_pages_of(records)))
         header = self._services.header(revision)
         if len(pages) > 1:
             await call.send_list(header, pages, last)
         else:
-            call.send(header + listed(2, records) + last)
+            call.send(header + repeated_field(2, records) + last)
 
     # -- transactions --
 

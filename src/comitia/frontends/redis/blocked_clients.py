@@ -22,8 +22,8 @@ from typing import Protocol, cast
 
 from comitia.frontends.redis.event_dispatch import DatabaseEvents
 from comitia.machines.redis.command_spec import Command
-from comitia.machines.redis.databases import addressing
-from comitia.machines.redis.key_listeners import BatchEvents, Place
+from comitia.machines.redis.databases import with_database
+from comitia.machines.redis.key_listeners import BatchEvents, DatabaseKey
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 from comitia.machines.state_machine import Command as Args
 from comitia.service.backend import Backend
@@ -84,7 +84,7 @@ class BlockedClient:
         will.
         """
         self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
-        self.rivals = command.waits.rivals(args)
+        self.rivals = command.waits.contention_group(args)
         self.timer: asyncio.TimerHandle | None = None
         self.busy = self.trying = False
         """Whether the cluster is being asked about the command, and whether it is to execute it."""
@@ -105,9 +105,9 @@ class BlockedClients:
         self._pause_s = POLL_S if self._telling is None else CHECK_S
         self._everybody: dict[BlockedClient, None] = {}  # in order of arrival, as in all below
         # By key: groups of clients that compete for its elements.
-        self._queues: dict[Place, dict[Hashable, dict[BlockedClient, None]]] = {}
+        self._queues: dict[DatabaseKey, dict[Hashable, dict[BlockedClient, None]]] = {}
         self._new: list[BlockedClient] = []
-        self._marked: dict[Place, None] = {}  # the places to check
+        self._marked: dict[DatabaseKey, None] = {}  # the places to check
         self._looking = self._checking = False  # whether a check is scheduled
         self._unanswered_s: float | None = None  # since when the cluster has answered no question
 
@@ -194,7 +194,7 @@ class BlockedClients:
             self._ask(next(iter(self._everybody)))
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
-    def _mark(self, places: Iterable[Place]) -> None:
+    def _mark(self, places: Iterable[DatabaseKey]) -> None:
         """Check `places`, and new clients, once no batch is being executed."""
         self._marked.update(dict.fromkeys(places))
         if not self._looking and (self._marked or self._new):
@@ -246,7 +246,7 @@ class BlockedClients:
     def _try(self, waiter: BlockedClient) -> None:
         """Execute the client's command."""
         waiter.busy = waiter.trying = True
-        self._submit(waiter, addressing(waiter.number, waiter.args), waiter.writes, self._tried)
+        self._submit(waiter, with_database(waiter.number, waiter.args), waiter.writes, self._tried)
 
     def _tried(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.busy = waiter.trying = False
@@ -325,4 +325,4 @@ class BlockedClients:
 
 
 def _await_command(waiter: BlockedClient) -> Args:
-    return addressing(waiter.number, [b"AWAIT", b"%d" % waiter.known, *waiter.args])
+    return with_database(waiter.number, [b"AWAIT", b"%d" % waiter.known, *waiter.args])

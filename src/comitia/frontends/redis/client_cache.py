@@ -24,9 +24,9 @@ from comitia.frontends.redis.actions import Action, BackendCommand
 from comitia.frontends.redis.event_dispatch import DatabaseEvents
 from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.command_spec import Command, CommandTable
-from comitia.machines.redis.databases import bare
+from comitia.machines.redis.databases import without_database
 from comitia.machines.redis.key_listeners import ChangedKeys
-from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import Push, Reply
 from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, Reason
@@ -187,7 +187,7 @@ class TrackingTable:
             and not copies.bcast
             and copies.caching is copies.optin
         ):
-            for command in (unpacked(answer.args) or ()) if name == b"EXEC" else (args,):
+            for command in (decode_exec(answer.args) or ()) if name == b"EXEC" else (args,):
                 copies.reading.update(dict.fromkeys(self._read_by(command), False))
             self._reading[connection.id] = copies
         if not connection.transaction.open and name != b"CLIENT":
@@ -195,7 +195,7 @@ class TrackingTable:
 
     def _read_by(self, args: Sequence[bytes]) -> Sequence[bytes]:
         """Return the keys that a command reads; for a script, all keys that it names."""
-        args = bare(limited(args))
+        args = without_database(without_restrictions(args))
         command = self._door.table.find(args)
         if isinstance(command, Command) and (
             "readonly" in command.flags or command.group == "scripting"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis import DATA
-from comitia.machines.redis.databases import bare
-from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.redis.databases import without_database
+from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.state_machine import Command
 from comitia.service.command_stats import CommandNaming
 
@@ -24,7 +24,7 @@ class RedisCommandNaming(CommandNaming):
     }  # fmt: skip
 
     def bare(self, command: Command) -> Command:
-        return bare(limited(command))
+        return without_database(without_restrictions(command))
 
     def carried(self, command: Command) -> Sequence[Command]:
-        return [self.bare(each) for each in unpacked(command) or ()]
+        return [self.bare(each) for each in decode_exec(command) or ()]

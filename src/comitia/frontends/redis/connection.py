@@ -34,14 +34,14 @@ from comitia.frontends.redis.permissions import PlainCommands
 from comitia.frontends.redis.pipeline import CommandBatch
 from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
 from comitia.machines.redis.acl import AclUser
-from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
 from comitia.service.backend import Backend, RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
 from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
-from comitia.wire.redis.parser import MOVING, RequestParser
+from comitia.wire.redis.parser import LARGE_PAYLOAD_COMMANDS, RequestParser
 
 if TYPE_CHECKING:
     from comitia.frontends.redis.client_cache import TrackingOptions
@@ -202,7 +202,9 @@ class RedisConnection(connection.ClientConnection):
 
     def _quick(self, commands: list[list[bytes]], size: int) -> bool:
         """Hand plain commands to the backend together; return whether that was possible."""
-        if size > LARGE_PAYLOAD_BYTES and any(args[0] in MOVING for args in commands):
+        if size > LARGE_PAYLOAD_BYTES and any(
+            args[0] in LARGE_PAYLOAD_COMMANDS for args in commands
+        ):
             return False
         find, writes = self.plain.get, False
         if len(commands) == 1:
@@ -223,7 +225,7 @@ class RedisConnection(connection.ClientConnection):
         if self.database:
             if not self.door.level:
                 return False
-            commands = [addressing(self.database, args) for args in commands]
+            commands = [with_database(self.database, args) for args in commands]
         self.busy, self._due = True, len(commands)
         backend = self._refusing or self.door.backend
         (backend.write if writes else backend.read)(commands, size, self._replied)

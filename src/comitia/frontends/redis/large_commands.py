@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from comitia.frontends.redis.actions import ResultCallback
-from comitia.machines.redis.transactions import REMOVED, packed
+from comitia.machines.redis.transactions import REMOVED, encode_exec
 from comitia.machines.reply import Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend
@@ -49,7 +49,7 @@ class MultipartWrite:
     def _go_on(self) -> None:
         if (part := next(self._parts, None)) is not None:
             self._waiting += 1
-            self._send(packed(NO_CLIENT, part), self._sent)
+            self._send(encode_exec(NO_CLIENT, part), self._sent)
         elif not self._waiting:
             if self._check is None:
                 self._send(self._last, self._ended)

@@ -67,7 +67,7 @@ class LocalScriptCache:
 
     def written_out(self, args: Args) -> Args | None:
         """Return a script call with the script's text instead of its name; None if unknown."""
-        texts, name = self._db.databases.texts, args[0].upper()
+        texts, name = self._db.databases.scripts, args[0].upper()
         if name not in _BY_NAME:
             if name == b"EVAL":
                 texts.add(name_of(args[1]), args[1])

@@ -22,14 +22,14 @@ from comitia.frontends.redis.subscriptions import PATTERN
 from comitia.machines.redis import DATA
 from comitia.machines.redis.acl import (
     DEFAULT,
-    EVERYBODY,
+    DEFAULT_USER,
     AclDenial,
     AclUser,
     Users,
-    denied,
-    hashed,
-    hears,
-    ruled,
+    apply_rules,
+    check_permission,
+    hash_password,
+    may_subscribe,
 )
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.reply import Failure
@@ -110,7 +110,7 @@ class AccessControl:
 
     def __init__(self, door: AccessOwner) -> None:
         self._door = door
-        self._default = EVERYBODY
+        self._default = DEFAULT_USER
         self._keys: list[
             tuple[bytes, bytes]
         ] = []  # as `AclUser.sasl`, for the configured passwords
@@ -124,8 +124,12 @@ class AccessControl:
 
     def set_password(self, *passwords: bytes) -> None:
         """The user default needs one of these passwords, until ACL changes it."""
-        self._default = ruled(EVERYBODY, [b"#" + hashed(password) for password in passwords])
-        self._keys = [(hashed(each), key) for each in passwords for key in keys_of(DEFAULT, each)]
+        self._default = apply_rules(
+            DEFAULT_USER, [b"#" + hash_password(password) for password in passwords]
+        )
+        self._keys = [
+            (hash_password(each), key) for each in passwords for key in keys_of(DEFAULT, each)
+        ]
         self._note_protection()
 
     def sasl_keys(self, name: bytes) -> list[bytes]:
@@ -156,7 +160,7 @@ class AccessControl:
         """
         self._guesses.check(source, name, password)
         user = self.everybody.get(name)
-        given = hashed(password)
+        given = hash_password(password)
         right = [compare_digest(given, each) for each in (user.passwords if user else ())]
         if user is None or not user.on or not (user.nopass or any(right)):
             self._guesses.wrong(source, name, password)
@@ -194,7 +198,7 @@ class AccessControl:
         if shown and not (monitor and any(rules.runs(monitor) for rules in user.each)):
             return False
         return all(
-            hears(user, names, literally=kind == PATTERN)
+            may_subscribe(user, names, literally=kind == PATTERN)
             for kind, names in connection.subscribed.items()
         )
 
@@ -230,7 +234,7 @@ class AccessControl:
         user = connection.user
         if user is None:
             return None if "no_auth" in command.flags else NO_AUTH
-        why = denied(user, command, args)
+        why = check_permission(user, command, args)
         if why is None:
             return None
         self.note(connection, why, user.name)

@@ -17,8 +17,8 @@ from comitia.frontends.redis.actions import (
 )
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restore_in_parts
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command
-from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.command_spec import OUT_OF_MEMORY, TOO_NEW, Command
+from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
@@ -95,7 +95,7 @@ class CommandBatch:
             return (TOO_NEW,)
         if connection.door.tight and "denyoom" in command.flags:
             transaction.spoil()
-            return (TOO_MUCH,)
+            return (OUT_OF_MEMORY,)
         if connection.door.pause.on and connection.door.pause.holds(
             command, connection.transaction.commands
         ):
@@ -156,7 +156,7 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
 
 def for_log(connection: RedisConnection, command: Command, args: Sequence[bytes]) -> list[bytes]:
     """Return the command in the form of the log: with its database and a script's permissions."""
-    addressed = addressing(connection.database, args)
+    addressed = with_database(connection.database, args)
     if command.group != "scripting":
         return addressed
     if connection.restricted and connection.user is not None:
@@ -195,5 +195,5 @@ def execute_locally(connection: RedisConnection, command: Command, args: Sequenc
         if isinstance(answer, Failure):
             measures.failed(name, answer)
         if measures.monitor is not None:
-            measures.monitor([(addressing(connection.database, args), connection)])
+            measures.monitor([(with_database(connection.database, args), connection)])
     return answer

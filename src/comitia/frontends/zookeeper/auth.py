@@ -59,7 +59,7 @@ class ClientAuthenticator:
         if not self._door.machine.tree.upgraded:  # older members know no users in ACLs
             shown = [each for each in shown if each[0] not in (LOGIN, SASL)]
             shown += self._old.get(client, ())
-        client.credentials = acl.joined(shown)
+        client.credentials = acl.encode_identities(shown)
 
     def upgraded(self) -> None:
         """All members know users in ACLs from now on."""

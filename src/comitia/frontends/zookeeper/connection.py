@@ -174,7 +174,7 @@ class ZooKeeperConnection(ClientConnection):
                 self._wait_for(self._long_word(answer))
             return
         try:
-            found = jute.connect_in(data)
+            found = jute.parse_connect(data)
         except (jute.BadFrame, *FAULTS) as fault:
             self._give_up(str(fault) if isinstance(fault, jute.BadFrame) else "a malformed connect")
             return
@@ -208,11 +208,15 @@ class ZooKeeperConnection(ClientConnection):
         assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
         session, self._attachment, _ = ATTACHED.unpack(replies[0])
         if session == NO_SESSION:
-            self._end_with(connect.session, jute.connected(0, session, bytes(16), connect.modern))
+            self._end_with(
+                connect.session, jute.connect_response(0, session, bytes(16), connect.modern)
+            )
             return
         self.session, self.timeout_s = session, connect.timeout_ms / 1000
         self.door.attach(self, self._attachment)
-        self._reply(jute.connected(connect.timeout_ms, session, connect.password, connect.modern))
+        self._reply(
+            jute.connect_response(connect.timeout_ms, session, connect.password, connect.modern)
+        )
         self._requests += self._frames.cut(self._first)
         self._first = b""
         self.renewed(asked_s)
@@ -236,7 +240,7 @@ class ZooKeeperConnection(ClientConnection):
 
     def _end_with(self, session: bytes, frame: bytes) -> None:
         """Tell the client that its session has ended, but only when its nodes are gone."""
-        self._awaited = int(self.door.machine.lingers(session))
+        self._awaited = int(self.door.machine.has_orphans(session))
         if self._awaited:
             if self._transport is not None:
                 asyncio.get_running_loop().call_later(
@@ -458,7 +462,7 @@ class ZooKeeperConnection(ClientConnection):
         try:
             if refusal:
                 raise KeeperError(refusal)
-            if operation == GET_DATA and (found := tree.simply(request)):
+            if operation == GET_DATA and (found := tree.get_data_fast(request)):
                 body = found
             elif operation in READS:
                 path, at = read_string(request, 0)

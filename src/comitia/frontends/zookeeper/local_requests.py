@@ -53,7 +53,7 @@ def _who_am_i(client: ZooKeeperConnection, request: bytes) -> bytes:
         (b"digest", name.partition(b":")[0]) if scheme in (b"digest", acl.LOGIN) else (scheme, name)
         for scheme, name in client.identities
     ]
-    return INT.pack(len(users)) + acl.joined(users)
+    return INT.pack(len(users)) + acl.encode_identities(users)
 
 
 def _multi_read(client: ZooKeeperConnection, request: bytes) -> Answer:

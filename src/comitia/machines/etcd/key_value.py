@@ -31,9 +31,9 @@ def record(key: bytes, create: int, mod: int, version: int, lease: int, value: b
     )
 
 
-def following(before: Record, mod: int, lease: int, value: bytes) -> Record:
+def next_record(before: Record, mod: int, lease: int, value: bytes) -> Record:
     """Return the record that replaces `before` when its key is put again at revision `mod`."""
-    if USED and (made := native.following(before, mod, lease, value)):
+    if USED and (made := native.next_record(before, mod, lease, value)):
         return made
     begin = at = _mod_at(before)
     while before[at] > 0x7F:
@@ -116,7 +116,7 @@ def without_value(of: Record) -> Record:
     return of[: numbers_of(of)[4]]
 
 
-def listed(field: int, records: Sequence[Record]) -> bytes:
+def repeated_field(field: int, records: Sequence[Record]) -> bytes:
     """Encode `records` as the repeated protobuf field with the number `field`."""
     sized = map(add, map(varint, map(len, records)), records)
     return varint(field << 3 | 2).join([b"", *sized])

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from comitia.machines.etcd import errors, range_query, transactions
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import Record, is_deletion, listed, numbers_of
+from comitia.machines.etcd.key_value import Record, is_deletion, numbers_of, repeated_field
 from comitia.machines.etcd.mvcc_store import MvccStore, StoreView
-from comitia.machines.etcd.record_pages import in_order, light_pages_of, pages_of
+from comitia.machines.etcd.record_pages import bounded_pages_of, pages_of, sort_pages
 from comitia.machines.etcd.requests import LeaseRequest, Range, Txn
 from comitia.machines.etcd.users import READ
 from comitia.machines.sliced_work import SlicedWork
@@ -77,14 +77,14 @@ def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
 def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[bytes]]:
     """Encode a repeated field as several byte strings.  Raises EtcdError beyond `room` bytes."""
     pages = []
-    for page in light_pages_of(items):
+    for page in bounded_pages_of(items):
         pages.append(page)
         if (room := room - sum(map(len, page))) < 0:
             raise EtcdError(errors.RESPONSE_TOO_LARGE)
         yield
     pieces = []
     for page in _drained(pages):
-        pieces.append(listed(field, page))
+        pieces.append(repeated_field(field, page))
         yield
     return pieces
 
@@ -112,7 +112,7 @@ def time_to_live(
         for page in pages:
             rights.require_each(READ, page)
             yield
-    pieces = yield from _listed(5, (yield from in_order(_drained(pages))), LONGEST_RESPONSE)
+    pieces = yield from _listed(5, (yield from sort_pages(_drained(pages))), LONGEST_RESPONSE)
     return revision, b"".join([response, number(4, lease.ttl_s), *pieces]), name, lease.ttl_s
 
 
@@ -120,7 +120,7 @@ def leases(machine: Etcd, credentials: bytes) -> SlicedWork[tuple[int, bytes]]:
     """List all leases."""
     machine.rights(credentials)
     revision = machine.store.revision
-    ids = yield from in_order(_drained(list(pages_of(machine.leases.held))))
+    ids = yield from sort_pages(_drained(list(pages_of(machine.leases.held))))
     pieces = yield from _listed(2, (number(1, id) for id in ids), LONGEST_RESPONSE)
     return revision, b"".join(pieces)
 
@@ -132,7 +132,7 @@ def checksum(machine: Etcd, revision: int) -> SlicedWork[tuple[int, int, int]]:
         copy.check(revision)
         for page in copy.pages(revision if revision > 0 else copy.revision):
             yield
-            for light in light_pages_of(page):
+            for light in bounded_pages_of(page):
                 crc = zlib.crc32(b"".join(light), crc)
                 yield
     return copy.revision, copy.compacted, crc

@@ -22,7 +22,7 @@ from comitia.machines.etcd import errors, long_reads, range_query, requests, tra
 from comitia.machines.etcd.auto_compaction import Retention
 from comitia.machines.etcd.bulk_import import NOT_EMPTY, PendingImport
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, listed
+from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.etcd.leases import Lease, LeaseTable
 from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
@@ -41,7 +41,7 @@ LEAP, REVISIONS_PER_MS = 10**9, 1000
 cluster time of the first batch in microseconds.  So revisions also grow when the same backup is
 restored twice.  They still fit into a JavaScript number.
 """
-REMEMBERED, SHORT = 4096, 512
+CACHED_CREDENTIALS, SHORT = 4096, 512
 """The limits of the permission cache: its entries, and the length of cached credentials."""
 LEASE_BYTES = 900
 """The estimated memory of one lease, with its deadline and the set of its keys."""
@@ -87,15 +87,14 @@ class Etcd:
         self.users = AuthStore()
         self.alarms: set[tuple[int, int]] = set()
         """The member and the kind of each alarm that a client has raised."""
-        self._rights: dict[
-            bytes, PermittedRanges | None
-        ] = {}  # a cache by credentials, cleared when the users change
+        # a cache by credentials, cleared when the users change
+        self._rights: dict[bytes, PermittedRanges | None] = {}
         self.retention = Retention()
         self._loading: PendingImport | None = None
         self._loaded = 0  # the ID of the finished import
         # restored from a backup; the jump to the cluster time is still to come
         self._resuming = False
-        self._tell: Callable[[Sequence[Change] | None], None] | None = None
+        self._on_changes: Callable[[Sequence[Change] | None], None] | None = None
         self._changes: list[Change] = []
 
     def apply(
@@ -168,19 +167,19 @@ class Etcd:
         if credentials not in self._rights:
             if len(credentials) > SHORT:
                 return self.users.rights(credentials)
-            if len(self._rights) >= REMEMBERED:
+            if len(self._rights) >= CACHED_CREDENTIALS:
                 self._rights.clear()
             self._rights[credentials] = self.users.rights(credentials)
         return self._rights[credentials]
 
     def follow(self, tell: Callable[[Sequence[Change] | None], None] | None) -> None:
         """Call `tell` with the changes of each batch, before its replies."""
-        self._tell = tell
+        self._on_changes = tell
 
     def _report(self) -> None:
         changes, self._changes = self._changes, []
-        if changes and self._tell is not None:
-            self._tell(changes)
+        if changes and self._on_changes is not None:
+            self._on_changes(changes)
 
     # -- keys --
 
@@ -199,7 +198,7 @@ class Etcd:
         )
         if missing or sum(map(len, records)) > LONG:
             return last, records, missing
-        return listed(2, records) + last
+        return repeated_field(2, records) + last
 
     def _put(self, credentials: bytes, request: requests.Put) -> bytes:
         transactions.validate_put(request)
@@ -326,17 +325,17 @@ class Etcd:
     # -- maintenance --
 
     def _alarms(self, credentials: bytes, request: requests.AlarmRequest) -> bytes:
-        return _alarmed(each for each in self.alarms if request.alarm in (0, each[1]))
+        return _encode_alarms(each for each in self.alarms if request.alarm in (0, each[1]))
 
     def _alarm(self, credentials: bytes, request: requests.AlarmRequest) -> bytes:
         self.users.require_root(credentials)
         alarm, before = (request.memberID, request.alarm), set(self.alarms)
         if request.action == ACTIVATE and request.alarm:
             self.alarms.add(alarm)
-            return _alarmed([alarm])
+            return _encode_alarms([alarm])
         if request.action == DEACTIVATE:
             self.alarms.discard(alarm)
-        return _alarmed(before - self.alarms)
+        return _encode_alarms(before - self.alarms)
 
     @property
     def out_of_space(self) -> bool:
@@ -369,8 +368,8 @@ class Etcd:
                 if id not in self.leases.held:
                     self.leases.grant(id, ttl_s)
             self._changes.clear()
-            if self._tell is not None:
-                self._tell(None)
+            if self._on_changes is not None:
+                self._on_changes(None)
         return number(2, len(loading.records))
 
     # -- time, statistics and snapshots
@@ -405,8 +404,8 @@ class Etcd:
     def _leap_to(self, revision: int) -> None:
         store = self.store
         store.revision = store.floor = store.compacted = max(store.revision, revision)
-        if self._tell is not None:
-            self._tell(None)
+        if self._on_changes is not None:
+            self._on_changes(None)
 
     def digest(self) -> bytes:
         """Return a 32-byte hash of the state; it does not depend on what this member has freed."""
@@ -469,12 +468,14 @@ class Etcd:
         self.users, self.alarms, self.retention = head.users, set(head.alarms), head.retention
         self._loading, self._loaded, self._rights = loading, head.loaded, {}
         self._resuming = resuming
-        if self._tell is not None:
-            self._tell(None)
+        if self._on_changes is not None:
+            self._on_changes(None)
 
 
-def _alarmed(alarms: Iterable[tuple[int, int]]) -> bytes:
-    return listed(2, [number(1, member) + number(2, kind) for member, kind in sorted(alarms)])
+def _encode_alarms(alarms: Iterable[tuple[int, int]]) -> bytes:
+    return repeated_field(
+        2, [number(1, member) + number(2, kind) for member, kind in sorted(alarms)]
+    )
 
 
 def _chunks(kind: int, records: Iterable[Record]) -> Iterator[bytes]:

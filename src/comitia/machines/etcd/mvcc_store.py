@@ -19,11 +19,11 @@ from comitia.machines.etcd.key_index import KeyIndex
 from comitia.machines.etcd.key_value import (
     Record,
     deletions,
-    following,
     is_deletion,
     key_of,
     lease_of,
     mod_of,
+    next_record,
     record,
 )
 
@@ -81,8 +81,8 @@ class MvccStore:
         self._offset = 0  # `footprint` less `written`: keys and loaded records, less freed ones
         self.pending: list[Event] = []
         """The events of the next revision, which is not committed yet."""
-        self._order = KeyIndex()  # the keys of `live`
-        self._gone = KeyIndex()  # deleted keys that still have a history
+        self._live_keys = KeyIndex()  # the keys of `live`
+        self._deleted_keys = KeyIndex()  # deleted keys that still have a history
         self._older: dict[bytes, list[Record]] = {}  # all records but the live one, oldest first
         self._log: list[Record | tuple[Record, ...]] = []  # by revision, up to the newest
         self._freed = 0  # the number of entries at the front of `_log` that have been freed
@@ -92,7 +92,7 @@ class MvccStore:
     # -- reading --
 
     @property
-    def shown(self) -> int:
+    def visible_revision(self) -> int:
         """The revision that reads see: the uncommitted one, once a transaction has written."""
         return self.revision + 1 if self.pending else self.revision
 
@@ -138,8 +138,10 @@ class MvccStore:
         stop, size = _stop(begin, end), min(size or PAGE, PAGE)
         walk = KeyIndex.backwards if backwards else KeyIndex.between
         while True:
-            keys = list(islice(walk(self._order, begin, stop), size))
-            if revision != self.shown and (gone := [*islice(walk(self._gone, begin, stop), size)]):
+            keys = list(islice(walk(self._live_keys, begin, stop), size))
+            if revision != self.visible_revision and (
+                gone := [*islice(walk(self._deleted_keys, begin, stop), size)]
+            ):
                 keys = sorted(keys + gone, reverse=backwards)[:size]
             if keys:
                 yield keys
@@ -153,7 +155,7 @@ class MvccStore:
     ) -> Iterator[list[Record]]:
         """Yield sorted pages of a range's records at `revision`; some pages may be empty."""
         for keys in self.key_pages(begin, end, revision, backwards, size):
-            if revision == self.shown:
+            if revision == self.visible_revision:
                 yield list(map(self.live.__getitem__, keys))
             else:
                 yield list(filter(None, map(self.at, keys, repeat(revision))))
@@ -161,20 +163,20 @@ class MvccStore:
     def keys(self, begin: bytes, end: bytes) -> list[bytes]:
         """Return the keys that a range has now, in order."""
         if end:
-            return list(self._order.between(begin, _stop(begin, end)))
+            return list(self._live_keys.between(begin, _stop(begin, end)))
         return [begin] if begin in self.live else []
 
     def span(self, begin: bytes, end: bytes) -> int:
         """Return the number of live and unfreed deleted keys in a range; it differs by member."""
-        return self.count(begin, end) + self._gone.count(begin, _stop(begin, end))
+        return self.count(begin, end) + self._deleted_keys.count(begin, _stop(begin, end))
 
     def count(self, begin: bytes, end: bytes) -> int:
         """Return the number of keys that a range has now."""
-        return self._order.count(begin, _stop(begin, end))
+        return self._live_keys.count(begin, _stop(begin, end))
 
     def count_at(self, begin: bytes, end: bytes, revision: int) -> Generator[None, None, int]:
         """Return the number of keys that a range had at `revision`; yield after each page."""
-        count, newest = self.count(begin, end), self.shown
+        count, newest = self.count(begin, end), self.visible_revision
         if revision == newest:
             return count
         if self.pending or self.span(begin, end) <= max(PAGE, newest - revision):
@@ -212,7 +214,7 @@ class MvccStore:
             new = record(key, revision, revision, 1, lease, value)
             self._add(key, new, lease)
         else:
-            new = following(before, revision, lease, value)
+            new = next_record(before, revision, lease, value)
             self._replace(key, before, new, lease)
         self.pending.append((key, new, before))
         self.written += len(new) + OVERHEAD
@@ -240,9 +242,9 @@ class MvccStore:
     def _add(self, key: bytes, new: Record, lease: int) -> None:
         self.live[key] = new
         self.size += len(new)
-        self._order.add(key)
+        self._live_keys.add(key)
         if key in self._older:
-            self._gone.remove(key)
+            self._deleted_keys.remove(key)
         else:
             self._offset += KEY_COPIES * len(key)
         if lease:
@@ -263,11 +265,11 @@ class MvccStore:
         records, older = list(map(self.live.pop, keys)), self._older
         self.size -= sum(map(len, records))
         if len(keys) == 1:
-            self._order.remove(keys[0])
-            self._gone.add(keys[0])
+            self._live_keys.remove(keys[0])
+            self._deleted_keys.add(keys[0])
         else:
-            self._order.remove_all(keys)
-            self._gone.add_all(keys)
+            self._live_keys.remove_all(keys)
+            self._deleted_keys.add_all(keys)
         for key, before, mark in zip(keys, records, marks, strict=True):
             if (history := older.get(key)) is None:
                 older[key] = [before, mark]
@@ -331,7 +333,7 @@ class MvccStore:
         if mod_of(self.live.get(key) or older[-1]) <= floor:
             self._offset -= _footprint(self._older.pop(key))
             if key not in self.live:
-                self._gone.remove(key)
+                self._deleted_keys.remove(key)
                 self._offset -= KEY_COPIES * len(key)
         elif place := bisect_right(older, floor, key=mod_of):
             count = place if is_deletion(older[place - 1]) else place - 1

@@ -17,7 +17,7 @@ from comitia.machines.etcd.key_value import (
     without_value,
 )
 from comitia.machines.etcd.mvcc_store import MvccStore
-from comitia.machines.etcd.record_pages import gathered, in_order, pages_of
+from comitia.machines.etcd.record_pages import collect, pages_of, sort_pages
 from comitia.machines.etcd.requests import Range
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.varints import number
@@ -75,19 +75,19 @@ def select(
         if filtered:
             source = ([each for each in some if _passes(request, each)] for some in source)
         elif not request.sort_order:  # without an order or a filter, etcd sorts only the first keys
-            source = pages_of((yield from gathered(source, most)))
+            source = pages_of((yield from collect(source, most)))
         if request.sort_target:
-            found = yield from in_order(source, _TARGETS[request.sort_target], descending, most)
+            found = yield from sort_pages(source, _TARGETS[request.sort_target], descending, most)
         else:
-            found = yield from gathered(source, most)
+            found = yield from collect(source, most)
         more = len(found) > limit
         del found[limit:]
     else:
         most = min(limit, page, count)
-        found = yield from gathered(pages(False, most), most)
+        found = yield from collect(pages(False, most), most)
         missing, more = min(limit, count) - len(found), count > limit
     if request.keys_only:
-        found = yield from gathered([*map(without_value, some)] for some in pages_of(found))
+        found = yield from collect([*map(without_value, some)] for some in pages_of(found))
     return found, missing, number(3, more) + number(4, count)
 
 

@@ -22,14 +22,14 @@ def pages_of(items: Iterable[T]) -> Iterator[list[T]]:
         yield page
 
 
-def light_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
+def bounded_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
     """Yield `records` in pages of at most `PAGE_BYTES`; a larger record is a page by itself."""
     for page in pages_of(records):
         step = max(1, PAGE_BYTES // max(map(len, page)))
         yield from (page[at : at + step] for at in range(0, len(page), step))
 
 
-def gathered(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[list[T]]:
+def collect(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[list[T]]:
     """Concatenate `pages` into a list of at most `limit` items, one page per slice."""
     found: list[T] = []
     for page in pages:
@@ -41,7 +41,7 @@ def gathered(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[l
     return found
 
 
-def in_order(
+def sort_pages(
     pages: Iterable[list[T]],
     key: Callable[[T], Any] | None = None,
     reverse: bool = False,
@@ -52,4 +52,4 @@ def in_order(
     for page in pages:
         runs.append(sorted(page, key=key, reverse=reverse)[:limit])  # type: ignore[type-var,arg-type]
         yield
-    return (yield from gathered(pages_of(merge(*runs, key=key, reverse=reverse)), limit))
+    return (yield from collect(pages_of(merge(*runs, key=key, reverse=reverse)), limit))

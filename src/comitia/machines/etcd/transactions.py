@@ -8,7 +8,14 @@ from itertools import accumulate, groupby, repeat
 
 from comitia.machines.etcd import errors, range_query
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import Record, lease_of, listed, mod_of, numbers_of, value_of
+from comitia.machines.etcd.key_value import (
+    Record,
+    lease_of,
+    mod_of,
+    numbers_of,
+    repeated_field,
+    value_of,
+)
 from comitia.machines.etcd.mvcc_store import MvccStore, within
 from comitia.machines.etcd.requests import Compare, Delete, Put, Range, RequestOp, Txn
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
@@ -87,12 +94,12 @@ def _writes(branch: list[RequestOp]) -> tuple[set[bytes], list[Delete]]:
         if any(map(puts.__contains__, keys)):
             raise EtcdError(errors.DUPLICATE_KEY)
         puts.update(zip(keys, repeat(place)))
-    if puts and deletes and _meet(puts, deletes):
+    if puts and deletes and _overlap(puts, deletes):
         raise EtcdError(errors.DUPLICATE_KEY)
     return set(puts), [step for step, _ in deletes]
 
 
-def _meet(puts: dict[bytes, int], deletes: list[tuple[Delete, int]]) -> bool:
+def _overlap(puts: dict[bytes, int], deletes: list[tuple[Delete, int]]) -> bool:
     """Return whether one operation deletes a key that another puts.
 
     Nested transactions may have 100,000 of each, so this looks at one key for each deletion.
@@ -218,7 +225,7 @@ def put(store: MvccStore, request: Put) -> bytes:
 def delete(store: MvccStore, request: Delete) -> bytes:
     """Delete a range."""
     records = store.delete(store.keys(request.key, request.range_end))
-    return number(2, len(records)) + (listed(3, records) if request.prev_kv else b"")
+    return number(2, len(records)) + (repeated_field(3, records) if request.prev_kv else b"")
 
 
 def execute(store: MvccStore, made: Plan) -> bytes:
@@ -228,13 +235,15 @@ def execute(store: MvccStore, made: Plan) -> bytes:
         if isinstance(step, Put):
             field, body = 2, put(store, step)
         elif isinstance(step, Range):
-            records, _, last = run_to_completion(range_query.select(store, step, store.shown))
-            field, body = 1, listed(2, records) + last
+            records, _, last = run_to_completion(
+                range_query.select(store, step, store.visible_revision)
+            )
+            field, body = 1, repeated_field(2, records) + last
         elif isinstance(step, Delete):
             field, body = 3, delete(store, step)
         else:
             field, body = 4, execute(store, step)
-        body = header(0 if field == 4 else store.shown) + body
+        body = header(0 if field == 4 else store.visible_revision) + body
         response.append(delimited(3, delimited(field, body)))
     return b"".join(response)
 

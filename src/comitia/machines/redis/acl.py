@@ -54,7 +54,7 @@ def categories_of(command: Command) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def hashed(password: bytes) -> bytes:
+def hash_password(password: bytes) -> bytes:
     """Return the hash that is stored for a password."""
     return sha256(password).hexdigest().encode()
 
@@ -112,7 +112,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
 
     def permits(self, name: str, categories: tuple[str, ...]) -> bool:
         """May the user execute a command with this name, in these categories?"""
-        return _runs(self.commands, name, categories)
+        return _rules_allow(self.commands, name, categories)
 
     def patterns(self) -> list[bytes]:
         """Return the key patterns in ACL syntax, such as `~cache:*` or `%R~logs:*`."""
@@ -128,11 +128,11 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
             b"on" if self.on else b"off",
             *([b"nopass"] if self.nopass else []),
             *(b"#" + each for each in self.passwords),
-            *self._allowing(),
-            *(b"(" + b" ".join(each._allowing()) + b")" for each in self.selectors),
+            *self._permission_rules(),
+            *(b"(" + b" ".join(each._permission_rules()) + b")" for each in self.selectors),
         ]
 
-    def _allowing(self) -> list[bytes]:
+    def _permission_rules(self) -> list[bytes]:
         return [
             *self.patterns(),
             *([] if self.channels == (b"*",) else [b"resetchannels"]),
@@ -142,7 +142,7 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
 
 
 @lru_cache(4096)
-def _runs(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> bool:
+def _rules_allow(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> bool:
     command = name.lower().encode()
     fitting = {b"@all", command, command.partition(b"|")[0]}
     fitting |= {b"@" + each.encode() for each in categories}
@@ -151,7 +151,7 @@ def _runs(rules: tuple[bytes, ...], name: str, categories: tuple[str, ...]) -> b
 
 _matcher = lru_cache(1024)(matcher)
 
-EVERYBODY = AclUser(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
+DEFAULT_USER = AclUser(DEFAULT, True, True, (), (b"+@all",), (b"*",), (b"*",))
 """The user `default`, until an operator changes it."""
 Users = Mapping[bytes, AclUser]
 
@@ -183,20 +183,20 @@ class AclDenial(msgspec.Struct, frozen=True):
 _REASONS = ("command", "key", "channel")
 
 
-def denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
+def check_permission(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
     """Return why `user` may not execute `command` with these arguments; None if it may."""
     if "no_auth" in command.flags:
         return None
     found = []
     for rules in user.each:
-        if (why := _denied(rules, command, args)) is None:
+        if (why := _check_rules(rules, command, args)) is None:
             return None
         found.append(why)
     # Of several reasons, return the one that came closest to permission.
     return max(found, key=lambda why: (_REASONS.index(why.reason), why.place))
 
 
-def _denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
+def _check_rules(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial | None:
     """Check a command against one set of rules, ignoring selectors; None if it is allowed."""
     if not user.runs(command):
         return AclDenial("command", command.name.lower().encode())
@@ -207,7 +207,7 @@ def _denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial
         named = args[1:2] if name.endswith("PUBLISH") else args[1:]
         # A pattern must be literally one of the allowed patterns.
         literally = name == "PSUBSCRIBE"
-        return _outside("channel", user.channels, named, literally)
+        return _first_denied("channel", user.channels, named, literally)
     everywhere = b"*" in (*user.keys, *user.readable)
     if command.name in ("SORT", "SORT_RO") and not everywhere:
         # these options read keys that are not known in advance
@@ -220,13 +220,13 @@ def _denied(user: AclUser, command: Command, args: Sequence[bytes]) -> AclDenial
         BOTH: user.keys,
     }
     for position, key in enumerate(command.keys_of(args)):
-        if _outside("key", allowed[_does(command, args, position)], [key]):
+        if _first_denied("key", allowed[_key_access(command, args, position)], [key]):
             return AclDenial("key", key, position)
     return None
 
 
 READ, WRITE, BOTH = "reads", "writes", "both"
-_WRITING = frozenset((
+_WRITE_ONLY = frozenset((
     "EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT", "PERSIST", "GEOADD", "HSET", "HMSET",
     "HSETNX", "HDEL", "PFADD", "DEL", "UNLINK", "LPUSH", "RPUSH", "LPUSHX", "RPUSHX", "LSET",
     "LTRIM", "LINSERT", "LREM", "SADD", "SREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
@@ -234,7 +234,7 @@ _WRITING = frozenset((
     "XSETID", "SETNX", "SETEX", "PSETEX", "MSET", "MSETNX", "APPEND", "SETRANGE",
 ))  # fmt: skip
 """Commands that need only write access; all other writing commands also need read access."""
-_APART = {
+_ACCESS_BY_KEY = {
     **dict.fromkeys(
         [
             "BITOP",
@@ -258,24 +258,24 @@ _APART = {
 """For commands whose keys differ in access: that to the first key, and that to the others."""
 
 
-def _does(command: Command, args: Sequence[bytes], position: int) -> str:
+def _key_access(command: Command, args: Sequence[bytes], position: int) -> str:
     """Return the access (READ, WRITE or BOTH) that `command` needs for its key `position`."""
-    if command.name in _APART:
-        return _APART[command.name][position > 0]
+    if command.name in _ACCESS_BY_KEY:
+        return _ACCESS_BY_KEY[command.name][position > 0]
     if command.name == "SET":
         return BOTH if b"GET" in [arg.upper() for arg in args[3:]] else WRITE
     if not command.writes or command.name == "XREADGROUP":
         return READ
-    return WRITE if command.name in _WRITING else BOTH
+    return WRITE if command.name in _WRITE_ONLY else BOTH
 
 
-def hears(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
+def may_subscribe(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
     """Return whether `user` may subscribe to all `names`; set `literally` if they are patterns."""
     channels = [channel for rules in user.each for channel in rules.channels]
-    return _outside("channel", channels, names, literally) is None
+    return _first_denied("channel", channels, names, literally) is None
 
 
-def _outside(
+def _first_denied(
     reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
 ) -> AclDenial | None:
     """Return a denial for the first of `named` that matches no pattern in `allowed`, or None."""
@@ -290,7 +290,7 @@ def _outside(
     )
 
 
-def joined(rules: Iterable[bytes]) -> list[bytes]:
+def join_selectors(rules: Iterable[bytes]) -> list[bytes]:
     """Merge the parts of each `(selector)` in `rules`, which may arrive as several arguments."""
     found: list[bytes] = []
     begun: list[bytes] = []
@@ -307,11 +307,11 @@ def joined(rules: Iterable[bytes]) -> list[bytes]:
     return found
 
 
-def ruled(user: AclUser, rules: Iterable[bytes]) -> AclUser:
+def apply_rules(user: AclUser, rules: Iterable[bytes]) -> AclUser:
     """Return `user` with `rules` applied in order.  Raises CommandError for an invalid rule."""
     for rule in rules:
         try:
-            user = _ruled(user, rule)
+            user = _apply_rule(user, rule)
         except ValueError as error:
             text = f"ERR Error in ACL SETUSER modifier '{text_of(rule)}': {error}"
             raise CommandError(Failure(text)) from error
@@ -334,21 +334,21 @@ _WORDS: dict[bytes, dict[str, object]] = {
     b"skip-sanitize-payload": {},
     b"clearselectors": {"selectors": ()},
 }
-_ALONE = frozenset((
+_USER_ONLY_RULES = frozenset((
     b"on", b"off", b"nopass", b"resetpass", b"reset", b"sanitize-payload",
     b"skip-sanitize-payload", b"clearselectors",
 ))  # fmt: skip
 """Rules that apply to a user as a whole, and are invalid inside a selector."""
 
 
-def _ruled(user: AclUser, rule: bytes) -> AclUser:
+def _apply_rule(user: AclUser, rule: bytes) -> AclUser:
     sign, rest = rule[:1], rule[1:]
     if sign == b"(" and rule[-1:] == b")":
         selector = AclUser(b"")
         for each in rule[1:-1].split():
-            if each.lower() in _ALONE or each[:1] in (b"#", b"!", b"("):
+            if each.lower() in _USER_ONLY_RULES or each[:1] in (b"#", b"!", b"("):
                 raise ValueError("Syntax error")
-            selector = _ruled(selector, each)
+            selector = _apply_rule(selector, each)
         return msgspec.structs.replace(user, selectors=(*user.selectors, selector))
     if rule.lower() == b"reset":
         return AclUser(user.name)
@@ -372,14 +372,15 @@ def _ruled(user: AclUser, rule: bytes) -> AclUser:
     if (pattern := _KEYS.fullmatch(rule)) is not None:
         field = _FIELDS.get((pattern[1] or b"RW").upper(), "keys")
         if b"*" in user.keys and pattern[2] != b"*":
-            _added(user.keys, pattern[2], "keys")  # raises the error that Redis reports for this
+            # raises the error that Redis reports for this
+            _add_pattern(user.keys, pattern[2], "keys")
         if field == "keys" and pattern[2] == b"*":
-            return _ruled(user, b"allkeys")
+            return _apply_rule(user, b"allkeys")
         return msgspec.structs.replace(
             user, **{field: tuple(dict.fromkeys((*getattr(user, field), pattern[2])))}
         )
     if sign == b"&":
-        return msgspec.structs.replace(user, channels=_added(user.channels, rest, "channels"))
+        return msgspec.structs.replace(user, channels=_add_pattern(user.channels, rest, "channels"))
     if sign in (b"+", b"-") and rest:
         rule = rule.lower()
         if rule[1:] == b"@all":
@@ -397,7 +398,7 @@ def _ruled(user: AclUser, rule: bytes) -> AclUser:
     raise ValueError("Syntax error")
 
 
-def _added(patterns: tuple[bytes, ...], pattern: bytes, what: str) -> tuple[bytes, ...]:
+def _add_pattern(patterns: tuple[bytes, ...], pattern: bytes, what: str) -> tuple[bytes, ...]:
     if pattern == b"*":
         return (b"*",)
     if b"*" in patterns:

@@ -93,7 +93,7 @@ def span(start: int, end: int, length: int) -> slice:
     return slice(start, end + 1)
 
 
-def places(start: int, end: int, length: int) -> tuple[int, int]:
+def index_range(start: int, end: int, length: int) -> tuple[int, int]:
     """Convert the inclusive indexes `start` and `end` to a half-open range within `length`.
 
     Negative ones count from the end; an empty range gives 0 and 0.

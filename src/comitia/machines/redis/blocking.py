@@ -31,17 +31,17 @@ class BlockingSpec:
     """
     keys: Callable[[Args], Sequence[bytes]]
     """Returns the keys to wait for."""
-    served: Callable[[Any, Args], int]
+    servable: Callable[[Any, Args], int]
     """Returns how many clients blocked on this command could be served now.
 
     Raises CommandError for an error.
     """
-    rivals: Callable[[Args], Hashable]
+    contention_group: Callable[[Args], Hashable]
     """Returns a value that is equal for commands that compete for the same elements."""
-    settled: Callable[[Any, Args], Args] = lambda db, args: args
+    resolve_arguments: Callable[[Any, Args], Args] = lambda db, args: args
     """Returns the command to retry, with relative arguments such as `$` resolved."""
-    changed: Callable[[Any, Args, Failure], Failure | None] = lambda db, args, failure: (
-        None if failure == WRONG_TYPE else failure
+    error_while_blocked: Callable[[Any, Args, Failure], Failure | None] = lambda db, args, error: (
+        None if error == WRONG_TYPE else error
     )
     """Maps an error of `servable` to the reply for a blocked client; None keeps it blocked."""
     scripts: bool = True
@@ -52,7 +52,7 @@ _NO_TIME = Failure("ERR timeout is not a float or out of range")
 _NEGATIVE = Failure("ERR timeout is negative")
 
 
-def patience(data: bytes) -> int:
+def parse_timeout_ms(data: bytes) -> int:
     """Parse a timeout in seconds, and return it in ms; 0 means no limit."""
     ms = double(data, _NO_TIME) * 1000
     if not -1 < ms <= INT64_MAX:
@@ -60,7 +60,7 @@ def patience(data: bytes) -> int:
     return max(ceil(ms), 0)
 
 
-def taking(
+def blocking_pop(
     kind: type[Container],
     keys: Callable[[Args], Sequence[bytes]],
     ms: Callable[[Args], int],

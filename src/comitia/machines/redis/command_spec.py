@@ -36,7 +36,7 @@ FindKeys = Callable[[Sequence[bytes]], Sequence[bytes]]
 """Takes a command's name and arguments; returns the keys among them."""
 
 
-def counted(position: int) -> FindKeys:
+def keys_after_count(position: int) -> FindKeys:
     """Return a key finder for commands whose `numkeys`, at `position`, is followed by the keys."""
 
     def find(args: Sequence[bytes]) -> Sequence[bytes]:
@@ -260,7 +260,7 @@ TOO_NEW = Failure(
     "ERR not executed: some member runs an older version that does not know this yet; "
     "`comitia status` tells which: upgrade it"
 )
-TOO_MUCH = Failure("OOM command not allowed when used memory > 'maxmemory'.")
+OUT_OF_MEMORY = Failure("OOM command not allowed when used memory > 'maxmemory'.")
 
 
 def unknown_subcommand(args: Sequence[bytes]) -> Failure:
@@ -270,7 +270,7 @@ def unknown_subcommand(args: Sequence[bytes]) -> Failure:
     return Failure(text.replace("\r", " ").replace("\n", " "))
 
 
-def misused(args: Sequence[bytes]) -> Failure:
+def subcommand_syntax_error(args: Sequence[bytes]) -> Failure:
     """Return the error for a subcommand with invalid arguments."""
     container, sub = text_of(args[0].upper()), text_of(args[1][:128])
     usage = f"unknown subcommand or wrong number of arguments for '{sub}'. Try {container} HELP."

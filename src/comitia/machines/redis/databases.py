@@ -18,8 +18,8 @@ from comitia.machines.redis.acl import AclUser, Users
 from comitia.machines.redis.key_listeners import (
     BatchEvents,
     ChangedKeys,
+    DatabaseKey,
     KeyListeners,
-    Place,
     Publication,
     session_key,
 )
@@ -28,7 +28,7 @@ from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.lru import LruTracker
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.scripts.script_cache import ScriptCache
-from comitia.machines.redis.watched_keys import Row, WatchedKeys
+from comitia.machines.redis.watched_keys import WatchedKeys, WatchRecord
 from comitia.machines.snapshot_chunks import as_chunk
 
 COUNT = 16
@@ -54,7 +54,7 @@ class SnapshotHeader(msgspec.Struct, array_like=True):
 
     format: str
     time_ms: int
-    watches: list[Row]
+    watches: list[WatchRecord]
     level: int = 0
     drawn: int = 0
     events: str = ""
@@ -74,9 +74,9 @@ class Databases:
         """Cluster time, up to which deadlines have passed, and the feature level."""
         self.origin = 0
         """The member whose clients sent the current batch."""
-        self.ears: KeyListeners = []
-        self.watches = WatchedKeys(self.ears)
-        self.news: BatchEvents | None = None
+        self.listeners: KeyListeners = []
+        self.watches = WatchedKeys(self.listeners)
+        self.batch_events: BatchEvents | None = None
         """Collects a batch's changed keys for blocked clients, if this member has any."""
         self.changes: ChangedKeys | None = None
         """Collects the keys that a batch changes, if any client of this member caches keys."""
@@ -86,16 +86,16 @@ class Databases:
         """The value of notify-keyspace-events: the classes of key changes that are published."""
         self.limit = NO_LIMIT
         """maxmemory in bytes, 0 for none, and the eviction policy: see `eviction.py`."""
-        self.uses: LruTracker | None = None
+        self.lru: LruTracker | None = None
         """The recently used keys, if the eviction policy is LRU."""
         self.most_elements = 0
         """The limit on a value's elements, 0 for none: see `element_limit.py`."""
-        self.notices: KeyspaceNotifier | None = None
+        self.notifier: KeyspaceNotifier | None = None
         """Publishes keyspace events, if they are enabled and a client of this member subscribes."""
-        self.dice = self._dice = DeterministicRng()
+        self.rng = self._replicated_rng = DeterministicRng()
         """The generator for random picks: the replicated one for writes, a local one for reads."""
-        self._others_dice = DeterministicRng()
-        self.texts = ScriptCache()
+        self._read_rng = DeterministicRng()
+        self.scripts = ScriptCache()
         """The script cache and the function libraries."""
         self.coordination = LockMachine()
         """The state of locks and related objects, separate from all keys."""
@@ -107,7 +107,7 @@ class Databases:
         """
         self.caller: AclUser | None = None
         """The user who runs the current script; None if that user may do everything."""
-        self.tight = False
+        self.memory_full = False
         """Whether maxmemory is reached, so that the current script may not add data."""
         self.calls: ScriptCallStats | None = None
         """Records the commands of scripts, while a batch of this member's clients runs."""
@@ -137,18 +137,18 @@ class Databases:
     def advance(self, time_ms: int) -> None:
         """Move time forward, never back, and remove keys whose deadline has passed."""
         self.cluster.advance(time_ms)
-        self.dice = self._dice
-        self.dice.time_ms = self.cluster.time_ms
+        self.rng = self._replicated_rng
+        self.rng.time_ms = self.cluster.time_ms
         most = REMOVALS
         for db in self._used.values():
             most -= db.advance(self.cluster.time_ms, most)
-        if self.notices is not None:
-            self.notices.expired()
+        if self.notifier is not None:
+            self.notifier.expired()
         lazy_free.free()
 
-    def count_from(self, now_ms: int) -> None:
+    def prepare_reads(self, now_ms: int) -> None:
         """Prepare for reads: compute TTLs against `now_ms`, and use the local random generator."""
-        self.dice = self._others_dice
+        self.rng = self._read_rng
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
 
@@ -162,19 +162,19 @@ class Databases:
         self.cluster.raise_level(level)
         if before < 3 <= level:  # scripts get another global, whatever this member has run
             self.engine = None
-            self.texts.libraries.unload()
+            self.scripts.libraries.unload()
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
         """Wake the blocked clients of these lock sessions, by touching their pseudo-keys."""
-        for ear in self.ears:
+        for listener in self.listeners:
             for name in sessions:
-                ear.on_touch((0, session_key(name)))
+                listener.on_touch((0, session_key(name)))
 
-    def exists(self, place: Place) -> bool:
+    def exists(self, place: DatabaseKey) -> bool:
         """Return whether the key at `place` exists."""
         return self[place[0]].value(place[1]) is not None
 
-    def has_deadline(self, place: Place) -> bool:
+    def has_deadline(self, place: DatabaseKey) -> bool:
         """Return whether the key at `place` will expire."""
         return self[place[0]].deadline(place[1]) is not None
 
@@ -183,23 +183,23 @@ class Databases:
         if self.published is not None:
             self.published.append(Publication(channel, message, sharded))
 
-    def notice(self) -> None:
+    def update_notifier(self) -> None:
         """Start or stop the keyspace notifier, after a change of subscribers or settings."""
-        if self.notices is not None:
-            self.ears.remove(self.notices)
-            self.notices = None
+        if self.notifier is not None:
+            self.listeners.remove(self.notifier)
+            self.notifier = None
         if self.published is not None and {"K", "E"} & {*self.events}:
-            self.notices = KeyspaceNotifier(self, self.events)
-            self.ears.append(self.notices)
+            self.notifier = KeyspaceNotifier(self, self.events)
+            self.listeners.append(self.notifier)
 
-    def note_uses(self) -> None:
+    def update_lru(self) -> None:
         """Start or stop the LRU tracker, after a change of maxmemory or its policy."""
-        if self.uses is not None:
-            self.ears.remove(self.uses)
-            self.uses = None
+        if self.lru is not None:
+            self.listeners.remove(self.lru)
+            self.lru = None
         if self.limit[0] and self.limit[1].endswith("lru"):
-            self.uses = LruTracker()
-            self.ears.append(self.uses)
+            self.lru = LruTracker()
+            self.listeners.append(self.lru)
 
     # -- snapshots and digests
 
@@ -211,7 +211,7 @@ class Databases:
             self.watches.rows(),
         )
         if self.cluster.level:
-            head = (*head, self.cluster.level, self._dice.drawn, *self._settings())
+            head = (*head, self.cluster.level, self._replicated_rng.drawn, *self._settings())
         return as_chunk(head)
 
     def _settings(self) -> Settings:
@@ -221,7 +221,7 @@ class Databases:
 
     def snapshot(self) -> Iterator[bytes]:
         """Return a snapshot of the current state as chunks; only one at a time."""
-        rest = [self.texts.snapshot(COUNT), self._coordination()]
+        rest = [self.scripts.snapshot(COUNT), self._coordination()]
         return _chained(self._head(), [*(db.snapshot() for db in self._used.values()), *rest])
 
     def _coordination(self) -> Iterator[bytes]:
@@ -243,7 +243,7 @@ class Databases:
             made.raise_to(head.level)
             made.events = head.events
             made.limit, made.most_elements = head.limit, head.most_elements
-            made.note_uses()
+            made.update_lru()
             for chunk in rest:
                 part = snapshot_chunks.decode(chunk)
                 if part.number < COUNT:
@@ -251,14 +251,14 @@ class Databases:
                 elif part.number == _COORDINATION:
                     coordination += part.values.values()  # type: ignore[arg-type]
                 else:
-                    made.texts.restore(part.number - COUNT, part.values)
+                    made.scripts.restore(part.number - COUNT, part.values)
         except (msgspec.DecodeError, LookupError, ValueError, TypeError) as error:
             raise DecodeError(f"no snapshot of {FORMATS[-1]}: {error}") from error
         if coordination:
             made.coordination.restore(coordination)
         made.watches.restore(head.watches)
         made.cluster.time_ms = head.time_ms
-        made._dice.drawn = head.drawn
+        made._replicated_rng.drawn = head.drawn
         made.users = {user.name: user for user in head.users}
         for db in made:
             db.time_ms = db.now_ms = head.time_ms
@@ -271,7 +271,7 @@ class Databases:
         for db in self._used.values():
             if db.number == 0 or len(db):
                 digest.update(db.digest())
-        for chunk in chain(self.texts.snapshot(COUNT), self._coordination()):
+        for chunk in chain(self.scripts.snapshot(COUNT), self._coordination()):
             digest.update(chunk)
         settings = self._settings()
         if settings != ("", (), NO_LIMIT, 0):  # otherwise keep the digest of the first version
@@ -285,7 +285,7 @@ def _chained(head: bytes, rest: Iterable[Iterator[bytes]]) -> Iterator[bytes]:
         yield from chunk
 
 
-def addressed(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[bytes]]:
+def split_database(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[bytes]]:
     """Split off a command's database prefix; return that database (default `db`) and the rest.
 
     In the log, a command for a database other than 0 begins with its number.
@@ -296,11 +296,11 @@ def addressed(db: Keyspace, args: Sequence[bytes]) -> tuple[Keyspace, Sequence[b
     return db.databases[number], args[1:]
 
 
-def addressing(number: int, args: Sequence[bytes]) -> list[bytes]:
+def with_database(number: int, args: Sequence[bytes]) -> list[bytes]:
     """Prefix the command `args` with its database number, unless that is 0."""
     return [b"%d" % number, *args] if number else list(args)
 
 
-def bare(args: Sequence[bytes]) -> Sequence[bytes]:
+def without_database(args: Sequence[bytes]) -> Sequence[bytes]:
     """Return the command `args` without its database prefix."""
     return args[1:] if args[0] in _NUMBERS and len(args) > 1 else args

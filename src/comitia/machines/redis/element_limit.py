@@ -47,7 +47,7 @@ _GROWING: Final[dict[str, Callable[[Args], Args]]] = {
 """Commands that may add elements; each maps its keys to those whose size is checked."""
 
 
-def bounded(command: Command) -> Function:
+def with_element_limit(command: Command) -> Function:
     """Wrap the function of `command`, so that it refuses to grow a value that is at the limit."""
     function, growing = command.function, _GROWING.get(command.name)
     if growing is None:

@@ -12,7 +12,7 @@ from typing import Final
 
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import text_of
-from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
 from comitia.machines.redis.lru import LEAST
 from comitia.machines.reply import OK, Failure, Reply
@@ -36,15 +36,15 @@ def limit(db: Keyspace, args: Args) -> Reply:
     if policy not in POLICIES:
         return Failure(f"ERR no policy: {policy}")
     db.databases.limit = (integer(args[1]), policy)
-    db.databases.note_uses()
+    db.databases.update_lru()
     return OK
 
 
 def used(db: Keyspace, args: Args) -> Reply:
     """USED key ...: mark these keys as recently used, because clients of a member read them."""
-    if (uses := db.databases.uses) is not None:
+    if (lru := db.databases.lru) is not None:
         for key in args[1:]:
-            uses.on_touch((db.number, key))
+            lru.on_touch((db.number, key))
     return OK
 
 
@@ -57,8 +57,8 @@ def weigh(db: Keyspace, args: Args) -> Reply:
     weights = [each.weigh(index) for each in databases for index in group]
     bytes_, keys = (sum(column) for column in zip(*weights, strict=True))
     count = sum(map(len, databases))
-    if databases.uses is not None:
-        databases.uses.most = max(count // 3, LEAST)
+    if databases.lru is not None:
+        databases.lru.most = max(count // 3, LEAST)
     return [*databases.limit, count, bytes_, keys]
 
 
@@ -74,26 +74,26 @@ def victims(db: Keyspace, args: Args) -> Reply:
         if policy == "volatile-ttl":
             keys = each.soonest(share)
         else:
-            keys = _some(each, first, policy.startswith("volatile"), share)
+            keys = _pick_victims(each, first, policy.startswith("volatile"), share)
         if policy.startswith("allkeys"):
             if keys:
-                commands.append(addressing(each.number, [b"UNLINK", *keys]))
+                commands.append(with_database(each.number, [b"UNLINK", *keys]))
             continue
         for key in keys:
-            commands.append(addressing(each.number, [b"PEXPIREAT", key, b"1", b"XX"]))
+            commands.append(with_database(each.number, [b"PEXPIREAT", key, b"1", b"XX"]))
     return commands
 
 
-def _some(db: Keyspace, first: int, mortal: bool, count: int) -> list[bytes]:
+def _pick_victims(db: Keyspace, first: int, volatile: bool, count: int) -> list[bytes]:
     """Pick `count` keys from shard `first` on, by LRU if tracked; `volatile`: with deadlines."""
-    uses, number = db.databases.uses, db.number
-    if uses is None:
-        return [*islice(_of_shards(db, first, mortal), count)]
-    found = islice(_of_shards(db, first, mortal), SAMPLES * count)
-    return sorted(found, key=lambda key: -uses.age((number, key)))[:count]
+    lru, number = db.databases.lru, db.number
+    if lru is None:
+        return [*islice(_of_shards(db, first, volatile), count)]
+    found = islice(_of_shards(db, first, volatile), SAMPLES * count)
+    return sorted(found, key=lambda key: -lru.age((number, key)))[:count]
 
 
-def _of_shards(db: Keyspace, first: int, mortal: bool) -> Iterator[bytes]:
+def _of_shards(db: Keyspace, first: int, volatile: bool) -> Iterator[bytes]:
     """Yield the keys of all shards from `first` on, which is as good as a random order."""
     for index in range(first, first + SHARDS):
-        yield from db.mortals(index % SHARDS) if mortal else db.visible(index % SHARDS)
+        yield from db.volatile_keys(index % SHARDS) if volatile else db.visible(index % SHARDS)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-Place = tuple[int, bytes]
+DatabaseKey = tuple[int, bytes]
 """A database number and a key in that database."""
 
 
@@ -23,7 +23,7 @@ def session_key(session: bytes) -> bytes:
 class KeyListener(Protocol):
     """The interface of an object that is notified of every change to a key."""
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Called when the key at `place` is written, removed or given another deadline."""
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
@@ -51,11 +51,11 @@ class BatchEvents:
     __slots__ = ("filled", "missed", "replaced", "touched")
 
     def __init__(self) -> None:
-        self.touched: dict[Place, None] = {}
+        self.touched: dict[DatabaseKey, None] = {}
         """Keys that were written, removed or given another deadline."""
         self.replaced: set[int] = set()
         """Databases that were emptied or swapped: any of their keys may have changed."""
-        self.filled: list[Place] = []
+        self.filled: list[DatabaseKey] = []
         """The `touched` keys that hold a container at the end of the batch."""
         self.missed = False
         """Whether the state was replaced by a snapshot, so that the changed keys are unknown."""
@@ -63,7 +63,7 @@ class BatchEvents:
     def __bool__(self) -> bool:
         return bool(self.touched or self.replaced or self.missed)
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Note a change at `place`."""
         self.touched[place] = None
 
@@ -88,7 +88,7 @@ class ChangedKeys:
     def __bool__(self) -> bool:
         return self.everything or bool(self.keys)
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Note a change at `place`."""
         changed = self.keys.setdefault(place[1], [])
         if self.by not in changed[-1:]:

@@ -47,7 +47,7 @@ _NOTHING: Values = {}
 C = TypeVar("C", bound=Container)
 
 
-def weight(key: bytes, value: Value) -> int:
+def memory_of(key: bytes, value: Value) -> int:
     """Return the approximate memory of a key and its value, in bytes."""
     size = len(value) + 33 if type(value) is bytes else cast(Container, value).size()
     return len(key) + 33 + size + 104  # the entry of the dictionary
@@ -63,7 +63,7 @@ class Keyspace:
         """The cluster time, which only batches advance: it determines which keys have expired."""
         self.now_ms = databases.cluster.time_ms
         """The time against which TTL replies are computed: that of the batch, or of the read."""
-        self._ears = databases.ears
+        self._listeners = databases.listeners
         self._frozen: dict[int, Values] = {}
         self._empty()
 
@@ -133,7 +133,7 @@ class Keyspace:
         return sum(map(len, self._shards))
 
     @property
-    def mortal(self) -> int:
+    def volatile_count(self) -> int:
         """The number of keys with a deadline."""
         return len(self._queue)
 
@@ -144,7 +144,7 @@ class Keyspace:
         now, deadlines = self.time_ms, self._deadlines[index]
         return [key for key in self._shards[index] if deadlines.get(key, now + 1) > now]
 
-    def mortals(self, index: int) -> list[bytes]:
+    def volatile_keys(self, index: int) -> list[bytes]:
         """Return the keys of shard `index` that have a deadline."""
         return list(self._deadlines.get(index, _NONE))
 
@@ -155,7 +155,7 @@ class Keyspace:
     def weigh(self, index: int) -> tuple[int, int]:
         """Return the estimated bytes of memory and the number of keys of shard `index`."""
         shard = self._shards[index]
-        return sum([weight(key, value) for key, value in shard.items()]), len(shard)
+        return sum([memory_of(key, value) for key, value in shard.items()]), len(shard)
 
     # -- writing --
 
@@ -164,16 +164,16 @@ class Keyspace:
         index = crc32(key) & _MASK
         shard = self._shards[index]
         if self._frozen and self._frozen.get(index) is shard:
-            shard = self._thaw(index)
+            shard = self._unshare(index)
         shard[key] = value
         if index in self._deadlines:
-            self._live_on(key)
-        if self._ears:
+            self._clear_deadline(key)
+        if self._listeners:
             self._touch(key)
 
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
         """Like `put` for each of `entries`, which are commands of the form `SET key value`."""
-        if self._ears:
+        if self._listeners:
             for _, key, value in entries:
                 self.put(key, value)
             return
@@ -181,10 +181,10 @@ class Keyspace:
         for _, key, value in entries:
             index = crc32(key) & _MASK
             if frozen and frozen.get(index) is shards[index]:
-                self._thaw(index)
+                self._unshare(index)
             shards[index][key] = value
             if index in deadlines:
-                self._live_on(key)
+                self._clear_deadline(key)
 
     def execute(
         self,
@@ -199,7 +199,7 @@ class Keyspace:
         """
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
         return commands.execute(
-            start, stop, shards, deadlines, frozen, self._ears, self.time_ms, otherwise
+            start, stop, shards, deadlines, frozen, self._listeners, self.time_ms, otherwise
         )
 
     def update(self, key: bytes, value: bytes) -> None:
@@ -207,7 +207,7 @@ class Keyspace:
         deadline = self.deadline(key)
         self.put(key, value)
         if deadline is not None and not self.passed(deadline):
-            self._die_at(key, deadline)
+            self._set_deadline(key, deadline)
 
     def writable(self, key: bytes, kind: type[C]) -> C:
         """Return the container at `key` ready to be changed, or a new one that is not stored yet.
@@ -231,7 +231,7 @@ class Keyspace:
         index = crc32(key) & _MASK
         if self._shards[index].get(key) is not value:
             self.put(key, value)  # a new one: an expired key must leave no deadline behind
-        elif self._ears:
+        elif self._listeners:
             self._touch(key)
 
     def take(self, key: bytes) -> Value | None:
@@ -249,8 +249,8 @@ class Keyspace:
             return False
         was = not self.expired(key)
         del self._writable(index)[key]
-        self._live_on(key)
-        if self._ears:
+        self._clear_deadline(key)
+        if self._listeners:
             self._touch(key)
         return was
 
@@ -258,31 +258,31 @@ class Keyspace:
         """Set the deadline of `key`, which must exist."""
         shard = self._writable(crc32(key) & _MASK)
         assert key in shard, "a deadline for a key that is not there"
-        self._live_on(key)
-        self._die_at(key, deadline_ms)
-        if self._ears:
+        self._clear_deadline(key)
+        self._set_deadline(key, deadline_ms)
+        if self._listeners:
             self._touch(key)
 
     def persist(self, key: bytes) -> bool:
         """Remove the deadline of the visible `key`; return whether it had one."""
         self._writable(crc32(key) & _MASK)
-        had = self._live_on(key)
-        if had and self._ears:
+        had = self._clear_deadline(key)
+        if had and self._listeners:
             self._touch(key)
         return had
 
     def clear(self) -> None:
         """Remove every key."""
-        for ear in self._ears:
-            ear.on_replace(self.number, lambda key: self.value(key) is not None)
-        lazy_free.bury(self._shards)
+        for listener in self._listeners:
+            listener.on_replace(self.number, lambda key: self.value(key) is not None)
+        lazy_free.free_later(self._shards)
         self._empty()
 
     def swap(self, other: Keyspace) -> None:
         """Exchange all keys with `other`."""
-        for ear in tuple(self._ears):
+        for listener in tuple(self._listeners):
             for db in (self, other):
-                ear.on_replace(
+                listener.on_replace(
                     db.number,
                     lambda key: self.value(key) is not None or other.value(key) is not None,
                 )
@@ -292,13 +292,13 @@ class Keyspace:
             setattr(other, name, mine)
 
     def _touch(self, key: bytes) -> None:
-        for ear in self._ears:
-            ear.on_touch((self.number, key))
+        for listener in self._listeners:
+            listener.on_touch((self.number, key))
 
     def note(self, event: str, key: bytes) -> None:
         """Publish a secondary keyspace event of the stream at `key`, such as `xgroup-create`."""
-        if self.databases.notices is not None:
-            self.databases.notices.note(event, (self.number, key))
+        if self.databases.notifier is not None:
+            self.databases.notifier.note(event, (self.number, key))
 
     # -- time --
 
@@ -317,12 +317,12 @@ class Keyspace:
 
     # The following methods change a shard that is already writable.
 
-    def _die_at(self, key: bytes, deadline_ms: int) -> None:
+    def _set_deadline(self, key: bytes, deadline_ms: int) -> None:
         """Set the deadline of `key`, which must not have one."""
         self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
         self._queue.add((deadline_ms, key))
 
-    def _live_on(self, key: bytes) -> bool:
+    def _clear_deadline(self, key: bytes) -> bool:
         """Remove the deadline of `key`; return whether it had one."""
         index = crc32(key) & _MASK
         deadlines = self._deadlines.get(index, _NONE)
@@ -335,9 +335,9 @@ class Keyspace:
 
     def _writable(self, index: int) -> Values:
         shard = self._shards[index]
-        return self._thaw(index) if self._frozen.get(index) is shard else shard
+        return self._unshare(index) if self._frozen.get(index) is shard else shard
 
-    def _thaw(self, index: int) -> Values:
+    def _unshare(self, index: int) -> Values:
         if index in self._deadlines:
             self._deadlines[index] = self._deadlines[index].copy()
         shard = self._shards[index] = self._shards[index].copy()
@@ -355,7 +355,7 @@ class Keyspace:
     ) -> Iterator[bytes]:
         try:
             for index in range(SHARDS):
-                yield from snapshot_chunks.cut(
+                yield from snapshot_chunks.encode_shard(
                     frozen[index], deadlines.get(index, _NONE), self.number
                 )
                 del frozen[index]
@@ -363,9 +363,9 @@ class Keyspace:
             frozen.clear()  # an abandoned snapshot keeps no memory alive
 
     def restore(self, part: KeyChunk) -> None:
-        """Add the keys of one snapshot chunk; raises the errors of `snapshot_chunks.restored`."""
+        """Add the keys of one snapshot chunk; raises the errors of `snapshot_chunks.load_entry`."""
         for key, held in part.values.items():
-            snapshot_chunks.restored(self._shards[crc32(key) & _MASK], key, held)
+            snapshot_chunks.load_entry(self._shards[crc32(key) & _MASK], key, held)
         for key, deadline_ms in part.deadlines.items():
             self._deadlines.setdefault(crc32(key) & _MASK, {})[key] = deadline_ms
 
@@ -385,7 +385,9 @@ class Keyspace:
             return self._first_digest()
         digest = blake2b(digest_size=32)
         for index, shard in enumerate(self._shards):
-            for chunk in snapshot_chunks.cut(shard, self._deadlines.get(index, _NONE), self.number):
+            for chunk in snapshot_chunks.encode_shard(
+                shard, self._deadlines.get(index, _NONE), self.number
+            ):
                 digest.update(chunk)
         return digest.digest()
 

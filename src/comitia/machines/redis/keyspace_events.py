@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.key_listeners import Place
+from comitia.machines.redis.key_listeners import DatabaseKey
 from comitia.machines.reply import Failure
 
-Event = tuple[str, str, Place]
+Event = tuple[str, str, DatabaseKey]
 """An event: the letter of its class, its name, and the database and key."""
 
 ALL = "g$lshzxetd"
@@ -69,10 +69,10 @@ def flags_of(text: bytes) -> str:
 class EventSource(Protocol):
     """The part of `Databases` that a notifier uses."""
 
-    def exists(self, place: Place) -> bool:
+    def exists(self, place: DatabaseKey) -> bool:
         """Return whether the key at `place` exists."""
 
-    def has_deadline(self, place: Place) -> bool:
+    def has_deadline(self, place: DatabaseKey) -> bool:
         """Return whether the key at `place` will expire."""
 
     def publish(self, channel: bytes, message: bytes) -> None:
@@ -85,17 +85,17 @@ class KeyspaceNotifier:
     def __init__(self, databases: EventSource, flags: str) -> None:
         self._databases = databases
         self._wanted = flags.replace("A", ALL)
-        self._touched: list[Place] = []
+        self._touched: list[DatabaseKey] = []
         self._noted: list[Event] = []
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Note a change at `place`."""
         self._touched.append(place)
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Do nothing: an emptied or swapped database causes no event."""
 
-    def note(self, event: str, place: Place) -> None:
+    def note(self, event: str, place: DatabaseKey) -> None:
         """Queue a secondary event of a stream, to be published after the command's own events."""
         self._noted.append(("t", event, place))
 
@@ -116,7 +116,7 @@ class KeyspaceNotifier:
             for kind, event, place in noted:
                 self._publish(kind, event, place)
 
-    def _publish(self, kind: str, event: str, place: Place) -> None:
+    def _publish(self, kind: str, event: str, place: DatabaseKey) -> None:
         if kind not in self._wanted:
             return
         number, key = place
@@ -125,7 +125,7 @@ class KeyspaceNotifier:
         if "E" in self._wanted:
             self._databases.publish(b"__keyevent@%d__:%b" % (number, event.encode()), key)
 
-    def _events(self, args: Sequence[bytes], touched: list[Place]) -> Iterator[Event]:
+    def _events(self, args: Sequence[bytes], touched: list[DatabaseKey]) -> Iterator[Event]:
         """Return the events that Redis reports for a command, in its order."""
         name = args[0].upper()
         first, last = touched[0], touched[-1]
@@ -162,7 +162,7 @@ class KeyspaceNotifier:
                     elif at == 0 or name.startswith(b"M") or place not in touched[:at]:
                         yield from self._with_end(kind, event, place)
 
-    def _with_end(self, kind: str, event: str, place: Place) -> Iterator[Event]:
+    def _with_end(self, kind: str, event: str, place: DatabaseKey) -> Iterator[Event]:
         """Yield the event of a key, and `del` if the command has removed the key."""
         there = self._databases.exists(place)
         if there or not (event.endswith("store") or kind in "$g"):

@@ -32,7 +32,7 @@ def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
         yield [*commands, [b"PEXPIRE", name, b"%d" % ABANDONED_MS]]
 
 
-def counting(name: bytes, value: Container) -> Command:
+def count_command(name: bytes, value: Container) -> Command:
     """Return the command that counts the elements built under `name`.
 
     Send it before the last step: with `maxmemory`, this key may have been removed.

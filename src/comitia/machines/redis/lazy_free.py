@@ -15,7 +15,7 @@ FEW = 8
 _parts: list[Any] = []
 
 
-def bury(parts: list[Any]) -> None:
+def free_later(parts: list[Any]) -> None:
     """Queue `parts` to be freed by later calls of `free`, unless there are only a few."""
     if len(parts) > FEW:
         _parts.extend(parts)
@@ -28,8 +28,8 @@ class LazilyFreed:
     _rows: list[Any]
 
     def __del__(self) -> None:
-        if bury is not None:  # Python clears the names of modules when it exits
-            bury(self._rows)
+        if free_later is not None:  # Python clears the names of modules when it exits
+            free_later(self._rows)
 
 
 def free() -> None:

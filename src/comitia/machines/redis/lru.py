@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Final
 
-from comitia.machines.redis.key_listeners import Place
+from comitia.machines.redis.key_listeners import DatabaseKey
 
 LEAST: Final = 1000
 """The minimum capacity of a generation, in keys."""
-TELL: Final = 2000
+REPORT_KEYS: Final = 2000
 """The most keys that a member reports in the log at a time."""
-TELL_BYTES: Final = 64 << 10
+REPORT_BYTES: Final = 64 << 10
 """The most bytes of keys in one report; the rest is dropped."""
 
 
@@ -32,11 +32,11 @@ class LruTracker:
         self._young: set[int] = set()
         self._old: set[int] = set()
         # keys that clients of this member have read, and that are not yet reported in the log
-        self._read: dict[Place, None] = {}
+        self._read: dict[DatabaseKey, None] = {}
         self.most = LEAST
         """The size at which the younger set replaces the older."""
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Note a write at `place`."""
         self._young.add(hash(place))
         if len(self._young) > self.most:
@@ -45,21 +45,21 @@ class LruTracker:
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Do nothing: the new keys are tracked as soon as they are used."""
 
-    def read(self, places: Iterable[Place]) -> None:
+    def read(self, places: Iterable[DatabaseKey]) -> None:
         """Note that a client of this member has read these keys."""
-        if len(self._read) < TELL:
+        if len(self._read) < REPORT_KEYS:
             self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
 
-    def untold(self) -> list[Place]:
+    def take_unreported(self) -> list[DatabaseKey]:
         """Return the recently read keys that should be reported in the log, and clear them.
 
         They count as used on this member at once, because it may pick keys to evict before the
         report is applied.
         """
         found, size = [], 0
-        for place in islice(self._read, TELL):
+        for place in islice(self._read, REPORT_KEYS):
             size += len(place[1])
-            if size > TELL_BYTES:
+            if size > REPORT_BYTES:
                 break
             found.append(place)
         self._read = {}
@@ -67,7 +67,7 @@ class LruTracker:
             self.on_touch(place)
         return found
 
-    def age(self, place: Place) -> int:
+    def age(self, place: DatabaseKey) -> int:
         """Return 0 for a recently used key, 1 for one used before that, otherwise 2."""
         fingerprint = hash(place)
         return 0 if fingerprint in self._young else 1 if fingerprint in self._old else 2

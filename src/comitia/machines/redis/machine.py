@@ -13,11 +13,16 @@ from comitia.machines.redis.acl import Users
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import Command, Function
 from comitia.machines.redis.commands import DATA, run
-from comitia.machines.redis.commands.strings import ALIKE
-from comitia.machines.redis.databases import Databases, addressed, addressing, bare
-from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, Place, Publication
+from comitia.machines.redis.commands.strings import BATCHED
+from comitia.machines.redis.databases import (
+    Databases,
+    split_database,
+    with_database,
+    without_database,
+)
+from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
-from comitia.machines.redis.transactions import INTERNAL, MANY, limited, unpacked
+from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
 from comitia.machines.redis.types.container import Container
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
@@ -30,7 +35,7 @@ Execute = Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]]
 _name = itemgetter(0)
 
 
-def piece_of(count: int) -> int:
+def flush_interval(count: int) -> int:
     """Return how many commands to execute between two flushes of replies, in a batch of `count`."""
     return max(PIECE, count // PIECE)
 
@@ -50,7 +55,7 @@ _BOUNDS = [_bounds(level) for level in range(LEVEL + 1)]
 
 def only_reads(args: Sequence[bytes]) -> bool:
     """Is `args` a command that changes nothing, whichever client sends it?"""
-    command = DATA.find(bare(args)) if args else None
+    command = DATA.find(without_database(args)) if args else None
     return isinstance(command, Command) and not command.writes
 
 
@@ -69,11 +74,11 @@ class Redis:
         self._databases = Databases(level)
         self._databases.coordination.timed = timed
         self._db = self._databases[0]
-        self._hear: Callable[[BatchEvents], None] | None = None
+        self._on_events: Callable[[BatchEvents], None] | None = None
         self._users = self._databases.users
-        self._admit: Callable[[Users], None] | None = None
-        self._deliver: Callable[[Sequence[Publication] | None], None] | None = None
-        self._warn: Callable[[ChangedKeys], None] | None = None
+        self._on_users: Callable[[Users], None] | None = None
+        self._on_publish: Callable[[Sequence[Publication] | None], None] | None = None
+        self._on_invalidation: Callable[[ChangedKeys], None] | None = None
         self.calls = ScriptCallStats()
         """The commands that scripts of this member's clients have executed."""
 
@@ -104,65 +109,65 @@ class Redis:
         databases.origin = origin
         databases.calls = self.calls if told is not None else None
         databases.advance(time_ms)
-        if databases.notices is None and databases.changes is None:
+        if databases.notifier is None and databases.changes is None:
             replies = self._run(commands, told) if commands else []
         else:
             replies = self._run_singly(commands)
             if databases.changes is not None:
-                self._warn_of(databases.changes)
+                self._invalidate(databases.changes)
             if told is not None:
                 told(replies)
-        if databases.uses is not None:
+        if databases.lru is not None:
             for place in self._read_by(commands):
-                databases.uses.on_touch(place)
+                databases.lru.on_touch(place)
         if databases.users is not self._users:
             self._users_changed()
-        if self._hear is not None:
-            self._tell(self._hear)
+        if self._on_events is not None:
+            self._deliver_events(self._on_events)
         if databases.published:
             published, databases.published = databases.published, []
-            assert self._deliver is not None
-            self._deliver(published)
+            assert self._on_publish is not None
+            self._on_publish(published)
         return replies
 
     def read(
         self, commands: Sequence[Sequence[bytes]], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read."""
-        self._databases.count_from(now_ms)
+        self._databases.prepare_reads(now_ms)
         self._databases.calls = self.calls if told is not None else None
-        if self._databases.uses is not None:
-            self._databases.uses.read(self._read_by(commands))
+        if self._databases.lru is not None:
+            self._databases.lru.read(self._read_by(commands))
         return self._run(commands, told)
 
-    def _read_by(self, commands: Iterable[Sequence[bytes]]) -> Iterator[Place]:
+    def _read_by(self, commands: Iterable[Sequence[bytes]]) -> Iterator[DatabaseKey]:
         """Yield the keys that `commands` name without writing them."""
         for args in commands:
-            db, rest = addressed(self._db, limited(args))
+            db, rest = split_database(self._db, without_restrictions(args))
             if rest[0] == b"EXEC":
-                yield from self._read_by(unpacked(rest) or ())
+                yield from self._read_by(decode_exec(rest) or ())
                 continue
             command = DATA.find(rest)
             if isinstance(command, Command) and "write" not in command.flags:
                 for key in command.keys_of(rest):
                     yield db.number, key
 
-    def untold(self) -> list[Sequence[bytes]]:
+    def take_unreported(self) -> list[Sequence[bytes]]:
         """Return USED commands for the log, which report the keys that clients here have read."""
-        uses = self._databases.uses
+        lru = self._databases.lru
         found: dict[int, list[bytes]] = {}
-        for number, key in uses.untold() if uses is not None else ():
+        for number, key in lru.take_unreported() if lru is not None else ():
             found.setdefault(number, [b"USED"]).append(key)
-        return [addressing(number, command) for number, command in found.items()]
+        return [with_database(number, command) for number, command in found.items()]
 
     def _run(self, commands: Sequence[Sequence[bytes]], told: OnReplies | None) -> list[Reply]:
         if type(commands) is Packed:
             return self._run_packed(commands, told)
-        execute = self._quickest(commands)
+        execute = self._choose_executor(commands)
         if told is None:
             return list(execute(commands))
         replies: list[Reply] = []
-        size = piece_of(len(commands))
+        size = flush_interval(len(commands))
         for start in range(0, len(commands), size):
             piece = execute(commands[start : start + size])
             told(piece)
@@ -174,30 +179,30 @@ class Redis:
         if told is None:
             return execute(commands, 0, count, self._execute)
         replies: list[Reply] = []
-        size = piece_of(count)
+        size = flush_interval(count)
         for start in range(0, count, size):
             piece = execute(commands, start, start + size, self._execute)
             told(piece)
             replies += piece
         return replies
 
-    def _quickest(self, commands: Sequence[Sequence[bytes]]) -> Execute:
+    def _choose_executor(self, commands: Sequence[Sequence[bytes]]) -> Execute:
         """Choose how to execute `commands`: a run of plain SETs or GETs has a faster function."""
-        words, function = ALIKE.get(commands[0][0], (0, None)) if commands else (0, None)
+        words, function = BATCHED.get(commands[0][0], (0, None)) if commands else (0, None)
         if function is None or set(map(len, commands)) != {words}:
             return self._execute
         return self._execute if len(set(map(_name, commands))) > 1 else partial(function, self._db)
 
     def _run_singly(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
         """Execute commands one by one, so that listeners learn the changes of each."""
-        changes, notices = self._databases.changes, self._databases.notices
+        changes, notifier = self._databases.changes, self._databases.notifier
         replies: list[Reply] = []
         for number, args in enumerate(commands):
             if changes is not None:
                 changes.by = number
             replies += self._execute([args])
-            if notices is not None:
-                notices.done(addressed(self._db, args)[1])
+            if notifier is not None:
+                notifier.done(split_database(self._db, args)[1])
         return replies
 
     def _execute(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
@@ -218,7 +223,7 @@ class Redis:
 
     def _execute_other(self, args: Sequence[bytes]) -> Reply:
         """Execute a command that missed the dispatch table, such as one with a database prefix."""
-        db, rest = addressed(self._db, args)
+        db, rest = split_database(self._db, args)
         found = _BOUNDS[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
             reply: Reply = found[0](db, rest)
@@ -236,12 +241,12 @@ class Redis:
     @property
     def scripts(self) -> int:
         """The number of scripts that clients may call by their hashes."""
-        return len(self._databases.texts)
+        return len(self._databases.scripts)
 
     def facts(self) -> Mapping[str, str]:
         """Return the number of keys of each database that has any, and how many have a deadline."""
         return {
-            f"db{db.number}": f"keys={len(db)},expires={db.mortal},avg_ttl=0"
+            f"db{db.number}": f"keys={len(db)},expires={db.volatile_count},avg_ttl=0"
             for db in self._databases
             if len(db)
         }
@@ -268,49 +273,51 @@ class Redis:
 
     # -- listening: see `key_listeners.py` --
 
-    def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
+    def listen(self, callback: Callable[[BatchEvents], None] | None) -> None:
         """Register a callback that receives each batch's `BatchEvents`; None removes it."""
-        databases, self._hear = self._databases, hear
-        if databases.news is not None:
-            databases.ears.remove(databases.news)
-            databases.news = None
-        if hear is not None:
-            databases.news = BatchEvents()
-            databases.ears.append(databases.news)
+        databases, self._on_events = self._databases, callback
+        if databases.batch_events is not None:
+            databases.listeners.remove(databases.batch_events)
+            databases.batch_events = None
+        if callback is not None:
+            databases.batch_events = BatchEvents()
+            databases.listeners.append(databases.batch_events)
 
     def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
         """Register a callback that receives each batch's published messages; None removes it.
 
         It receives None if the state was replaced by a snapshot: the messages in between are lost.
         """
-        self._deliver = deliver
+        self._on_publish = deliver
         self._databases.published = None if deliver is None else []
-        self._databases.notice()
+        self._databases.update_notifier()
 
-    def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
+    def track(self, callback: Callable[[ChangedKeys], None] | None) -> None:
         """Register a callback for each batch's changed keys, called before the batch's replies.
 
-        None ends this.
+        None removes it.
         """
-        databases, self._warn = self._databases, warn
+        databases, self._on_invalidation = self._databases, callback
         if databases.changes is not None:
-            databases.ears.remove(databases.changes)
+            databases.listeners.remove(databases.changes)
             databases.changes = None
-        if warn is not None:
+        if callback is not None:
             databases.changes = ChangedKeys()
-            databases.ears.append(databases.changes)
+            databases.listeners.append(databases.changes)
 
     @property
     def is_heard(self) -> bool:
         """Whether a callback is registered that needs each batch to be applied without delay."""
-        return any(each is not None for each in (self._hear, self._deliver, self._warn))
+        return any(
+            each is not None for each in (self._on_events, self._on_publish, self._on_invalidation)
+        )
 
-    def _warn_of(self, changes: ChangedKeys) -> None:
-        warn = self._warn
-        assert warn is not None
+    def _invalidate(self, changes: ChangedKeys) -> None:
+        callback = self._on_invalidation
+        assert callback is not None
         if changes:
-            self.track(warn)  # for the next batch
-            warn(changes)
+            self.track(callback)  # for the next batch
+            callback(changes)
         else:
             changes.by = -1
 
@@ -331,23 +338,23 @@ class Redis:
 
     def admit(self, users: Callable[[Users], None]) -> None:
         """Register a callback that receives all ACL users, now and after each change."""
-        self._admit = users
+        self._on_users = users
         users(self._users)
 
     def _users_changed(self) -> None:
         self._users = self._databases.users
-        if self._admit is not None:
-            self._admit(self._users)
+        if self._on_users is not None:
+            self._on_users(self._users)
 
-    def _tell(self, hear: Callable[[BatchEvents], None]) -> None:
-        news, databases = self._databases.news, self._databases
-        if not news:
+    def _deliver_events(self, callback: Callable[[BatchEvents], None]) -> None:
+        batch_events, databases = self._databases.batch_events, self._databases
+        if not batch_events:
             return
-        for number, key in news.touched:
+        for number, key in batch_events.touched:
             if isinstance(databases[number].value(key), Container):
-                news.filled.append((number, key))
-        self.listen(hear)  # for the next batch
-        hear(news)
+                batch_events.filled.append((number, key))
+        self.listen(callback)  # for the next batch
+        callback(batch_events)
 
     # -- snapshots and digests
 
@@ -370,16 +377,16 @@ class Redis:
         self._databases.coordination.timed = self._timed
         self._db = self._databases[0]
         self._users_changed()
-        if self._hear is not None:
-            self.listen(self._hear)
-            assert self._databases.news is not None
-            self._databases.news.missed = True
-            self._tell(self._hear)
-        if self._warn is not None:
-            self.track(self._warn)
+        if self._on_events is not None:
+            self.listen(self._on_events)
+            assert self._databases.batch_events is not None
+            self._databases.batch_events.missed = True
+            self._deliver_events(self._on_events)
+        if self._on_invalidation is not None:
+            self.track(self._on_invalidation)
             assert self._databases.changes is not None
             self._databases.changes.everything = True
-            self._warn_of(self._databases.changes)
-        if self._deliver is not None:
-            self.subscribe(self._deliver)
-            self._deliver(None)
+            self._invalidate(self._databases.changes)
+        if self._on_publish is not None:
+            self.subscribe(self._on_publish)
+            self._on_publish(None)

@@ -17,7 +17,7 @@ _OUT_OF_RANGE = Failure(
 )
 
 
-def wanted(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
+def parse_count(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
     """Parse `count [extra]`; return the count, and whether the option `extra` is present."""
     count = integer(args[0])
     if count < -INT64_MAX:
@@ -29,10 +29,10 @@ def wanted(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
     return count, len(args) == 2
 
 
-def picked(dice: DeterministicRng, count: int, size: int) -> list[int]:
+def pick_indexes(rng: DeterministicRng, count: int, size: int) -> list[int]:
     """Pick `count` distinct indexes below `size`; if negative, `-count` with repetitions."""
     if count >= 0:
-        return dice.positions(count, size)
+        return rng.positions(count, size)
     if -count > MOST:
         raise CommandError(_TOO_MANY)
-    return [dice.below(size) for _ in range(-count)]
+    return [rng.below(size) for _ in range(-count)]

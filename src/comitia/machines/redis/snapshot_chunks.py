@@ -35,7 +35,7 @@ class KeyChunk(msgspec.Struct, array_like=True, gc=False):
 decode = msgspec.msgpack.Decoder(KeyChunk).decode
 
 
-def cut(values: Values, deadlines: Deadlines, number: int) -> Iterator[bytes]:
+def encode_shard(values: Values, deadlines: Deadlines, number: int) -> Iterator[bytes]:
     """Yield the encoded chunks of a shard: usually one, and none if it is empty."""
     if not values:
         return
@@ -69,7 +69,7 @@ def _encoded(part: dict[bytes, Any], deadlines: Deadlines, number: int) -> bytes
     return as_chunk((part, deadlines, number) if number else (part, deadlines))
 
 
-def restored(values: Values, key: bytes, held: bytes | tuple[str, Any]) -> None:
+def load_entry(values: Values, key: bytes, held: bytes | tuple[str, Any]) -> None:
     """Add one entry of a chunk to a shard.
 
     Raises LookupError for a kind that this version does not know, and the errors of

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from comitia.machines.redis.acl import DEFAULT, EVERYBODY, AclUser, ruled
+from comitia.machines.redis.acl import DEFAULT, DEFAULT_USER, AclUser, apply_rules
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.commands import DATA, run
 from comitia.machines.redis.element_limit import quota
@@ -54,13 +54,13 @@ def exec_(db: Keyspace, args: Args) -> Reply:
             databases.watches.unwatch(watcher)
             return REMOVED
         args = [*args[:2], *parts]
-    queued = unpacked(args)
+    queued = decode_exec(args)
     if queued is None:
         return _MALFORMED
     expired = any(databases[n].expired(key) for n, key in databases.watches.places_of(watcher))
     if not databases.watches.unwatch(watcher) or expired:
         return NULL_ARRAY
-    return [_limited(db, command) for command in queued]
+    return [_run_restricted(db, command) for command in queued]
 
 
 def set_user(db: Keyspace, args: Args) -> Reply:
@@ -68,8 +68,8 @@ def set_user(db: Keyspace, args: Args) -> Reply:
     databases = db.databases
     known = databases.users.get(args[1])
     if known is None:
-        known = EVERYBODY if args[1] == DEFAULT else AclUser(args[1])
-    databases.users = {**databases.users, args[1]: ruled(known, args[2:])}
+        known = DEFAULT_USER if args[1] == DEFAULT else AclUser(args[1])
+    databases.users = {**databases.users, args[1]: apply_rules(known, args[2:])}
     return OK
 
 
@@ -91,23 +91,23 @@ def as_user(db: Keyspace, args: Args) -> Reply:
         databases.caller = None
 
 
-def tight(db: Keyspace, args: Args) -> Reply:
+def run_without_memory(db: Keyspace, args: Args) -> Reply:
     """TIGHT command ...: run a script while maxmemory is reached, so that it cannot add data."""
-    db.databases.tight = True
+    db.databases.memory_full = True
     try:
-        return _limited(db, args[1:])
+        return _run_restricted(db, args[1:])
     finally:
-        db.databases.tight = False
+        db.databases.memory_full = False
 
 
-def _limited(db: Keyspace, args: Args) -> Reply:
+def _run_restricted(db: Keyspace, args: Args) -> Reply:
     """Execute a command, which may be a script with the prefix TIGHT or AS."""
     if args[0] == b"TIGHT":
-        return tight(db, args)
+        return run_without_memory(db, args)
     return as_user(db, args) if args[0] == b"AS" else run(db, args)
 
 
-def limited(command: Args) -> Args:
+def without_restrictions(command: Args) -> Args:
     """Return `command` without the prefixes TIGHT and `AS name` that may precede a script."""
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
@@ -125,7 +125,7 @@ def level(db: Keyspace, args: Args) -> Reply:
 def notify(db: Keyspace, args: Args) -> Reply:
     """NOTIFY classes: set notify-keyspace-events, which selects the events to publish."""
     db.databases.events = flags_of(args[1])
-    db.databases.notice()
+    db.databases.update_notifier()
     return OK
 
 
@@ -140,11 +140,11 @@ def await_(db: Keyspace, args: Args) -> Reply:
         return _MALFORMED
     waits, asked = command.waits, args[2:]
     try:
-        return [waits.served(db, asked), *waits.settled(db, asked)]
+        return [waits.servable(db, asked), *waits.resolve_arguments(db, asked)]
     except CommandError as refusal:
         if args[1] == b"0":
             raise
-        return waits.changed(db, asked, refusal.failure) or [0, *asked]
+        return waits.error_while_blocked(db, asked, refusal.failure) or [0, *asked]
 
 
 MANY = 1 << 30
@@ -163,7 +163,7 @@ INTERNAL = {
     b"USER": (set_user, 2, MANY),
     b"NOUSER": (delete_users, 2, MANY),
     b"AS": (as_user, 3, MANY),
-    b"TIGHT": (tight, 2, MANY),
+    b"TIGHT": (run_without_memory, 2, MANY),
     b"AWAIT": (await_, 3, MANY),
 }
 """(function, least and most arguments) of each command that only members send.
@@ -174,7 +174,7 @@ blocked clients.
 """
 
 
-def packed(client: bytes, queued: Iterable[Args]) -> list[bytes]:
+def encode_exec(client: bytes, queued: Iterable[Args]) -> list[bytes]:
     """Encode the `queued` commands of `client` as one EXEC command for the log."""
     command = [b"EXEC", client]
     for args in queued:
@@ -183,7 +183,7 @@ def packed(client: bytes, queued: Iterable[Args]) -> list[bytes]:
     return command
 
 
-def unpacked(args: Args) -> list[Args] | None:
+def decode_exec(args: Args) -> list[Args] | None:
     """Decode the queued commands from an EXEC command; None if it is malformed."""
     queued: list[Args] = []
     position = 2

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from comitia.machines.redis.key_listeners import KeyListeners, Place
+from comitia.machines.redis.key_listeners import DatabaseKey, KeyListeners
 
 Watcher = tuple[int, bytes]
 """A watching client: its member, and its ID on that member."""
-Row = tuple[int, bytes, bool, list[bytes | Place]]
+WatchRecord = tuple[int, bytes, bool, list[bytes | DatabaseKey]]
 """A row of a snapshot: the watcher, whether its keys changed, and the keys; those of database 0
 have no number, so that members that know only this one can read the row.
 """
@@ -17,23 +17,23 @@ have no number, so that members that know only this one can read the row.
 class WatchedKeys:
     """The watches of all clients; replicated, so that replicas agree on which transactions fail."""
 
-    def __init__(self, ears: KeyListeners) -> None:
-        self._ears = ears
-        self._watchers: dict[Place, list[Watcher]] = {}
-        self._places: dict[Watcher, list[Place]] = {}
+    def __init__(self, listeners: KeyListeners) -> None:
+        self._listeners = listeners
+        self._watchers: dict[DatabaseKey, list[Watcher]] = {}
+        self._places: dict[Watcher, list[DatabaseKey]] = {}
         self._touched: set[Watcher] = set()
 
-    def watch(self, watcher: Watcher, places: Iterable[Place]) -> None:
+    def watch(self, watcher: Watcher, places: Iterable[DatabaseKey]) -> None:
         """Add `places` to the keys that `watcher` watches."""
         mine = self._places.setdefault(watcher, [])
         for place in places:
             if place not in mine:
                 mine.append(place)
                 self._watchers.setdefault(place, []).append(watcher)
-        if self._watchers and self not in self._ears:
-            self._ears.append(self)
+        if self._watchers and self not in self._listeners:
+            self._listeners.append(self)
 
-    def on_touch(self, place: Place) -> None:
+    def on_touch(self, place: DatabaseKey) -> None:
         """Mark the clients that watch `place`, so that their next EXEC fails."""
         self._touched.update(self._watchers.get(place, ()))
 
@@ -43,7 +43,7 @@ class WatchedKeys:
             if place[0] == number and there(place[1]):
                 self.on_touch(place)
 
-    def places_of(self, watcher: Watcher) -> list[Place]:
+    def places_of(self, watcher: Watcher) -> list[DatabaseKey]:
         """Return the keys that `watcher` watches."""
         return self._places.get(watcher, [])
 
@@ -55,8 +55,8 @@ class WatchedKeys:
             self._watchers[place].remove(watcher)
             if not self._watchers[place]:
                 del self._watchers[place]
-        if not self._watchers and self in self._ears:
-            self._ears.remove(self)
+        if not self._watchers and self in self._listeners:
+            self._listeners.remove(self)
         return clean
 
     def forget(self, origin: int) -> None:
@@ -64,7 +64,7 @@ class WatchedKeys:
         for watcher in [watcher for watcher in self._places if watcher[0] == origin]:
             self.unwatch(watcher)
 
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[WatchRecord]:
         """Return all watches for a snapshot, in a deterministic order."""
         return [
             (
@@ -75,7 +75,7 @@ class WatchedKeys:
             for watcher, places in sorted(self._places.items())
         ]
 
-    def restore(self, rows: Iterable[Row]) -> None:
+    def restore(self, rows: Iterable[WatchRecord]) -> None:
         """Add the watches that `rows` returned."""
         for origin, client, touched, keys in rows:
             places = [(0, key) if isinstance(key, bytes) else key for key in keys]

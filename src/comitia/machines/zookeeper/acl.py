@@ -73,13 +73,13 @@ def digest_of(secret: bytes) -> Identity:
     return b"digest", b"%b:%b" % (secret.partition(b":")[0], digest)
 
 
-def joined(identities: Iterable[Identity]) -> bytes:
+def encode_identities(identities: Iterable[Identity]) -> bytes:
     """Encode the identities of a connection as one argument of a command."""
     return b"".join(string(scheme) + string(name) for scheme, name in identities)
 
 
-def identities_in(client: bytes) -> list[Identity]:
-    """Decode the identities that `joined` encoded."""
+def decode_identities(client: bytes) -> list[Identity]:
+    """Decode the identities that `encode_identities` encoded."""
     found, at = [], 0
     while at < len(client):
         scheme, at = read_string(client, at)
@@ -96,7 +96,7 @@ def _creators(client: bytes) -> list[Identity]:
     """Return the identities to which the ACL scheme `auth` expands.  The login user counts only if
     there is no more specific identity, because other programs may share it.
     """
-    identities = identities_in(client)
+    identities = decode_identities(client)
     own = [each for each in identities if each[0] in (b"digest", SASL)]
     users = [(SASL, name) for name in _users(identities)]
     return own or [each for each in users if each[1] != DEFAULT] or users
@@ -107,15 +107,15 @@ def _has_default(scheme: bytes, name: bytes) -> bool:
     return scheme == b"digest" and name.startswith(DEFAULT + b":")
 
 
-def stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
+def resolve(acl: bytes, client: bytes, upgraded: bool) -> bytes:
     """Validate `acl` and expand its `auth` entries for `client`.  Raises KeeperError."""
     if len(acl) > MAX_ACL:
         raise KeeperError(INVALID_ACL)
-    return _stored(acl, client, upgraded) if acl else OPEN
+    return _resolve(acl, client, upgraded) if acl else OPEN
 
 
 @lru_cache(maxsize=256)  # so nodes with equal ACLs also share one object
-def _stored(acl: bytes, client: bytes, upgraded: bool) -> bytes:
+def _resolve(acl: bytes, client: bytes, upgraded: bool) -> bytes:
     grants: list[Grant] = []
     for allowed, scheme, name in dict.fromkeys(_read_grants(acl, 0)[0]):
         if scheme == b"auth":
@@ -148,7 +148,7 @@ def _is_valid(scheme: bytes, name: bytes) -> bool:
 @lru_cache(maxsize=256)
 def permissions(acl: bytes, client: bytes) -> int:
     """Return the permissions that a stored `acl` gives to `client`."""
-    identities = identities_in(client)
+    identities = decode_identities(client)
     if acl == OPEN or SUPER in identities:
         return ALL
     addresses = [ip_address(name.decode()) for scheme, name in identities if scheme == b"ip"]
@@ -170,11 +170,11 @@ def permissions(acl: bytes, client: bytes) -> int:
     return found
 
 
-def shown(acl: bytes, client: bytes) -> bytes:
+def redact(acl: bytes, client: bytes) -> bytes:
     """Return a stored `acl` as getACL shows it to `client`: password digests are masked, except for
     an administrator; that of the cluster's password is shown only to `super`.
     """
-    identities = identities_in(client)
+    identities = decode_identities(client)
     if acl == OPEN or SUPER in identities:
         return acl or _OPEN
     administers, logged_in = permissions(acl, client) & ADMIN, _users(identities)

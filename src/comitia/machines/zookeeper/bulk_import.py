@@ -120,7 +120,7 @@ def _store(tree: DataTree, node: Znode) -> None:
     path, now = node.path, tree.zxid
     if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
         raise KeeperError(BAD_ARGUMENTS)
-    acl = access.stored(node.acl, tree.client, tree.upgraded)
+    acl = access.resolve(node.acl, tree.client, tree.upgraded)
     data = _NO_DATA if node.data is None else string(node.data)
     czxid, mzxid, pzxid = min(node.czxid, now), min(node.mzxid, now), min(node.pzxid, now)
     ctime, counter, children = node.ctime, node.counter, 0

@@ -42,7 +42,7 @@ class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
     reply: bytes
     changes: Sequence[Change]
 
-    def stands(self, tree: DataTree) -> bool:
+    def is_current(self, tree: DataTree) -> bool:
         """Return whether the nodes are still as this write left them."""
         last = {each[2]: each for each in self.changes if each[1] != CHILDREN_CHANGED}
         for _, kind, path, acl in last.values():
@@ -63,7 +63,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StoredReply).decode
 
 
-def _mark(request: bytes) -> bytes:
+def _fingerprint(request: bytes) -> bytes:
     return request if len(request) <= SHORT else blake2b(request, digest_size=16).digest()
 
 
@@ -82,7 +82,7 @@ def remember(
     changes: list[Change],
 ) -> None:
     """Add a write to the session's cache, and evict the oldest ones beyond `KEPT` bytes."""
-    write = _encode((zxid, word, _mark(request), reply, changes))
+    write = _encode((zxid, word, _fingerprint(request), reply, changes))
     if len(write) <= KEPT:
         session.writes.append(write)
         session.size += len(write)
@@ -90,12 +90,14 @@ def remember(
             session.size -= len(session.writes.pop(0))
 
 
-def repeated(session: SessionRecord, tree: DataTree, word: bytes, request: bytes) -> bytes | None:
+def cached_reply(
+    session: SessionRecord, tree: DataTree, word: bytes, request: bytes
+) -> bytes | None:
     """Return the reply to the write that `request` repeats, if there is one."""
-    mark = _mark(request)
+    mark = _fingerprint(request)
     for write in map(_decode, session.writes):
         if write.zxid > session.seen and (write.word, write.request) == (word, mark):
-            if not write.stands(tree):
+            if not write.is_current(tree):
                 return None
             session.seen = write.zxid
             return write.reply

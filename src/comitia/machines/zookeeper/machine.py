@@ -39,7 +39,7 @@ from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.state_machine import Command, Millis, OnReplies
 from comitia.machines.zookeeper import legacy_replies
-from comitia.machines.zookeeper.acl import SUPER, joined
+from comitia.machines.zookeeper.acl import SUPER, encode_identities
 from comitia.machines.zookeeper.reads import READS
 from comitia.machines.zookeeper.records import (
     CONNECTION_LOSS,
@@ -77,7 +77,7 @@ REMOVALS: Final = 1000
 """The most expired containers and TTL nodes that one batch removes; the same limit applies to the
 ephemeral nodes of ended sessions.
 """
-AT_ONCE: Final = 50_000
+MAX_ATOMIC_DELETES: Final = 50_000
 """The most ephemeral nodes that are deleted atomically with their session.  ZooKeeper cannot end a
 session with more, because it lists their paths in one request of 1 MiB.
 """
@@ -101,12 +101,12 @@ class ZooKeeper:
     knows = level = 0  # the first machine of the log keeps the level
 
     def __init__(self) -> None:
-        self.tree = DataTree.planted()
+        self.tree = DataTree.initial()
         self.sessions: dict[bytes, SessionRecord] = {}
         self.ending: dict[bytes, list[bytes]] = {}
         """Ended sessions whose ephemeral nodes are still being deleted; paths in reverse order."""
         self._renewed: dict[bytes, None] | None = None
-        self._tell: Callable[[Sequence[Any] | None], None] | None = None
+        self._on_changes: Callable[[Sequence[Any] | None], None] | None = None
 
     def apply(
         self,
@@ -136,10 +136,10 @@ class ZooKeeper:
                 reply, prompt = self._execute(commands[len(replies)])
                 replies.append(reply)
             if prompt and told is not None:
-                self._pass_on()
+                self._publish_changes()
                 told(replies[handed:])
                 handed = len(replies)
-        self._pass_on()
+        self._publish_changes()
         if told is not None and handed < len(replies):
             told(replies[handed:])
         return replies
@@ -161,11 +161,11 @@ class ZooKeeper:
                 raise
             return RESULT.pack(tree.zxid, MALFORMED), prompt
 
-    def _pass_on(self) -> None:
+    def _publish_changes(self) -> None:
         if changes := self.tree.changes:
             self.tree.changes = []
-            if self._tell is not None:
-                self._tell(changes)
+            if self._on_changes is not None:
+                self._on_changes(changes)
 
     def _next_zxid(self) -> int:
         tree = self.tree
@@ -193,7 +193,7 @@ class ZooKeeper:
                 continue  # a client has deleted it
             self.tree.remove(path)
 
-    def lingers(self, name: bytes) -> bool:
+    def has_orphans(self, name: bytes) -> bool:
         """Return whether a session has ended, but still has ephemeral nodes."""
         return name in self.ending and name in self.tree.ephemerals
 
@@ -218,7 +218,7 @@ class ZooKeeper:
         if session.seen:
             if (
                 may_repeat
-                and (reply := legacy_replies.repeated(session, tree, word, request)) is not None
+                and (reply := legacy_replies.cached_reply(session, tree, word, request)) is not None
             ):
                 return reply
             session.seen = 0
@@ -230,7 +230,7 @@ class ZooKeeper:
         return reply
 
     def _config(self, version: bytes, servers: bytes) -> bytes:
-        zxid, self.tree.client = self._next_zxid(), joined([SUPER])
+        zxid, self.tree.client = self._next_zxid(), encode_identities([SUPER])
         self.tree.set_data(CONFIG, string(b"%bversion=%x" % (servers, zxid)), *INT.unpack(version))
         return RESULT.pack(zxid, 0)
 
@@ -298,11 +298,11 @@ class ZooKeeper:
         return RESULT.pack(self.tree.zxid, 0)
 
     def _end(self, name: bytes) -> None:
-        """End a session and delete its ephemeral nodes at one zxid; beyond `AT_ONCE`, gradually."""
+        """End a session and delete its ephemeral nodes at one zxid, or gradually if too many."""
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
         paths = sorted(self.tree.ephemerals.get(name, ()))
-        if len(paths) > AT_ONCE and self.tree.upgraded:
+        if len(paths) > MAX_ATOMIC_DELETES and self.tree.upgraded:
             self.ending[name] = paths[::-1]
             return
         for path in paths:
@@ -346,11 +346,11 @@ class ZooKeeper:
 
     def follow(self, tell: Callable[[Sequence[Any] | None], None] | None) -> None:
         """Call `tell` with each command's changes (`tree.Change`), before its reply."""
-        self._tell = tell
+        self._on_changes = tell
 
     def due(self, now_ms: Millis) -> bool:
         """Return whether an empty container, a TTL node or an orphan is due for deletion."""
-        if self.ending and any(map(self.lingers, self.ending)):
+        if self.ending and any(map(self.has_orphans, self.ending)):
             return True
         return self.tree.overdue(now_ms) is not None
 
@@ -412,8 +412,8 @@ class ZooKeeper:
         self.tree, self.sessions, self._renewed = tree, sessions, None
         orphans = ((name, paths) for name, paths in tree.ephemerals.items() if name not in sessions)
         self.ending = {name: sorted(paths, reverse=True) for name, paths in orphans}
-        if self._tell is not None:
-            self._tell(None)
+        if self._on_changes is not None:
+            self._on_changes(None)
 
 
 _OTHERS: Final[dict[bytes, Callable[..., bytes]]] = {

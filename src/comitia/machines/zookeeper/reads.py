@@ -88,7 +88,7 @@ def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
 
 def _acl(tree: DataTree, path: bytes, client: bytes) -> bytes:
     node = tree.find(path, client, acl.READ | acl.ADMIN)
-    return acl.shown(acl_of(node), client) + stat_of(node)
+    return acl.redact(acl_of(node), client) + stat_of(node)
 
 
 def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:

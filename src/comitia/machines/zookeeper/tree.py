@@ -50,7 +50,7 @@ from comitia.machines.zookeeper.records import (
 
 CHUNK: Final = 256 << 10
 """The approximate size of a snapshot chunk, in bytes."""
-APART: Final = 4096
+MAX_INLINE_DATA: Final = 4096
 """Longer data are stored apart from the Stat, so that adding a child does not copy them."""
 TIME_BITS: Final = 11
 """A zxid is at least the cluster time in milliseconds, shifted by this many bits.  So it grows when
@@ -58,7 +58,7 @@ a backup is restored, and a double holds it exactly until the year 2109.
 """
 OLD_TIME_BITS: Final = 20
 """The shift in a tree that was used before feature level 3: its zxids must never go back."""
-NODE_BYTES, DIRECTORY_BYTES, SPECIAL_BYTES, EPHEMERAL_BYTES = 210, 260, 200, 90
+NODE_BYTES, DIRECTORY_BYTES, EXTENDED_BYTES, EPHEMERAL_BYTES = 210, 260, 200, 90
 """Memory estimates: a node without its path and data, and the extras for some kinds of nodes."""
 CONTAINER: Final = -1
 MAX_TTL_MS: Final = (1 << 40) - 1
@@ -121,7 +121,7 @@ def node_of(
     data: bytes, stat: bytes, acl: bytes = OPEN, life: int = 0, negative: bool = False
 ) -> Node:
     """Build a node: plain bytes if possible, otherwise an `ExtendedNode`."""
-    if acl or life or negative or len(data) > APART:
+    if acl or life or negative or len(data) > MAX_INLINE_DATA:
         return ExtendedNode(data, stat, acl, life, negative)
     return data + stat
 
@@ -159,7 +159,7 @@ def is_path(path: bytes) -> bool:
     return path == b"/" or (path[:1] == b"/" and all(map(is_name, path[1:].split(b"/"))))
 
 
-def _whole(short: bytes, time_bits: int) -> bytes:
+def _expand(short: bytes, time_bits: int) -> bytes:
     """Expand a node in the short form into its data and full Stat."""
     zxid, size = short[1:9], len(short) - 9
     time_ms = LONG.unpack(zxid)[0] >> time_bits
@@ -196,11 +196,11 @@ class DataTree:
         # directories that a snapshot has yet to read; copied on write
         self._frozen: dict[bytes, Directory] = {}
         self._undo: list[tuple[bytes, bytes, Node | None]] | None = None
-        self._ends: dict[bytes, int] = {}  # expiry times of containers and TTL nodes
+        self._expiry_ms: dict[bytes, int] = {}  # expiry times of containers and TTL nodes
         self._queue: SortedList = SortedList()
 
     @classmethod
-    def planted(cls) -> DataTree:
+    def initial(cls) -> DataTree:
         """Return the initial tree of a new cluster, with only the reserved nodes."""
         tree = cls()
         for path, children in zip(RESERVED, (1, 2, 0, 0), strict=True):
@@ -223,7 +223,7 @@ class DataTree:
         above, slash, name = path.rpartition(b"/")
         node = self._directories.get(above, _NO_CHILDREN).get(name) if slash else None
         if isinstance(node, bytes) and node[0] == _SHORT:
-            return _whole(node, self.time_bits)
+            return _expand(node, self.time_bits)
         return node
 
     def find(self, path: bytes, client: bytes, permission: int) -> Node:
@@ -233,12 +233,12 @@ class DataTree:
         if node is None or not slash:
             raise KeeperError(NO_NODE)
         if isinstance(node, bytes):
-            return _whole(node, self.time_bits) if node[0] == _SHORT else node
+            return _expand(node, self.time_bits) if node[0] == _SHORT else node
         if not permissions(node.acl, client) & permission:
             raise KeeperError(NO_AUTH)
         return node
 
-    def simply(self, request: bytes) -> bytes | None:
+    def get_data_fast(self, request: bytes) -> bytes | None:
         """Answer a getData through the C extension; None if its fast path does not apply."""
         return native.zookeeper_data(self._directories, request, self.time_bits) if USED else None
 
@@ -272,7 +272,7 @@ class DataTree:
         above, slash, name = path.rpartition(b"/")
         if not slash or 0 in path:
             raise KeeperError(BAD_ARGUMENTS)
-        acl = access.stored(acl, self.client, self.upgraded) if acl else acl
+        acl = access.resolve(acl, self.client, self.upgraded) if acl else acl
         parent = self.find(above or b"/", self.client, access.CREATE)
         cversion, parents_owner, children = _OF_CHILDREN(stat_of(parent))
         # cversion counts creations and deletions, and `children` is their difference.
@@ -288,7 +288,7 @@ class DataTree:
         if parents_owner != NO_OWNER:
             raise KeeperError(EPHEMERAL_PARENT)
         zxid, time_ms, size = LONG.pack(self.zxid), self.time_ms, len(data) - 4
-        plain = owner == NO_OWNER and not (acl or life or data[0]) and len(data) <= APART
+        plain = owner == NO_OWNER and not (acl or life or data[0]) and len(data) <= MAX_INLINE_DATA
         if plain and time_ms == self.zxid >> self.time_bits:
             self._put(path, b"%c%b%b" % (_SHORT, zxid, data[4:]))
         else:
@@ -342,7 +342,7 @@ class DataTree:
         zxid, size = self.zxid, len(data) - 4
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
         made = _WITH_DATA(czxid, zxid, ctime, self.time_ms, now, others, size, rest)
-        if isinstance(node, bytes) and size + 4 <= APART:
+        if isinstance(node, bytes) and size + 4 <= MAX_INLINE_DATA:
             self._writable(above, name)[name] = data + made
             self.size += size - length
             self.changes.append((zxid, DATA_CHANGED, path, OPEN))
@@ -356,7 +356,7 @@ class DataTree:
         """Replace the ACL of a node; return its Stat."""
         if not is_path(path):
             raise KeeperError(BAD_ARGUMENTS)
-        acl = access.stored(acl, self.client, self.upgraded)
+        acl = access.resolve(acl, self.client, self.upgraded)
         node = self.find(path, self.client, access.ADMIN)
         parts = parts_of(node)
         stat = [*STAT.unpack(parts.stat)]
@@ -433,8 +433,8 @@ class DataTree:
         above, _, name = path.rpartition(b"/")
         directory = self._writable(above, name)
         old = directory.get(name)
-        if self._ends and path in self._ends:
-            self._queue.remove((self._ends.pop(path), path))
+        if self._expiry_ms and path in self._expiry_ms:
+            self._queue.remove((self._expiry_ms.pop(path), path))
         if node is None:
             del directory[name]
             if not directory:
@@ -443,24 +443,24 @@ class DataTree:
             directory[name] = node
             self._account(path, node, 1, old is None)
             if isinstance(node, ExtendedNode) and node.life:
-                self._time(path, node)
+                self._schedule_expiry(path, node)
         if old is not None:
             self._account(path, old, -1, node is None)
 
-    def _account(self, path: bytes, node: Node, more: int, for_good: bool) -> None:
-        """Add (`more` is 1) or subtract a node in the totals.  `for_good` is set for a creation or
+    def _account(self, path: bytes, node: Node, more: int, permanent: bool) -> None:
+        """Add (`more` is 1) or subtract a node in the totals.  `permanent` is set for a creation or
         deletion, which also updates `ephemerals`, and unset for a replacement.
         """
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]
-            self._extra += more * (SPECIAL_BYTES * (2 if node.life else 1) + len(node.acl))
+            self._extra += more * (EXTENDED_BYTES * (2 if node.life else 1) + len(node.acl))
         elif node[0] == _SHORT:
             size, owner = len(node) - 9, NO_OWNER
         else:
             size, owner = len(node) - 72, node[-24:-16]
         self.size += more * (len(path) + size)
         self._count += more
-        if owner == NO_OWNER or not for_good:
+        if owner == NO_OWNER or not permanent:
             return
         self._extra += more * (EPHEMERAL_BYTES + len(path))
         paths = self.ephemerals.setdefault(owner, {})
@@ -471,7 +471,7 @@ class DataTree:
             if not paths:
                 del self.ephemerals[owner]
 
-    def _time(self, path: bytes, node: ExtendedNode) -> None:
+    def _schedule_expiry(self, path: bytes, node: ExtendedNode) -> None:
         """Schedule the deletion of a container or TTL node, if it has no children."""
         stat = STAT.unpack(node.stat)
         if stat[CHILDREN] or (node.life == CONTAINER and not stat[CVERSION]):
@@ -480,12 +480,12 @@ class DataTree:
             end_ms = (stat[PZXID] >> self.time_bits) + CONTAINER_MS
         else:
             end_ms = stat[MTIME] + node.life
-        self._ends[path] = end_ms
+        self._expiry_ms[path] = end_ms
         self._queue.add((end_ms, path))
 
     def overdue(self, now_ms: int) -> bytes | None:
         """Return the path of the container or TTL node that expired first, if one has."""
-        if not self._ends:
+        if not self._expiry_ms:
             return None
         first: tuple[int, bytes] = self._queue[0]
         return first[1] if first[0] < now_ms else None
@@ -499,7 +499,7 @@ class DataTree:
     def snapshot(self) -> Iterator[bytes]:
         """Return a copy-on-write snapshot of the nodes as chunks; only one at a time."""
         self._frozen = self._directories.copy()
-        return _chunks(_thawing(self._frozen))
+        return _chunks(_draining(self._frozen))
 
     def restore(self, chunk: bytes, acls: dict[bytes, bytes]) -> None:
         """Add the nodes of a snapshot chunk; `acls` interns their ACLs across chunks."""
@@ -515,7 +515,7 @@ def session_name(number: int) -> bytes:
     return LONG.pack(number)
 
 
-def _thawing(frozen: dict[bytes, Directory]) -> Iterator[tuple[bytes, Directory]]:
+def _draining(frozen: dict[bytes, Directory]) -> Iterator[tuple[bytes, Directory]]:
     try:
         for above in [*frozen]:
             yield above, frozen[above]

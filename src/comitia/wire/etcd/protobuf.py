@@ -17,7 +17,7 @@ from comitia.machines.varints import MASK, delimited, read_varint, signed, varin
 
 Values = dict[str, Any]
 
-DEEPEST = 270
+MAX_DEPTH = 270
 """The maximum nesting depth of messages: two levels for each of 128 nested transactions."""
 ANY = 1 << 29
 SLICE = 16 << 10
@@ -53,7 +53,7 @@ class FieldDescriptor(NamedTuple):
     """The `MessageDescriptor` of a message field, or the value names of an enum field."""
 
 
-_Reading = tuple[str, str, Any]
+_FieldDecoding = tuple[str, str, Any]
 """How to decode a field: its name, its kind (starred if repeated), and its element type."""
 
 
@@ -64,8 +64,8 @@ class MessageDescriptor:
         self.name = name
         self.fields: dict[str, FieldDescriptor] = {}
         self._spelled: dict[str, FieldDescriptor] = {}
-        self._tagged: dict[int, _Reading] = {}
-        self._short: list[_Reading | None] = [None] * 256  # the same, for tags of one byte
+        self._tagged: dict[int, _FieldDecoding] = {}
+        self._short: list[_FieldDecoding | None] = [None] * 256  # the same, for tags of one byte
 
     def add(self, field: FieldDescriptor) -> None:
         """Declare a field."""
@@ -81,7 +81,7 @@ class MessageDescriptor:
         else:
             self._tag(field.number << 3 | _VARINT, (field.name, kind, of))
 
-    def _tag(self, tag: int, reading: _Reading) -> None:
+    def _tag(self, tag: int, reading: _FieldDecoding) -> None:
         self._tagged[tag] = reading
         if tag < 0x80:
             self._short[tag] = reading
@@ -92,7 +92,7 @@ class MessageDescriptor:
         Raises DecodeError; TooManyElements as soon as a repeated field exceeds `most` messages.
         """
         try:
-            return self._decode(data, 0, len(data), {}, DEEPEST, most)
+            return self._decode(data, 0, len(data), {}, MAX_DEPTH, most)
         except (IndexError, UnicodeDecodeError) as error:
             raise DecodeError(f"a {self.name} is cut off or damaged: {error}") from None
 
@@ -101,7 +101,7 @@ class MessageDescriptor:
     ) -> Values:
         """Add the fields between `at` and `end` to `values`."""
         if not depth:
-            raise DecodeError(f"messages are more than {DEEPEST} deep")
+            raise DecodeError(f"messages are more than {MAX_DEPTH} deep")
         short = self._short
         while at < end:
             field = short[data[at]]
@@ -214,10 +214,10 @@ class MessageDescriptor:
             field, text = self.fields[name], _json(value)
             yield field, [text[1:-1] if field.repeated else text]
 
-    def from_json(self, given: object, most: int = ANY, depth: int = DEEPEST) -> Values:
+    def from_json(self, given: object, most: int = ANY, depth: int = MAX_DEPTH) -> Values:
         """Return the fields in the JSON form, without unknown ones.  Raises as `decode` does."""
         if not isinstance(given, dict) or not depth:
-            raise DecodeError(f"a {self.name} must be an object, at most {DEEPEST} deep")
+            raise DecodeError(f"a {self.name} must be an object, at most {MAX_DEPTH} deep")
         values: Values = {}
         for name, value in given.items():
             field = self._spelled.get(name)

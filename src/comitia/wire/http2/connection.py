@@ -31,7 +31,7 @@ WINDOW = 4 << 20
 """The receive window of the connection, and of each stream."""
 STREAMS = 10_000
 """The most streams that a client may have open."""
-PORTION = 256 << 10
+OUTPUT_BYTES = 256 << 10
 """The approximate maximum of body bytes that one call of `output` returns."""
 LONGEST_BLOCK = 1 << 20
 """A longer header block ends the connection; one beyond `hpack.LONGEST` ends only its stream."""
@@ -84,9 +84,26 @@ class Http2Connection:
     """The server's state of one HTTP/2 connection: framing, streams and flow control."""
 
     __slots__ = (
-        "__weakref__", "_accept", "_decode", "_first_window", "_greeted", "_last", "_leaving",
-        "_out", "_ready", "_resize", "_rest", "_taken", "_unfinished", "_urgent", "_waiting",
-        "_window", "choked", "queued", "stalled", "streams",
+        "__weakref__",
+        "_accept",
+        "_decode",
+        "_first_window",
+        "_got_preface",
+        "_last",
+        "_out",
+        "_ready",
+        "_resize",
+        "_rest",
+        "_sent_goaway",
+        "_taken",
+        "_unfinished",
+        "_urgent",
+        "_waiting",
+        "_window",
+        "choked",
+        "queued",
+        "stalled",
+        "streams",
     )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Http2Stream]) -> None:
@@ -101,7 +118,7 @@ class Http2Connection:
         self._accept = accept
         self._decode = hpack.HpackDecoder().decode
         self._rest = b""
-        self._greeted = self._leaving = False
+        self._got_preface = self._sent_goaway = False
         self._last = 0  # the highest stream ID that the client has opened
         self._unfinished: tuple[int, int, bytearray] | None = None  # stream, flags, partial block
         self._window = self._first_window = FIRST_WINDOW
@@ -129,13 +146,13 @@ class Http2Connection:
         if self._rest:
             data, self._rest = self._rest + data, b""
         at, end = 0, len(data)
-        if not self._greeted:
+        if not self._got_preface:
             if not PREFACE.startswith(data[: len(PREFACE)]):
                 raise Http2Error(PROTOCOL_ERROR, "the connection does not begin as HTTP/2 does")
             if end < len(PREFACE):
                 self._rest = data
                 return True
-            at, self._greeted = len(PREFACE), True
+            at, self._got_preface = len(PREFACE), True
         while (begin := at + 9) <= end:
             huge, size, kind, flags, id = _parts(data, at)
             if huge or size > FRAME:
@@ -182,7 +199,7 @@ class Http2Connection:
             raise Http2Error(PROTOCOL_ERROR, "a client's streams have odd numbers")
         if id > self._last:
             self._last = id
-            if self._leaving or len(self.streams) >= STREAMS:
+            if self._sent_goaway or len(self.streams) >= STREAMS:
                 self._out.append(frame(RST_STREAM, 0, id, REFUSED_STREAM.to_bytes(4)))
                 return
             too_large = len(block) > hpack.LONGEST
@@ -222,7 +239,7 @@ class Http2Connection:
         if kind in (PUSH_PROMISE, CONTINUATION) or (id and kind in (SETTINGS, PING, GOAWAY)):
             raise Http2Error(PROTOCOL_ERROR, f"a frame of type {kind} is out of place")
         if kind == WINDOW_UPDATE:
-            self._widen(id, int.from_bytes(payload) & LARGEST_WINDOW)
+            self._window_update(id, int.from_bytes(payload) & LARGEST_WINDOW)
         elif kind == PING and not flags & ACK:
             self._out.append(frame(PING, ACK, 0, payload))
         elif kind == SETTINGS and not flags & ACK:
@@ -230,7 +247,7 @@ class Http2Connection:
         elif kind == RST_STREAM and id in self.streams:
             self._abandon(self.streams[id], None)
 
-    def _widen(self, id: int, size: int) -> None:
+    def _window_update(self, id: int, size: int) -> None:
         if not id:
             self._window += size
             if not size or self._window > LARGEST_WINDOW:
@@ -240,7 +257,7 @@ class Http2Connection:
             if not size or stream.window > LARGEST_WINDOW:
                 self._abandon(stream, FLOW_CONTROL_ERROR)
             elif stream.stalled:
-                self._line_up(stream)
+                self._schedule(stream)
 
     def _settings(self, payload: bytes) -> None:
         if len(payload) % _setting.size:
@@ -255,7 +272,7 @@ class Http2Connection:
             for stream in self.streams.values():
                 stream.window += window - self._first_window
                 if stream.stalled:
-                    self._line_up(stream)
+                    self._schedule(stream)
             self._first_window = window
         if settings.get(_TABLE_SIZE, hpack.TABLE) < hpack.TABLE:
             self._resize = b"\x20"  # RFC 7541, section 4.2: the size is 0 from now on
@@ -284,7 +301,7 @@ class Http2Connection:
         taken = self._taken + size
         if id <= self._last or taken > WINDOW // 2 or len(self.streams) >= STREAMS:
             return None
-        if self._rest or self._unfinished or self._leaving or not self._greeted:
+        if self._rest or self._unfinished or self._sent_goaway or not self._got_preface:
             return None
         try:
             headers = self._decode(block)
@@ -316,7 +333,7 @@ class Http2Connection:
         """Send a part of the body."""
         size = len(data)
         fits = size <= FRAME and size <= stream.window and size <= self._window
-        if fits and not (stream.queued or self.choked or self._ready > PORTION):
+        if fits and not (stream.queued or self.choked or self._ready > OUTPUT_BYTES):
             stream.window -= size
             self._window -= size
             self._ready += size
@@ -330,9 +347,9 @@ class Http2Connection:
             if stream.stalled:
                 self.stalled += size
             elif stream.queued == size:
-                self._line_up(stream)
+                self._schedule(stream)
 
-    def _line_up(self, stream: Http2Stream) -> None:
+    def _schedule(self, stream: Http2Stream) -> None:
         """Schedule the queue of `stream` for `output`, or mark it stalled if its window is shut."""
         stalled = stream.window <= 0
         self.stalled += (stalled - stream.stalled) * stream.queued
@@ -344,7 +361,13 @@ class Http2Connection:
         """Send a whole response: the same as `begin`, `send` and `end`, but faster."""
         size, id = len(data), stream.id
         fits = size <= FRAME and size <= stream.window and size <= self._window
-        if not fits or stream.receiving or self._resize or self.choked or self._ready > PORTION:
+        if (
+            not fits
+            or stream.receiving
+            or self._resize
+            or self.choked
+            or self._ready > OUTPUT_BYTES
+        ):
             self.begin(stream, headers)
             self.send(stream, data)
             self.end(stream, trailers)
@@ -378,12 +401,12 @@ class Http2Connection:
         """Reset the stream with CANCEL, and drop its queue."""
         self._abandon(stream, CANCEL)
 
-    def leave(self, code: int = NO_ERROR, text: str = "") -> None:
+    def send_goaway(self, code: int = NO_ERROR, text: str = "") -> None:
         """Send GOAWAY: the client may retry elsewhere all requests that have not begun here."""
-        if code or not self._leaving:
+        if code or not self._sent_goaway:
             payload = self._last.to_bytes(4) + code.to_bytes(4) + text.encode()
             self._out.append(frame(GOAWAY, 0, 0, payload))
-        self._leaving = True
+        self._sent_goaway = True
 
     def close(self) -> None:
         """Reset all streams, because the connection has closed."""
@@ -399,7 +422,7 @@ class Http2Connection:
         """Return the next bytes for the client; call again until there are none."""
         if self.queued and self._window > 0 and not self.choked:
             for stream in [*self._urgent.values(), *self._waiting.values()]:
-                if self._ready > PORTION or self._window <= 0:
+                if self._ready > OUTPUT_BYTES or self._window <= 0:
                     break
                 self._drain(stream)
         if not self._out:
@@ -409,7 +432,7 @@ class Http2Connection:
 
     def _drain(self, stream: Http2Stream) -> None:
         queue = stream.queue
-        while queue and self._ready <= PORTION:
+        while queue and self._ready <= OUTPUT_BYTES:
             size = min(len(queue[0]), FRAME, stream.window, self._window)
             if size <= 0:
                 break
@@ -424,7 +447,7 @@ class Http2Connection:
             self._ready += size
         del (self._urgent if stream.urgent else self._waiting)[stream.id]
         if queue:
-            self._line_up(stream)  # round robin: it goes to the back
+            self._schedule(stream)  # round robin: it goes to the back
         elif stream.trailers is not None:
             self.end(stream, stream.trailers)
 

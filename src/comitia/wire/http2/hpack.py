@@ -17,7 +17,7 @@ TABLE = 4096
 LONGEST = 64 << 10
 """The maximum size of a request's header block; a longer one only updates the table."""
 _ENTRY = 32  # section 4.1: each entry counts this much more than its bytes
-_REMEMBERED, _SHORT = 64, 512
+_CACHED_BLOCKS, _SHORT = 64, 512
 
 _STATIC = [  # appendix A; ~ stands for a space
     (name, value.replace(b"~", b" "))
@@ -143,7 +143,7 @@ class HpackDecoder:
                 headers, changed = self._decode(block)
             except (IndexError, StopIteration):
                 raise HpackError("a block is cut off, or names a missing entry") from None
-            if changed or len(self._known) >= _REMEMBERED:
+            if changed or len(self._known) >= _CACHED_BLOCKS:
                 self._known.clear()
             if not changed and len(block) <= _SHORT:
                 self._known[block] = headers

@@ -28,7 +28,7 @@ def unknown(why: str) -> str:
     return f"{_UNKNOWN} outcome: {why}"
 
 
-def said(error: str) -> CommandOutcome | None:
+def outcome_of(error: str) -> CommandOutcome | None:
     """Return the outcome that `error` reports; None if the error is the command's own reply.
 
     The error code may be missing, since some client libraries strip it.

@@ -29,7 +29,7 @@ MAX_BULK = MAX_STRING
 """The longest argument of a command that this cluster executes, in bytes."""
 MAX_REQUEST = MAX_BULK + (64 << 10)
 """The longest command, in bytes as sent."""
-MOVING = frozenset({b"RESTORE", b"restore"})
+LARGE_PAYLOAD_COMMANDS = frozenset({b"RESTORE", b"restore"})
 """Commands whose arguments may be as long as in Redis: clients import large values with them, and
 the front end splits these into shorter commands.
 """
@@ -66,18 +66,18 @@ class RequestParser:
     def __init__(self) -> None:
         self.error: ProtocolError | None = None
         """Set if invalid bytes follow the returned commands; send it to the client and close."""
-        self._strict = IncrementalParser()
+        self._incremental = IncrementalParser()
 
     @property
     def pending(self) -> bool:
         """Whether a command has been received only in part."""
-        return self._strict.pending
+        return self._incremental.pending
 
     def feed(self, data: bytes) -> list[Command]:
         """Return the commands that `data` completes, in order."""
         if self.error is not None:
             return []
-        if not self._strict.pending:
+        if not self._incremental.pending:
             commands = self._quick(data)
             if commands is not None:
                 return commands
@@ -118,7 +118,7 @@ class RequestParser:
         position = 0
         try:
             while position < len(data):
-                command, position = self._strict.feed(data, position)
+                command, position = self._incremental.feed(data, position)
                 if command:
                     commands.append(command)
         except ProtocolError as error:
@@ -159,7 +159,7 @@ class IncrementalParser:
             if self._missing >= 0:
                 position = self._bulk(data, position)
             elif together and self._expected - self._count > MANY and not self._line:
-                position = self._together(data, position)
+                position = self._read_many(data, position)
                 together = False  # the rest of `data` is incomplete, or needs a closer look
             else:
                 line, position = self._read_line(data, position)
@@ -198,7 +198,7 @@ class IncrementalParser:
         line, self._line = self._line, b""
         return line.removesuffix(b"\r"), end + 1
 
-    def _together(self, data: bytes, position: int) -> int:
+    def _read_many(self, data: bytes, position: int) -> int:
         """Read the arguments that are complete in `data`; return the position after them."""
         rest = data[position:]
         if not rest.startswith(b"$") or _announces_many(rest):
@@ -224,7 +224,11 @@ class IncrementalParser:
         """Add `size` bytes of arguments, the longest of `longest`; discard an oversized command."""
         self._size += size
         if longest > MAX_BULK or self._size > MAX_REQUEST:
-            if self._args and self._args[0] in MOVING and self._size <= MAX_ANNOUNCED:
+            if (
+                self._args
+                and self._args[0] in LARGE_PAYLOAD_COMMANDS
+                and self._size <= MAX_ANNOUNCED
+            ):
                 return
             self._too_long = True
             self._args.clear()

@@ -106,7 +106,7 @@ def _unpacked(snapshot: bytes) -> bytes:
     try:
         if snapshot.startswith(GZIP):
             return zlib.decompress(snapshot, wbits=31)
-        return snappy.unpacked(snapshot) if snapshot.startswith(snappy.MAGIC) else snapshot
+        return snappy.decompress(snapshot) if snapshot.startswith(snappy.MAGIC) else snapshot
     except (zlib.error, ValueError) as error:
         raise CorruptDataFile(f"it cannot be unpacked: {error}") from error
 

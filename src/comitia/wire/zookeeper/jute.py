@@ -49,7 +49,7 @@ class ConnectRequest(NamedTuple):
     """Whether the client sent the read-only flag, and so expects it in the response."""
 
 
-def connect_in(data: bytes) -> tuple[ConnectRequest, bytes] | None:
+def parse_connect(data: bytes) -> tuple[ConnectRequest, bytes] | None:
     """Parse the first frame of a connection; return it and the rest, or None if incomplete.
 
     Raises BadFrame, or one of `records.FAULTS`.
@@ -64,7 +64,7 @@ def connect_in(data: bytes) -> tuple[ConnectRequest, bytes] | None:
     return ConnectRequest(seen, timeout_ms, session, password, at < end), data[end:]
 
 
-def connected(timeout_ms: int, session: bytes, password: bytes, modern: bool) -> bytes:
+def connect_response(timeout_ms: int, session: bytes, password: bytes, modern: bool) -> bytes:
     """Encode the response to a `ConnectRequest`; a timeout of 0 means that the session expired."""
     return string(_CONNECTED.pack(0, timeout_ms, session) + string(password) + b"\0" * modern)
 

@@ -44,30 +44,30 @@ class DigestHandshake:
             REALM,
             self._nonce,
         )
-        self._said: dict[bytes, bytes] = {}
+        self._directives: dict[bytes, bytes] = {}
 
     def read(self, response: bytes) -> bytes:
         """Parse the client's response; return the user name in it, or empty if there is none."""
         found = _DIRECTIVE.findall(response) if len(response) <= MAX_RESPONSE else []
-        self._said = {
+        self._directives = {
             name.lower(): re.sub(rb"\\(.)", rb"\1", quoted) or plain
             for name, quoted, plain in found
         }
-        return self._said.get(b"username", b"")
+        return self._directives.get(b"username", b"")
 
     def confirmation(self, keys: Iterable[bytes]) -> bytes | None:
         """Return the server's `rspauth` proof if the response matches one of `keys`, else None."""
-        said = self._said
-        if said.get(b"authzid") not in (None, said.get(b"username")):
+        directives = self._directives
+        if directives.get(b"authzid") not in (None, directives.get(b"username")):
             return None  # nobody may act as another user
         for key in keys:
-            if compare_digest(self._proof(key, b"AUTHENTICATE"), said.get(b"response", b"")):
+            if compare_digest(self._proof(key, b"AUTHENTICATE"), directives.get(b"response", b"")):
                 return b"rspauth=" + self._proof(key, b"")
         return None
 
     def _proof(self, key: bytes, method: bytes) -> bytes:
-        said, nonce = self._said, self._nonce
-        cnonce, acts_as = said.get(b"cnonce", b""), said.get(b"authzid")
+        directives, nonce = self._directives, self._nonce
+        cnonce, acts_as = directives.get(b"cnonce", b""), directives.get(b"authzid")
         secret = _hex(bytes.fromhex(key.decode()), nonce, cnonce, *filter(None, [acts_as]))
-        target = _hex(method, said.get(b"digest-uri", b""))
+        target = _hex(method, directives.get(b"digest-uri", b""))
         return _hex(secret, nonce, b"00000001", cnonce, b"auth", target)

@@ -12,7 +12,7 @@ MAGIC: Final = b"\x82SNAPPY\0"
 _HEADER: Final = 16
 
 
-def unpacked(stream: bytes) -> bytes:
+def decompress(stream: bytes) -> bytes:
     """Return the content of a stream.  Raises ValueError if it is damaged."""
     blocks, at = [], 0
     while at < len(stream):

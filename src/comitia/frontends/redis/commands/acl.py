@@ -14,11 +14,11 @@ from comitia.machines.redis.acl import (
     CATEGORIES,
     DEFAULT,
     AclUser,
+    apply_rules,
     categories_of,
-    denied,
-    hashed,
-    joined,
-    ruled,
+    check_permission,
+    hash_password,
+    join_selectors,
 )
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, Command, CommandTable, text_of
@@ -70,14 +70,16 @@ def setuser(connection: RedisConnection, args: Args) -> Action:
     name, access = args[2], connection.door.access
     if b" " in name or b"\\0" in name or not name:
         return Failure("ERR Usernames can't contain spaces or null characters")
-    rules = [_with_hashed_password(rule) for rule in joined(args[3:])]
+    rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
         for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
             _check(connection.door.table, each, rule)
     given = [*access.first_rules(name), *rules]
     known = access.everybody.get(name) or AclUser(name)
     try:
-        user = ruled(known, rules)  # errors are reported here, before the command reaches the log
+        user = apply_rules(
+            known, rules
+        )  # errors are reported here, before the command reaches the log
     except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
@@ -86,14 +88,14 @@ def setuser(connection: RedisConnection, args: Args) -> Action:
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
     if (user.everything or user.uses("zookeeper")) and connection.door.allows(3):
         for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
-            given += [b"$%b:%b" % (hashed(password), key) for key in keys_of(name, password)]
+            given += [b"$%b:%b" % (hash_password(password), key) for key in keys_of(name, password)]
     return _submit_change(connection, BackendCommand([b"USER", name, *given], True, last=True))
 
 
 def _with_hashed_password(rule: bytes) -> bytes:
     """Return a rule with the hash of a password in its place: passwords are never stored."""
     if rule[:1] in (b">", b"<"):
-        return (b"#" if rule[:1] == b">" else b"!") + hashed(rule[1:])
+        return (b"#" if rule[:1] == b">" else b"!") + hash_password(rule[1:])
     return rule
 
 
@@ -236,7 +238,7 @@ def dryrun(connection: RedisConnection, args: Args) -> Action:
         if "unknown" in command.text:
             return Failure(f"ERR Command '{text_of(args[3])}' not found")
         return command
-    why = denied(user, command, args[3:])
+    why = check_permission(user, command, args[3:])
     if why is None:
         return OK
     text = text_of(why.object)

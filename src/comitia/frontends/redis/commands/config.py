@@ -9,7 +9,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from comitia.frontends.redis.actions import Action, BackendCommand
-from comitia.machines.redis.acl import DEFAULT, hashed
+from comitia.machines.redis.acl import DEFAULT, hash_password
 from comitia.machines.redis.arguments import INT64_MAX, CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
 from comitia.machines.redis.eviction import POLICIES
@@ -219,7 +219,7 @@ def config_set(connection: RedisConnection, args: Args) -> Action:
         elif name.lower() == ELEMENTS and connection.door.bounds is not None:
             for_all = [b"QUOTA", b"%d" % _between(ELEMENTS, value, 0, INT64_MAX)]
         elif name.lower() == PASSWORD and connection.door.bounds is not None:
-            rules = [b"resetpass", b"#" + hashed(value)] if value else [b"nopass"]
+            rules = [b"resetpass", b"#" + hash_password(value)] if value else [b"nopass"]
             for_all = [b"USER", DEFAULT, *rules]
         elif name.lower() in LOCAL_SETTINGS:
             own = LOCAL_SETTINGS[name.lower()]

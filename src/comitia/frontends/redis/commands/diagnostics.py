@@ -12,7 +12,7 @@ from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
 from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.redis.transactions import limited, unpacked
+from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
 from comitia.system.memory import peak_bytes
@@ -195,12 +195,12 @@ def monitor_lines(door: ServerState, asked: Sequence[tuple[Command, object]]) ->
     now = f"{time.time():.6f}"
     shown = []
     for command, asker in asked:
-        command = limited(command)
+        command = without_restrictions(command)
         database = b"0"
         if command[0].isdigit() and len(command) > 1:
             database, *command = command
         if command[0] == b"EXEC":
-            inner = unpacked(command) or ()
+            inner = decode_exec(command) or ()
             shown.append(monitor_lines(door, [(each, asker) for each in inner]))
             continue
         if command[0] in (b"WATCH", b"UNWATCH"):

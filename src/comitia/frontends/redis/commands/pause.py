@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action
 from comitia.machines.redis.arguments import integer
-from comitia.machines.redis.command_spec import CommandTable, misused
+from comitia.machines.redis.command_spec import CommandTable, subcommand_syntax_error
 from comitia.machines.reply import OK, Failure
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ commands.help("CLIENT", since="5.0.0")
 def client_pause(connection: RedisConnection, args: Args) -> Action:
     """CLIENT PAUSE ms [WRITE | ALL]"""
     if len(args) > 4:
-        return misused(args)
+        return subcommand_syntax_error(args)
     mode = args[3].upper() if len(args) > 3 else b"ALL"
     if mode not in (b"WRITE", b"ALL"):
         return _NO_MODE

@@ -17,10 +17,10 @@ from comitia.frontends.redis.large_commands import NO_CLIENT, MultipartWrite, fa
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.commands.dump_restore import BUSY, options_of, ttl_of, value_in
-from comitia.machines.redis.databases import addressing
-from comitia.machines.redis.large_values import counting, last_step, steps
-from comitia.machines.redis.rdb.encoding import opened
-from comitia.machines.redis.transactions import packed
+from comitia.machines.redis.databases import with_database
+from comitia.machines.redis.large_values import count_command, last_step, steps
+from comitia.machines.redis.rdb.encoding import strip_trailer
+from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.redis.types.container import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
@@ -48,7 +48,7 @@ def restore_in_parts(connection: RedisConnection, args: Sequence[bytes]) -> Acti
     def begin(tell: ResultCallback) -> None:
         def read() -> Value | Failure:
             try:
-                return value_in(opened(args[3]), LEVEL, MAX_VALUE_BYTES)
+                return value_in(strip_trailer(args[3]), LEVEL, MAX_VALUE_BYTES)
             except CommandError as refusal:
                 return refusal.failure
 
@@ -60,19 +60,19 @@ def restore_in_parts(connection: RedisConnection, args: Sequence[bytes]) -> Acti
             name = b"comitia:restore:" + secrets.token_hex(8).encode()
             last = last_step(name, args[1], ttl_ms, replace, after=not absolute)
             if isinstance(value, Container):
-                parts, count = steps(name, value), counting(name, value)
-                check = addressing(database, count), len(value)
+                parts, count = steps(name, value), count_command(name, value)
+                check = with_database(database, count), len(value)
             else:
                 parts, check = iter([[[b"SET", name, value]]]), None
 
             def addressed(step: Sequence[Command]) -> list[Command]:
-                return [addressing(database, each) for each in step]
+                return [with_database(database, each) for each in step]
 
             def ended(reply: Reply | FailedOutcomes) -> None:
                 tell(reply if type(reply) is FailedOutcomes else _final_reply(reply, past))
 
             past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
-            done = packed(NO_CLIENT, addressed(last))
+            done = encode_exec(NO_CLIENT, addressed(last))
             MultipartWrite(backend, map(addressed, parts), done, ended, check).begin()
 
         asyncio.get_running_loop().run_in_executor(None, read).add_done_callback(build)

@@ -14,10 +14,10 @@ from comitia.frontends.redis.large_commands import MultipartWrite
 from comitia.frontends.redis.pipeline import execute_locally, for_log, publish_reply
 from comitia.frontends.redis.subscriptions import NAME_OVERHEAD
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.command_spec import TOO_MUCH, Command, CommandTable
-from comitia.machines.redis.databases import addressing
+from comitia.machines.redis.command_spec import OUT_OF_MEMORY, Command, CommandTable
+from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.large_values import steps
-from comitia.machines.redis.transactions import packed
+from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service.backend import ignore_replies
@@ -109,7 +109,7 @@ class Transaction:
                 if (denial := door.access.forbids(connection, command, args)) is not None:
                     return denial
         if door.tight and any("denyoom" in command.flags for command, _ in self._queued):
-            return TOO_MUCH
+            return OUT_OF_MEMORY
         return None
 
     def execute(self, connection: RedisConnection) -> Action:
@@ -161,7 +161,7 @@ class Transaction:
 
         if not theirs and not watching:
             return finish([])
-        transaction = packed(_client(connection), theirs)
+        transaction = encode_exec(_client(connection), theirs)
         if size > MAX_REQUEST:
             return _in_parts(connection, transaction, finish)
         return BackendCommand(transaction, True, finish, size, last=bool(selects))
@@ -263,7 +263,7 @@ def watch(connection: RedisConnection, args: Sequence[bytes]) -> Action:
         return Failure("ERR WATCH inside MULTI is not allowed")
     connection.transaction.watch(args[1:])
     watched = connection.transaction.watched
-    command = addressing(connection.database, [b"WATCH", _client(connection), *args[1:]])
+    command = with_database(connection.database, [b"WATCH", _client(connection), *args[1:]])
     return BackendCommand(command, True, watched)
 
 

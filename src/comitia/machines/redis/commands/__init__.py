@@ -11,10 +11,10 @@ from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable
-from comitia.machines.redis.databases import addressed
-from comitia.machines.redis.element_limit import bounded
+from comitia.machines.redis.databases import split_database
+from comitia.machines.redis.element_limit import with_element_limit
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.scripts.call_stats import noted
+from comitia.machines.redis.scripts.call_stats import with_call_stats
 from comitia.machines.reply import Failure, Reply
 
 DATA = CommandTable(
@@ -24,13 +24,13 @@ DATA = CommandTable(
     )
 )
 """All commands that the state machine executes for clients; a transaction may contain them."""
-DATA.wrap(bounded)
-DATA.wrap(noted)
+DATA.wrap(with_element_limit)
+DATA.wrap(with_call_stats)
 
 
 def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
     """Look up and execute one command; an unknown or malformed one gets an error reply."""
-    db, args = addressed(db, args)
+    db, args = split_database(db, args)
     command = DATA.find(args)
     if isinstance(command, Failure):
         return command
@@ -40,6 +40,6 @@ def run(db: Keyspace, args: Sequence[bytes]) -> Reply:
         reply: Reply = command.function(db, args)
     except CommandError as refusal:
         return refusal.failure
-    if db.databases.notices is not None:
-        db.databases.notices.done(args)
+    if db.databases.notifier is not None:
+        db.databases.notifier.done(args)
     return reply

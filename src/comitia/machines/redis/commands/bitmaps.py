@@ -9,7 +9,7 @@ from operator import and_, or_, xor
 from comitia.machines.redis.arguments import MAX_STRING, SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.bits import BitField, counted, found
+from comitia.machines.redis.types.bits import BitField, count_ones, find_bit
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()
@@ -103,7 +103,7 @@ def bitcount(db: Keyspace, args: Args) -> Reply:
     start, end = integer(args[2]), integer(args[3])
     if start < 0 and end < 0 and start > end:
         return 0
-    return counted(value, *_bits(value, start, end, _unit(args, 4)))
+    return count_ones(value, *_bits(value, start, end, _unit(args, 4)))
 
 
 @commands.command(
@@ -126,7 +126,7 @@ def bitpos(db: Keyspace, args: Args) -> Reply:
     first, last = _bits(value, start, end, unit)
     if first > last:
         return -1
-    position = found(value, bit, first, last)
+    position = find_bit(value, bit, first, last)
     if position < 0 and not bit and len(args) < 5:
         return 8 * len(value)  # as if zeros followed the string
     return position
@@ -185,7 +185,7 @@ class BitfieldOperation:
         """The length in bytes that the string needs to hold this field."""
         return (self.offset + self._field.bits + 7) >> 3
 
-    def done(self, data: bytearray) -> int | None:
+    def execute(self, data: bytearray) -> int | None:
         """Execute the operation; return its reply, which is None if OVERFLOW FAIL rejects it."""
         field = self._field
         old = field.read(data, self.offset)
@@ -238,7 +238,7 @@ def bitfield(db: Keyspace, args: Args) -> Reply:
     if size > MAX_STRING:
         return _NO_OFFSET
     data.extend(bytes(max(size - len(data), 0)))
-    replies = [step.done(data) for step in steps]
+    replies = [step.execute(data) for step in steps]
     if size and (old is None or data != old):
         db.update(args[1], bytes(data))
     return replies
@@ -254,4 +254,4 @@ def bitfield_ro(db: Keyspace, args: Args) -> Reply:
     if any(step.writes for step in steps):
         return _ONLY_GET
     value = bytearray(db.get(args[1]) or b"")
-    return [step.done(value) for step in steps]
+    return [step.execute(value) for step in steps]

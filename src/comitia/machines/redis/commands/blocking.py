@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from comitia.machines.redis.blocking import patience, taking
-from comitia.machines.redis.command_spec import CommandTable, counted
+from comitia.machines.redis.blocking import blocking_pop, parse_timeout_ms
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count
 from comitia.machines.redis.commands import lists, sorted_sets
 from comitia.machines.redis.commands.lists import left_of, move
 from comitia.machines.redis.keyspace import Keyspace
@@ -18,14 +18,14 @@ Args = Sequence[bytes]
 
 
 def _pop(db: Keyspace, args: Args, left: bool) -> Reply:
-    patience(args[-1])
+    parse_timeout_ms(args[-1])
     for key in args[1:-1]:
         if db.look(key, List) is not None:
             return [key, *lists.take(db, key, 1, left)]
     return NULL_ARRAY
 
 
-_POPPING = taking(List, lambda args: args[1:-1], lambda args: patience(args[-1]))
+_POPPING = blocking_pop(List, lambda args: args[1:-1], lambda args: parse_timeout_ms(args[-1]))
 
 
 @commands.command(
@@ -49,29 +49,29 @@ def brpop(db: Keyspace, args: Args) -> Reply:
 
 
 def _mpop_ms(args: Args) -> int:
-    lists.choice(args, 2)
-    return patience(args[1])
+    lists.parse_lmpop(args, 2)
+    return parse_timeout_ms(args[1])
 
 
 @commands.command(
-    "BLMPOP", -5, "write blocking movablekeys", since="7.0.0", group="list", find=counted(2),
-    level=1, waits=taking(List, counted(2), _mpop_ms),
+    "BLMPOP", -5, "write blocking movablekeys", since="7.0.0", group="list", level=1,
+    find=keys_after_count(2), waits=blocking_pop(List, keys_after_count(2), _mpop_ms),
     summary="Takes elements of the first list that has any, or waits for some",
 )  # fmt: skip
 def blmpop(db: Keyspace, args: Args) -> Reply:
     """BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]"""
     _mpop_ms(args)
-    return lists.take_first(db, *lists.choice(args, 2))
+    return lists.take_first(db, *lists.parse_lmpop(args, 2))
 
 
 def _move_ms(args: Args) -> int:
     left_of(args[3]), left_of(args[4])
-    return patience(args[5])
+    return parse_timeout_ms(args[5])
 
 
 @commands.command(
     "BLMOVE", 6, "write denyoom noscript blocking", keys=(1, 2, 1), since="6.2.0", group="list",
-    level=1, waits=taking(List, lambda args: args[1:2], _move_ms),
+    level=1, waits=blocking_pop(List, lambda args: args[1:2], _move_ms),
     summary="Moves an element from one list to another, as LMOVE does, or waits for one",
 )  # fmt: skip
 def blmove(db: Keyspace, args: Args) -> Reply:
@@ -83,24 +83,26 @@ def blmove(db: Keyspace, args: Args) -> Reply:
 @commands.command(
     "BRPOPLPUSH", 4, "write denyoom noscript blocking", keys=(1, 2, 1), since="2.2.0",
     group="list", level=1,
-    waits=taking(List, lambda args: args[1:2], lambda args: patience(args[3])),
+    waits=blocking_pop(List, lambda args: args[1:2], lambda args: parse_timeout_ms(args[3])),
     summary="Moves the last element of a list to the left end of another, or waits for one",
 )  # fmt: skip
 def brpoplpush(db: Keyspace, args: Args) -> Reply:
     """BRPOPLPUSH source destination timeout"""
-    patience(args[3])
+    parse_timeout_ms(args[3])
     return move(db, args[1], args[2], left=False, to_left=True)
 
 
 def _zpop(db: Keyspace, args: Args, highest: bool) -> Reply:
-    patience(args[-1])
+    parse_timeout_ms(args[-1])
     for key in args[1:-1]:
         if db.look(key, SortedSet) is not None:
-            return [key, *sorted_sets.popped(db, key, 1, highest=highest)[0]]
+            return [key, *sorted_sets.pop_members(db, key, 1, highest=highest)[0]]
     return NULL_ARRAY
 
 
-_ZPOPPING = taking(SortedSet, lambda args: args[1:-1], lambda args: patience(args[-1]))
+_ZPOPPING = blocking_pop(
+    SortedSet, lambda args: args[1:-1], lambda args: parse_timeout_ms(args[-1])
+)
 
 
 @commands.command(
@@ -124,16 +126,16 @@ def bzpopmax(db: Keyspace, args: Args) -> Reply:
 
 
 def _zmpop_ms(args: Args) -> int:
-    sorted_sets.choice(args, 2)
-    return patience(args[1])
+    sorted_sets.parse_zmpop(args, 2)
+    return parse_timeout_ms(args[1])
 
 
 @commands.command(
     "BZMPOP", -5, "write blocking movablekeys", since="7.0.0", group="sorted-set", level=1,
-    find=counted(2), waits=taking(SortedSet, counted(2), _zmpop_ms),
+    find=keys_after_count(2), waits=blocking_pop(SortedSet, keys_after_count(2), _zmpop_ms),
     summary="Removes members of the first sorted set that has any, or waits for some",
 )  # fmt: skip
 def bzmpop(db: Keyspace, args: Args) -> Reply:
     """BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]"""
     _zmpop_ms(args)
-    return sorted_sets.pop_first(db, *sorted_sets.choice(args, 2))
+    return sorted_sets.pop_first(db, *sorted_sets.parse_zmpop(args, 2))

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.decimals import added, both
+from comitia.machines.redis.types.decimals import add_decimals, parse_operands
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()
@@ -71,6 +71,6 @@ def decrby(db: Keyspace, args: Args) -> Reply:
 def incrbyfloat(db: Keyspace, args: Args) -> Reply:
     """INCRBYFLOAT key increment"""
     old = db.get(args[1])
-    value = added(*both(b"0" if old is None else old, args[2]))
+    value = add_decimals(*parse_operands(b"0" if old is None else old, args[2]))
     db.update(args[1], value)
     return value

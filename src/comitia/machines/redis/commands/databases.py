@@ -14,7 +14,7 @@ from comitia.machines.redis.arguments import (
     int32,
 )
 from comitia.machines.redis.command_spec import CommandTable
-from comitia.machines.redis.commands.keys import place
+from comitia.machines.redis.commands.keys import put_with_deadline
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.reply import OK, Failure, Reply
 
@@ -73,7 +73,7 @@ def move(db: Keyspace, args: Args) -> Reply:
         return 0
     deadline_ms, value = db.deadline(key), db.take(key)
     assert value is not None
-    place(into, key, value, deadline_ms)
+    put_with_deadline(into, key, value, deadline_ms)
     return 1
 
 

@@ -12,17 +12,22 @@ from comitia.machines.redis.arguments import (
     integer,
 )
 from comitia.machines.redis.command_spec import CommandTable
-from comitia.machines.redis.commands.keys import place
+from comitia.machines.redis.commands.keys import put_with_deadline
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.rdb.encoding import VERSION, ValueTooLarge, opened, sealed
-from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, restored, version_of
+from comitia.machines.redis.rdb.encoding import VERSION, ValueTooLarge, add_trailer, strip_trailer
+from comitia.machines.redis.rdb.values import (
+    UnsupportedValue,
+    decode_value,
+    encode_value,
+    version_of,
+)
 from comitia.machines.redis.types.container import Value
 from comitia.machines.reply import OK, Failure, Reply
 
 commands = CommandTable()
 Args = Sequence[bytes]
 
-UNPACKED = 16 * MAX_STRING
+MAX_DECOMPRESSED = 16 * MAX_STRING
 """The most bytes to which the strings of a RESTORE payload may decompress."""
 BUSY = Failure("BUSYKEY Target key name already exists.")
 _BAD = Failure("ERR Bad data format")
@@ -64,7 +69,7 @@ def ttl_of(args: Args) -> int:
 def value_in(content: bytes, level: int, most: int) -> Value:
     """Decode the value in a RESTORE payload, decompressing at most `most` bytes."""
     try:
-        return restored(content, level, MAX_STRING if level < 2 else most)
+        return decode_value(content, level, MAX_STRING if level < 2 else most)
     except UnsupportedValue as foreign:
         why = f"ERR not executed: {foreign}: there is nothing like it here"
         raise CommandError(Failure(why)) from foreign
@@ -83,8 +88,8 @@ def dump(db: Keyspace, args: Args) -> Reply:
     value = db.value(args[1])
     if value is None:
         return None
-    content = dumped(value)
-    return sealed(content, VERSION if db.databases.cluster.level < 2 else version_of(content))
+    content = encode_value(value)
+    return add_trailer(content, VERSION if db.databases.cluster.level < 2 else version_of(content))
 
 
 @commands.command(
@@ -100,13 +105,13 @@ def restore(db: Keyspace, args: Args) -> Reply:
         return BUSY
     ttl_ms = ttl_of(args)
     level = db.databases.cluster.level
-    content = opened(args[3], VERSION if level < 2 else None)
+    content = strip_trailer(args[3], VERSION if level < 2 else None)
     if ttl_ms >= 1 << 62:  # in Redis the key would disappear at once
         return _BAD_TTL
-    value = value_in(content, level, UNPACKED)
+    value = value_in(content, level, MAX_DECOMPRESSED)
     deadline_ms = ttl_ms + (0 if absolute else db.now_ms) if ttl_ms else None
     if deadline_ms is not None and db.passed(deadline_ms):
         db.remove(key)
     else:
-        place(db, key, value, deadline_ms)
+        put_with_deadline(db, key, value, deadline_ms)
     return OK

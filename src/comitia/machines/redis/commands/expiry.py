@@ -13,7 +13,7 @@ from comitia.machines.redis.arguments import (
     is_integer,
 )
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.redis.keyspace import Keyspace, weight
+from comitia.machines.redis.keyspace import Keyspace, memory_of
 from comitia.machines.reply import Failure, Reply
 
 commands = CommandTable()
@@ -218,4 +218,4 @@ def memory_usage(db: Keyspace, args: Args) -> Reply:
     if len(args) > 3 and (len(args) != 5 or args[3].upper() != b"SAMPLES"):
         return SYNTAX_ERROR
     value = db.value(args[2])
-    return None if value is None else weight(args[2], value)
+    return None if value is None else memory_of(args[2], value)

@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import CommandError, integer
-from comitia.machines.redis.command_spec import CommandTable, counted, misused, text_of
+from comitia.machines.redis.command_spec import (
+    CommandTable,
+    keys_after_count,
+    subcommand_syntax_error,
+    text_of,
+)
 from comitia.machines.redis.commands.scripts import WRITES, count_of_keys, engine_of
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace import Keyspace
@@ -21,7 +26,7 @@ Args = Sequence[bytes]
 
 def _call(db: Keyspace, args: Args, reads: bool) -> Reply:
     engine = engine_of(db)
-    found = db.databases.texts.libraries.owners(engine.library).get(args[1].lower())
+    found = db.databases.scripts.libraries.owners(engine.library).get(args[1].lower())
     if found is None:
         return Failure("ERR Function not found")
     library, function = found
@@ -36,7 +41,7 @@ def _call(db: Keyspace, args: Args, reads: bool) -> Reply:
 @commands.command(
     "FCALL", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="7.0.0",
     group="scripting", summary="Calls a function, on every member", level=1, logged=True,
-    find=counted(2),
+    find=keys_after_count(2),
 )  # fmt: skip
 def fcall(db: Keyspace, args: Args) -> Reply:
     """FCALL function numkeys [key ...] [arg ...]"""
@@ -46,7 +51,7 @@ def fcall(db: Keyspace, args: Args) -> Reply:
 @commands.command(
     "FCALL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Calls a function that only reads, on one member",
-    level=1, find=counted(2),
+    level=1, find=keys_after_count(2),
 )  # fmt: skip
 def fcall_ro(db: Keyspace, args: Args) -> Reply:
     """FCALL_RO function numkeys [key ...] [arg ...]"""
@@ -66,7 +71,7 @@ def function_load(db: Keyspace, args: Args) -> Reply:
     for option in args[2:-1]:
         if option.upper() != b"REPLACE":
             return Failure(f"ERR Unknown option given: {text_of(option)}")
-    return db.databases.texts.libraries.load(args[-1], len(args) > 3, engine_of(db).library)
+    return db.databases.scripts.libraries.load(args[-1], len(args) > 3, engine_of(db).library)
 
 
 @commands.command(
@@ -75,7 +80,9 @@ def function_load(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def function_delete(db: Keyspace, args: Args) -> Reply:
     """FUNCTION DELETE library"""
-    return OK if db.databases.texts.libraries.remove(args[2]) else Failure("ERR Library not found")
+    return (
+        OK if db.databases.scripts.libraries.remove(args[2]) else Failure("ERR Library not found")
+    )
 
 
 @commands.command(
@@ -85,10 +92,10 @@ def function_delete(db: Keyspace, args: Args) -> Reply:
 def function_flush(db: Keyspace, args: Args) -> Reply:
     """FUNCTION FLUSH [ASYNC | SYNC]"""
     if len(args) > 3:
-        return misused(args)
+        return subcommand_syntax_error(args)
     if len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC"):
         return Failure("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
-    db.databases.texts.libraries.clear()
+    db.databases.scripts.libraries.clear()
     return OK
 
 
@@ -128,7 +135,7 @@ def function_list(db: Keyspace, args: Args) -> Reply:
         else:
             return Failure(f"ERR Unknown argument {text_of(option)}")
     fits = matcher(b"*" if pattern is None else pattern.lower())
-    libraries = db.databases.texts.libraries.all(engine_of(db).library)
+    libraries = db.databases.scripts.libraries.all(engine_of(db).library)
     return [
         _described(name, library, with_code)
         for name, library in libraries.items()
@@ -142,7 +149,7 @@ def function_list(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def function_stats(db: Keyspace, args: Args) -> Reply:
     """FUNCTION STATS"""
-    libraries = db.databases.texts.libraries
+    libraries = db.databases.scripts.libraries
     functions = libraries.owners(engine_of(db).library)
     counts: Reply = {
         b"libraries_count": len(libraries.texts),
@@ -166,8 +173,8 @@ def function_kill(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def function_dump(db: Keyspace, args: Args) -> Reply:
     """FUNCTION DUMP"""
-    texts = db.databases.texts.libraries.texts.values()
-    return encoding.sealed(b"".join([_LIBRARY + encoding.string(text) for text in texts]))
+    texts = db.databases.scripts.libraries.texts.values()
+    return encoding.add_trailer(b"".join([_LIBRARY + encoding.string(text) for text in texts]))
 
 
 @commands.command(
@@ -177,13 +184,13 @@ def function_dump(db: Keyspace, args: Args) -> Reply:
 def function_restore(db: Keyspace, args: Args) -> Reply:
     """FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]"""
     if len(args) > 4:
-        return misused(args)
+        return subcommand_syntax_error(args)
     policy = args[3].upper() if len(args) == 4 else b"APPEND"
     if policy not in (b"FLUSH", b"APPEND", b"REPLACE"):
         why = "value should be either FLUSH, APPEND or REPLACE."
         return Failure(f"ERR Wrong restore policy given, {why}")
     latest = encoding.VERSION if db.databases.cluster.level < 2 else None
-    reader, texts = encoding.RdbDecoder(encoding.opened(args[2], latest)), []
+    reader, texts = encoding.RdbDecoder(encoding.strip_trailer(args[2], latest)), []
     try:
         while reader:
             if reader.take(1) != _LIBRARY:
@@ -191,5 +198,5 @@ def function_restore(db: Keyspace, args: Args) -> Reply:
             texts.append(reader.string())
     except ValueError:
         return Failure("ERR failed loading the given functions payload")
-    db.databases.texts.libraries.merge(texts, policy, engine_of(db).library)
+    db.databases.scripts.libraries.merge(texts, policy, engine_of(db).library)
     return OK

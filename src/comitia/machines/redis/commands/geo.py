@@ -10,19 +10,19 @@ from operator import itemgetter
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.redis.commands.sorted_set_ranges import stored
+from comitia.machines.redis.commands.sorted_set_ranges import store_sorted_set
 from comitia.machines.redis.commands.sorted_sets import zadd
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.decimals import written
+from comitia.machines.redis.types.decimals import format_decimal
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.geohash import (
     EAST,
     NORTH,
-    Place,
+    Coordinates,
     SearchShape,
     cell,
+    decode_score,
     distance,
-    place,
 )
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import NULL_ARRAY, Decimal, Failure, Reply
@@ -43,7 +43,7 @@ _NO_COUNT = Failure("ERR COUNT must be > 0")
 _ANY = Failure("ERR the ANY argument requires COUNT argument")
 
 
-def _place(args: Args) -> Place:
+def _place(args: Args) -> Coordinates:
     longitude, latitude = double(args[0]), double(args[1])
     if abs(longitude) <= EAST and abs(latitude) <= NORTH:
         return longitude, latitude
@@ -51,8 +51,8 @@ def _place(args: Args) -> Place:
     raise CommandError(Failure(text))
 
 
-def _shown(found: Place) -> list[Reply]:
-    return [Decimal([written(Fraction(degrees))]) for degrees in found]
+def _shown(found: Coordinates) -> list[Reply]:
+    return [Decimal([format_decimal(Fraction(degrees))]) for degrees in found]
 
 
 def _unit(data: bytes) -> float:
@@ -63,7 +63,7 @@ def _unit(data: bytes) -> float:
     return unit
 
 
-def _far(meters: float) -> bytes:
+def _format_distance(meters: float) -> bytes:
     whole, parts = divmod(round(meters * 10000), 10000)
     return b"%d.%04d" % (whole, parts)
 
@@ -87,11 +87,11 @@ def geoadd(db: Keyspace, args: Args) -> Reply:
     return zadd(db, added)
 
 
-def _places(db: Keyspace, args: Args) -> list[Place | None]:
+def _places(db: Keyspace, args: Args) -> list[Coordinates | None]:
     """Return the coordinates of the members named after the key; None for a missing one."""
     members = db.look(args[1], SortedSet)
     scores = [None if members is None else members.get(member) for member in args[2:]]
-    return [None if score is None else place(score) for score in scores]
+    return [None if score is None else decode_score(score) for score in scores]
 
 
 @commands.command(
@@ -133,7 +133,7 @@ def geodist(db: Keyspace, args: Args) -> Reply:
     if len(args) > 5:
         return SYNTAX_ERROR
     one, other = _places(db, args[:4])
-    return None if one is None or other is None else _far(distance(one, other) / unit)
+    return None if one is None or other is None else _format_distance(distance(one, other) / unit)
 
 
 class GeoSearch:
@@ -142,8 +142,8 @@ class GeoSearch:
     def __init__(self, db: Keyspace, key: bytes, target: bytes | None = None) -> None:
         self._db, self._target = db, target
         self._members = db.look(key, SortedSet)
-        self._center: Place = (0.0, 0.0)
-        self._shape: Callable[[Place], SearchShape] | None = None
+        self._center: Coordinates = (0.0, 0.0)
+        self._shape: Callable[[Coordinates], SearchShape] | None = None
         self._unit = 1.0
         self._shown: set[bytes] = set()
         self._order = b""
@@ -160,7 +160,7 @@ class GeoSearch:
             score = self._members.get(member)
             if score is None:
                 raise CommandError(_NO_PLACE)
-            self._center = place(score)
+            self._center = decode_score(score)
 
     def within(self, args: Args) -> None:
         """Search in a circle: a radius and its unit."""
@@ -258,7 +258,7 @@ class GeoSearch:
                 (far / self._unit if self._distances else score, member)
                 for far, score, member in found
             ]
-            return stored(self._db, self._target, entries)
+            return store_sorted_set(self._db, self._target, entries)
         if not self._shown:
             return [member for _, _, member in found]
         return [self._row(*each) for each in found]
@@ -272,7 +272,7 @@ class GeoSearch:
         shape, order = self._shape(self._center), self._members.order
         for low, high in shape.ranges():
             for score, member in order.part(order.below((low,)), order.below((high,))):
-                far = shape.distance(place(score))
+                far = shape.distance(decode_score(score))
                 if far is not None:
                     found.append((far, score, member))
                     if len(found) >= enough:
@@ -282,11 +282,11 @@ class GeoSearch:
     def _row(self, far: float, score: float, member: bytes) -> list[Reply]:
         row: list[Reply] = [member]
         if b"WITHDIST" in self._shown:
-            row.append(_far(far / self._unit))
+            row.append(_format_distance(far / self._unit))
         if b"WITHHASH" in self._shown:
             row.append(int(score))
         if b"WITHCOORD" in self._shown:
-            row.append(_shown(place(score)))
+            row.append(_shown(decode_score(score)))
         return row
 
 

@@ -8,9 +8,9 @@ from comitia.machines.redis.arguments import INT64_MAX, INT64_MIN, integer
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.commands.counters import OVERFLOW
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.random_elements import parse_count, pick_indexes
 from comitia.machines.redis.scan_cursor import cursor_of, options
-from comitia.machines.redis.types.decimals import NOT_A_FLOAT, added, decimal
+from comitia.machines.redis.types.decimals import NOT_A_FLOAT, add_decimals, decimal
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.reply import OK, Failure, PairsReply, Reply
 
@@ -183,7 +183,7 @@ def hincrbyfloat(db: Keyspace, args: Args) -> Reply:
     change = decimal(args[3], NOT_A_FLOAT, _NOT_FINITE)
     fields = db.look(args[1], Hash)
     old = None if fields is None else fields.get(args[2])
-    value = added(decimal(b"0" if old is None else old, _NO_FLOAT), change)
+    value = add_decimals(decimal(b"0" if old is None else old, _NO_FLOAT), change)
     _set(db, (*args[:3], value))
     return value
 
@@ -196,12 +196,12 @@ def hrandfield(db: Keyspace, args: Args) -> Reply:
     """HRANDFIELD key [count [WITHVALUES]]"""
     if len(args) == 2:
         fields = db.look(args[1], Hash)
-        return None if fields is None else fields.pick(db.databases.dice)[0]
-    count, with_values = wanted(args[2:], b"WITHVALUES")
+        return None if fields is None else fields.pick(db.databases.rng)[0]
+    count, with_values = parse_count(args[2:], b"WITHVALUES")
     fields = db.look(args[1], Hash)
     if fields is None:
         return []
-    found = fields.at(picked(db.databases.dice, count, len(fields)))
+    found = fields.at(pick_indexes(db.databases.rng, count, len(fields)))
     return PairsReply(found) if with_values else [field for field, _ in found]
 
 

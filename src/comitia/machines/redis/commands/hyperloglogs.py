@@ -12,12 +12,12 @@ from comitia.machines.redis.types.hyperloglog import (
     CorruptSketch,
     DenseRegisters,
     SparseRegisters,
+    decode_sketch,
+    dense_from,
     estimate,
-    filled,
     is_sketch,
-    opened,
-    place,
-    raised,
+    raise_register,
+    register_of,
 )
 from comitia.machines.reply import OK, Failure, Reply
 
@@ -36,7 +36,7 @@ def _sketch(db: Keyspace, key: bytes) -> DenseRegisters | SparseRegisters | None
     if not is_sketch(data):
         raise CommandError(_NO_SKETCH)
     try:
-        return opened(data)
+        return decode_sketch(data)
     except CorruptSketch:
         raise CommandError(_CORRUPTED) from None
 
@@ -51,7 +51,7 @@ def pfadd(db: Keyspace, args: Args) -> Reply:
     sketch = there or SparseRegisters()
     changed = there is None
     for element in args[2:]:
-        sketch, new = raised(sketch, *place(element))
+        sketch, new = raise_register(sketch, *register_of(element))
         changed |= new
     if changed:
         db.update(args[1], sketch.packed())
@@ -85,11 +85,11 @@ def pfmerge(db: Keyspace, args: Args) -> Reply:
     registers = _union(sketches)
     merged = sketches[0] or SparseRegisters()
     if any(isinstance(sketch, DenseRegisters) for sketch in sketches):
-        merged = filled(registers)
+        merged = dense_from(registers)
     else:
         for register, value in enumerate(registers):
             if value:
-                merged, _ = raised(merged, register, value)
+                merged, _ = raise_register(merged, register, value)
     db.update(args[1], merged.packed())
     return OK
 
@@ -110,6 +110,6 @@ def pfdebug(db: Keyspace, args: Args) -> Reply:
         case b"GETREG" | b"TODENSE" as name:
             registers = sketch.registers()
             if sparse:
-                db.update(args[2], filled(registers).packed())
+                db.update(args[2], dense_from(registers).packed())
             return [*registers] if name == b"GETREG" else int(sparse)
     return Failure(f"ERR Unknown PFDEBUG subcommand '{text_of(args[1])}'")

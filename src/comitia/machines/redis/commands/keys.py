@@ -74,7 +74,7 @@ def type_(db: Keyspace, args: Args) -> Reply:
     return type_of(db.value(args[1]))
 
 
-def place(db: Keyspace, key: bytes, value: Value, deadline_ms: int | None) -> None:
+def put_with_deadline(db: Keyspace, key: bytes, value: Value, deadline_ms: int | None) -> None:
     """Store `value` at `key`, with an optional deadline; no other key may share the value."""
     db.put(key, value)
     if deadline_ms is not None:
@@ -93,7 +93,7 @@ def rename(db: Keyspace, args: Args) -> Reply:
     if source != target:
         deadline_ms, value = db.deadline(source), db.take(source)
         assert value is not None
-        place(db, target, value, deadline_ms)
+        put_with_deadline(db, target, value, deadline_ms)
     return OK
 
 
@@ -134,7 +134,7 @@ def copy(db: Keyspace, args: Args) -> Reply:
     if value is None or (not replace and into.value(target) is not None):
         return 0
     copied = value if isinstance(value, bytes) else value.copy()
-    place(into, target, copied, db.deadline(source))
+    put_with_deadline(into, target, copied, db.deadline(source))
     return 1
 
 

@@ -10,11 +10,11 @@ from comitia.machines.redis.arguments import (
     SYNTAX_ERROR,
     CommandError,
     at_least,
+    index_range,
     integer,
-    places,
     positive,
 )
-from comitia.machines.redis.command_spec import CommandTable, counted, wrong_arity
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.lists import List
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
@@ -173,7 +173,7 @@ def lrange(db: Keyspace, args: Args) -> Reply:
     """LRANGE key start stop"""
     start, end = integer(args[2]), integer(args[3])
     there = db.look(args[1], List)
-    return [] if there is None else there.part(*places(start, end, len(there)))
+    return [] if there is None else there.part(*index_range(start, end, len(there)))
 
 
 @commands.command(
@@ -185,7 +185,7 @@ def ltrim(db: Keyspace, args: Args) -> Reply:
     start, end = integer(args[2]), integer(args[3])
     if db.look(args[1], List) is not None:
         there = db.writable(args[1], List)
-        start, stop = places(start, end, len(there))
+        start, stop = index_range(start, end, len(there))
         there.remove(stop, len(there))
         there.remove(0, start)
         db.wrote(args[1], there)
@@ -295,7 +295,7 @@ def rpoplpush(db: Keyspace, args: Args) -> Reply:
     return move(db, args[1], args[2], left=False, to_left=True)
 
 
-def choice(args: Args, at: int) -> tuple[Args, bool, int]:
+def parse_lmpop(args: Args, at: int) -> tuple[Args, bool, int]:
     """Parse LMPOP's arguments from `at` on; return the keys, whether LEFT is set, and COUNT."""
     count = at_least(1, args[at], Failure("ERR numkeys should be greater than 0"))
     keys, rest = args[at + 1 : at + 1 + count], list(args[at + 1 + count :])
@@ -319,9 +319,10 @@ def take_first(db: Keyspace, keys: Args, left: bool, most: int) -> Reply:
 
 
 @commands.command(
-    "LMPOP", -4, "write movablekeys", since="7.0.0", group="list", level=1, find=counted(1),
+    "LMPOP", -4, "write movablekeys", since="7.0.0", group="list", level=1,
+    find=keys_after_count(1),
     summary="Takes elements from an end of the first of several lists that has any",
 )  # fmt: skip
 def lmpop(db: Keyspace, args: Args) -> Reply:
     """LMPOP numkeys key [key ...] LEFT | RIGHT [COUNT count]"""
-    return take_first(db, *choice(args, 1))
+    return take_first(db, *parse_lmpop(args, 1))

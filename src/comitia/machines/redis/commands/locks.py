@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import positive
-from comitia.machines.redis.blocking import BlockingSpec, patience
+from comitia.machines.redis.blocking import BlockingSpec, parse_timeout_ms
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.key_listeners import session_key
 from comitia.machines.redis.keyspace import Keyspace
@@ -44,15 +44,15 @@ def _served(db: Keyspace, args: Args) -> int:
     "COORDINATION.AWAIT", 4, "readonly noscript blocking", since="7.0.0", group="coordination",
     level=1, summary="Waits until a session has a claim with a higher number than the given one",
     waits=BlockingSpec(
-        ms=lambda args: patience(args[3]),
+        ms=lambda args: parse_timeout_ms(args[3]),
         keys=lambda args: [session_key(args[1])],
-        served=_served,
-        rivals=lambda args: args[1],
+        servable=_served,
+        contention_group=lambda args: args[1],
     ),
 )  # fmt: skip
 def await_(db: Keyspace, args: Args) -> Reply:
     """COORDINATION.AWAIT session number timeout"""
-    patience(args[3])
+    parse_timeout_ms(args[3])
     if not _served(db, args):
         return NULL_ARRAY
     return db.databases.coordination.read([[b"CLAIMS", args[1]]])[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from comitia.machines.redis.arguments import CommandError, integer
-from comitia.machines.redis.command_spec import CommandTable, counted
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.scripts.engine import LuaEngine
 from comitia.machines.redis.scripts.script_cache import name_of
@@ -42,7 +42,7 @@ def engine_of(db: Keyspace) -> LuaEngine:
 
         databases.engine = LuaEngine(DATA, run)
         if databases.cluster.level >= 3:
-            databases.engine.alias()
+            databases.engine.enable_level_3()
     return databases.engine
 
 
@@ -54,7 +54,7 @@ def _evaluate(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
     return engine.run(db, script, count, args[3:], script.reads is True)
 
 
-def _look(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
+def _evaluate_read_only(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
     """Run a read-only script, on this member alone."""
     engine, count = engine_of(db), count_of_keys(args)
     script = engine.script(name, text)
@@ -71,48 +71,48 @@ def _unknown(args: Args) -> Reply:
 @commands.command(
     "EVAL", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="2.6.0",
     group="scripting", summary="Runs a script in Lua, on every member", level=1,
-    logged=True, find=counted(2),
+    logged=True, find=keys_after_count(2),
 )  # fmt: skip
 def eval_(db: Keyspace, args: Args) -> Reply:
     """EVAL script numkeys [key ...] [arg ...]"""
     name = name_of(args[1])
     reply = _evaluate(db, args, name, args[1])
-    db.databases.texts.add(name, args[1])
+    db.databases.scripts.add(name, args[1])
     return reply
 
 
 @commands.command(
     "EVALSHA", -3, "noscript stale skip_monitor no_mandatory_keys movablekeys", since="2.6.0",
     group="scripting", summary="Runs a script that members know, by its SHA-1", level=1,
-    logged=True, find=counted(2),
+    logged=True, find=keys_after_count(2),
 )  # fmt: skip
 def evalsha(db: Keyspace, args: Args) -> Reply:
     """EVALSHA sha1 numkeys [key ...] [arg ...]"""
     name = args[1].lower()
-    text = db.databases.texts.use(name)
+    text = db.databases.scripts.use(name)
     return _unknown(args) if text is None else _evaluate(db, args, name, text)
 
 
 @commands.command(
     "EVAL_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Runs a script that only reads, on one member",
-    find=counted(2), level=1,
+    find=keys_after_count(2), level=1,
 )  # fmt: skip
 def eval_ro(db: Keyspace, args: Args) -> Reply:
     """EVAL_RO script numkeys [key ...] [arg ...]"""
-    return _look(db, args, name_of(args[1]), args[1])
+    return _evaluate_read_only(db, args, name_of(args[1]), args[1])
 
 
 @commands.command(
     "EVALSHA_RO", -3, "readonly noscript stale skip_monitor no_mandatory_keys movablekeys",
     since="7.0.0", group="scripting", summary="Runs a script that only reads, by its SHA-1",
-    find=counted(2), level=1,
+    find=keys_after_count(2), level=1,
 )  # fmt: skip
 def evalsha_ro(db: Keyspace, args: Args) -> Reply:
     """EVALSHA_RO sha1 numkeys [key ...] [arg ...]"""
     name = args[1].lower()
-    text = db.databases.texts.find(name)
-    return _unknown(args) if text is None else _look(db, args, name, text)
+    text = db.databases.scripts.find(name)
+    return _unknown(args) if text is None else _evaluate_read_only(db, args, name, text)
 
 
 commands.container("SCRIPT", since="2.6.0", group="scripting", summary="About scripts")
@@ -127,7 +127,7 @@ def script_load(db: Keyspace, args: Args) -> Reply:
     """SCRIPT LOAD script"""
     name = name_of(args[2])
     engine_of(db).script(name, args[2])
-    db.databases.texts.load(name, args[2])
+    db.databases.scripts.load(name, args[2])
     return name
 
 
@@ -137,7 +137,7 @@ def script_load(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def script_exists(db: Keyspace, args: Args) -> Reply:
     """SCRIPT EXISTS sha1 [sha1 ...]"""
-    return [int(db.databases.texts.find(name.lower()) is not None) for name in args[2:]]
+    return [int(db.databases.scripts.find(name.lower()) is not None) for name in args[2:]]
 
 
 @commands.command(
@@ -148,7 +148,7 @@ def script_flush(db: Keyspace, args: Args) -> Reply:
     """SCRIPT FLUSH [ASYNC | SYNC]"""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         return Failure("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
-    db.databases.texts.clear()
+    db.databases.scripts.clear()
     return OK
 
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, at_least, positive
-from comitia.machines.redis.command_spec import CommandTable, counted
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.random_elements import parse_count, pick_indexes
 from comitia.machines.redis.scan_cursor import cursor_of, options
 from comitia.machines.redis.types.sets import SMALL, Set
 from comitia.machines.reply import Failure, Reply, SetReply
@@ -122,11 +122,11 @@ def spop(db: Keyspace, args: Args) -> Reply:
     there = db.look(args[1], Set)
     if there is None or count == 0:
         return None if count is None else SetReply([])
-    dice = db.databases.dice
+    rng = db.databases.rng
     if count is None:
-        found = [there.pick(dice)[0]]
+        found = [there.pick(rng)[0]]
     elif count < len(there):
-        found = [member for member, _ in there.at(picked(dice, count, len(there)))]
+        found = [member for member, _ in there.at(pick_indexes(rng, count, len(there)))]
     else:
         found = [*there.names()]
         db.remove(args[1])
@@ -148,14 +148,14 @@ def srandmember(db: Keyspace, args: Args) -> Reply:
         return SYNTAX_ERROR
     if len(args) == 2:
         members = db.look(args[1], Set)
-        return None if members is None else members.pick(db.databases.dice)[0]
-    count, _ = wanted(args[2:])
+        return None if members is None else members.pick(db.databases.rng)[0]
+    count, _ = parse_count(args[2:])
     members = db.look(args[1], Set)
     if members is None:
         return []
     if count >= len(members):
         return [*members.names()]
-    return [member for member, _ in members.at(picked(db.databases.dice, count, len(members)))]
+    return [member for member, _ in members.at(pick_indexes(db.databases.rng, count, len(members)))]
 
 
 @commands.command(
@@ -275,7 +275,8 @@ def sdiffstore(db: Keyspace, args: Args) -> Reply:
 
 
 @commands.command(
-    "SINTERCARD", -3, "readonly movablekeys", since="7.0.0", group="set", level=1, find=counted(1),
+    "SINTERCARD", -3, "readonly movablekeys", since="7.0.0", group="set", level=1,
+    find=keys_after_count(1),
     summary="Counts the members that all of several sets have",
 )  # fmt: skip
 def sintercard(db: Keyspace, args: Args) -> Reply:

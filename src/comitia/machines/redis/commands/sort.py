@@ -9,7 +9,7 @@ from math import isnan
 from comitia.machines.redis.arguments import SYNTAX_ERROR, WRONG_TYPE, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.doubles import loose
+from comitia.machines.redis.types.doubles import lenient_double
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
@@ -106,7 +106,7 @@ class SortOptions:
         if self._by_text:
             keyed = [(weight is not None, weight or b"") for weight in weights]
         else:
-            numbers = [0.0 if weight is None else loose(weight) for weight in weights]
+            numbers = [0.0 if weight is None else lenient_double(weight) for weight in weights]
             if any(map(isnan, numbers)):
                 raise CommandError(_NO_NUMBERS)
             keyed = [*zip(numbers, elements, strict=True)]

@@ -13,8 +13,8 @@ from comitia.machines.redis.arguments import (
     at_least,
     integer,
 )
-from comitia.machines.redis.command_spec import CommandTable, FindKeys, counted, text_of
-from comitia.machines.redis.commands.sorted_set_ranges import stored
+from comitia.machines.redis.command_spec import CommandTable, FindKeys, keys_after_count, text_of
+from comitia.machines.redis.commands.sorted_set_ranges import store_sorted_set
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.sets import Set
@@ -167,14 +167,14 @@ def _show(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -
 
 def _store(db: Keyspace, args: Args, known: frozenset[bytes], combine: Combine) -> Reply:
     scores = combine(CombineOptions(db, args[2:], known, args[0]))
-    return stored(db, args[1], [(score, member) for member, score in scores.items()])
+    return store_sorted_set(db, args[1], [(score, member) for member, score in scores.items()])
 
 
 def _with_target(args: Args) -> Args:
-    return [*args[1:2], *counted(2)(args)]
+    return [*args[1:2], *keys_after_count(2)(args)]
 
 
-_sources: FindKeys = counted(1)
+_sources: FindKeys = keys_after_count(1)
 
 
 @commands.command(

@@ -10,11 +10,11 @@ from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types.score_index import Entry
 from comitia.machines.redis.types.sorted_set_ranges import (
     Range,
+    apply_limit,
     backwards,
     by_name,
     by_rank,
     by_score,
-    limited,
 )
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.reply import Failure, PairsReply, Reply
@@ -83,7 +83,7 @@ class RangeQuery:
         members = db.look(self._key, SortedSet)
         if members is None:
             return []
-        start, stop = limited(
+        start, stop = apply_limit(
             *self._range(members.order), self._offset, self._count, reverse=self._reverse
         )
         entries = members.order.part(start, stop)
@@ -157,10 +157,12 @@ def zrevrangebylex(db: Keyspace, args: Args) -> Reply:
 )  # fmt: skip
 def zrangestore(db: Keyspace, args: Args) -> Reply:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]"""
-    return stored(db, args[1], RangeQuery(args[2:], store=True).found(db), grown=True)
+    return store_sorted_set(db, args[1], RangeQuery(args[2:], store=True).found(db), grown=True)
 
 
-def stored(db: Keyspace, key: bytes, entries: Sequence[Entry], grown: bool = False) -> int:
+def store_sorted_set(
+    db: Keyspace, key: bytes, entries: Sequence[Entry], grown: bool = False
+) -> int:
     """Store `entries` as a sorted set at `key`, or remove it if empty; return their number."""
     if entries:
         db.put(key, SortedSet.of(entries, grown))

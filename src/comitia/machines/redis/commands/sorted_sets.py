@@ -12,9 +12,9 @@ from comitia.machines.redis.arguments import (
     at_least,
     positive,
 )
-from comitia.machines.redis.command_spec import CommandTable, counted
+from comitia.machines.redis.command_spec import CommandTable, keys_after_count
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.random_elements import picked, wanted
+from comitia.machines.redis.random_elements import parse_count, pick_indexes
 from comitia.machines.redis.scan_cursor import cursor_of, options
 from comitia.machines.redis.types.doubles import double
 from comitia.machines.redis.types.sorted_sets import SortedSet
@@ -161,7 +161,9 @@ def zrevrank(db: Keyspace, args: Args) -> Reply:
     return None if found is None else found[1] - 1 - found[0]
 
 
-def popped(db: Keyspace, key: bytes, count: int, *, highest: bool) -> list[tuple[bytes, float]]:
+def pop_members(
+    db: Keyspace, key: bytes, count: int, *, highest: bool
+) -> list[tuple[bytes, float]]:
     """Remove the lowest or highest members of the existing sorted set at `key`."""
     members = db.writable(key, SortedSet)
     size = len(members)
@@ -176,7 +178,7 @@ def _pop(db: Keyspace, args: Args, *, highest: bool) -> Reply:
     count = positive(args[2]) if len(args) == 3 else 1
     if db.look(args[1], SortedSet) is None or not count:
         return []
-    found = popped(db, args[1], count, highest=highest)
+    found = pop_members(db, args[1], count, highest=highest)
     return PairsReply(found) if len(args) == 3 else [*found[0]]
 
 
@@ -203,15 +205,16 @@ _NO_COUNT = Failure("ERR count should be greater than 0")
 
 
 @commands.command(
-    "ZMPOP", -4, "write movablekeys", since="7.0.0", group="sorted-set", level=1, find=counted(1),
+    "ZMPOP", -4, "write movablekeys", since="7.0.0", group="sorted-set", level=1,
+    find=keys_after_count(1),
     summary="Removes the lowest or highest members of the first sorted set that has any",
 )  # fmt: skip
 def zmpop(db: Keyspace, args: Args) -> Reply:
     """ZMPOP numkeys key [key ...] MIN | MAX [COUNT count]"""
-    return pop_first(db, *choice(args, 1))
+    return pop_first(db, *parse_zmpop(args, 1))
 
 
-def choice(args: Args, at: int) -> tuple[Args, bool, int]:
+def parse_zmpop(args: Args, at: int) -> tuple[Args, bool, int]:
     """Parse ZMPOP's arguments from `at` on; return the keys, whether MAX is set, and COUNT."""
     end = at + 1 + at_least(1, args[at], _NO_KEYS)
     rest = [arg.upper() for arg in args[end : end + 4]]
@@ -231,7 +234,7 @@ def pop_first(db: Keyspace, keys: Args, highest: bool, count: int) -> Reply:
     """Pop up to `count` members from the first non-empty sorted set; return its key and them."""
     for key in keys:
         if db.look(key, SortedSet) is not None:
-            found = popped(db, key, count, highest=highest)
+            found = pop_members(db, key, count, highest=highest)
             return [key, [[*pair] for pair in found]]
     return NULL_ARRAY
 
@@ -244,15 +247,15 @@ def zrandmember(db: Keyspace, args: Args) -> Reply:
     """ZRANDMEMBER key [count [WITHSCORES]]"""
     if len(args) == 2:
         members = db.look(args[1], SortedSet)
-        return None if members is None else members.pick(db.databases.dice)[0]
-    count, with_scores = wanted(args[2:], b"WITHSCORES")
+        return None if members is None else members.pick(db.databases.rng)[0]
+    count, with_scores = parse_count(args[2:], b"WITHSCORES")
     members = db.look(args[1], SortedSet)
     if members is None:
         return []
     if 1 < len(members) <= count:
         found = [(member, score) for score, member in members.order.part(0, len(members))[::-1]]
     else:
-        found = members.at(picked(db.databases.dice, count, len(members)))
+        found = members.at(pick_indexes(db.databases.rng, count, len(members)))
     return PairsReply(found) if with_scores else [member for member, _ in found]
 
 

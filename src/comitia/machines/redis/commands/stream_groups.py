@@ -16,10 +16,10 @@ from comitia.machines.redis.arguments import (
     CommandError,
     integer,
 )
-from comitia.machines.redis.command_spec import CommandTable, misused, text_of
+from comitia.machines.redis.command_spec import CommandTable, subcommand_syntax_error, text_of
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.stream_index import bound, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.stream_index import bound, format_id, id_of, lower_end, upper_end
 from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Pending, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
@@ -48,11 +48,11 @@ def _group(db: Keyspace, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup
     return stream, stream.groups[name]
 
 
-def see(db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes) -> None:
+def touch_consumer(db: Keyspace, key: bytes, group: ConsumerGroup, consumer: bytes) -> None:
     """Record that a consumer is active now; create it, with a keyspace event, if it is new."""
     if group.consumer(consumer) is None:
         db.note("xgroup-createconsumer", key)
-    group.see(consumer, db.time_ms)
+    group.touch(consumer, db.time_ms)
 
 
 # -- XGROUP --
@@ -73,7 +73,7 @@ def _options(args: Args, creates: bool) -> tuple[bool, int]:
             if read < 0 and read != UNKNOWN:
                 raise CommandError(_NO_COUNT)
         else:
-            raise CommandError(misused(args))
+            raise CommandError(subcommand_syntax_error(args))
     return create, read
 
 
@@ -102,7 +102,7 @@ def xgroup_create(db: Keyspace, args: Args) -> Reply:
     create, read = _options(args, creates=True)
     there = db.look(args[2], Stream) if create else _existing(db, args)
     if len(args) > 8:
-        return misused(args)
+        return subcommand_syntax_error(args)
     newest = 0 if there is None else there.last
     last = newest if args[4] == b"$" else id_of(args[4])
     if there is not None and args[3] in there.groups:
@@ -124,7 +124,7 @@ def xgroup_setid(db: Keyspace, args: Args) -> Reply:
     _, read = _options(args, creates=False)
     stream, group = _changed(db, args)
     if len(args) > 7:
-        return misused(args)
+        return subcommand_syntax_error(args)
     group.last = stream.last if args[4] == b"$" else bound(args[4])
     group.read = read
     db.note("xgroup-setid", args[2])
@@ -155,7 +155,7 @@ def xgroup_createconsumer(db: Keyspace, args: Args) -> Reply:
     _, group = _changed(db, args)
     if group.consumer(args[4]) is not None:
         return 0
-    see(db, args[2], group, args[4])
+    touch_consumer(db, args[2], group, args[4])
     return 1
 
 
@@ -169,7 +169,7 @@ def xgroup_delconsumer(db: Keyspace, args: Args) -> Reply:
     if group.consumer(args[4]) is None:
         return 0
     db.note("xgroup-delconsumer", args[2])
-    return group.dismiss(args[4])
+    return group.remove_consumer(args[4])
 
 
 commands.help("XGROUP", since="5.0.0")
@@ -198,8 +198,8 @@ def _summary(group: ConsumerGroup) -> Reply:
     counts = [(name, len(consumer.pending)) for name, consumer in group.consumers()]
     return [
         len(group.pending),
-        written(group.pending.lowest),
-        written(group.pending.highest),
+        format_id(group.pending.lowest),
+        format_id(group.pending.highest),
         [[name, b"%d" % count] for name, count in counts if count],
     ]
 
@@ -227,10 +227,10 @@ def xpending(db: Keyspace, args: Args) -> Reply:
         consumer = group.consumer(args[at + 3])
         if consumer is None:
             return []
-        ids = ((id, group.having(id)) for id, _ in consumer.pending.between(low, high))
+        ids = ((id, group.delivery_of(id)) for id, _ in consumer.pending.between(low, high))
     now_ms = db.now_ms
     found: Iterator[Reply] = (
-        [written(id), name, max(now_ms - delivered_ms, 0), times]
+        [format_id(id), name, max(now_ms - delivered_ms, 0), times]
         for id, (name, delivered_ms, times) in ids
         if not idle_ms or now_ms - delivered_ms >= idle_ms
     )
@@ -250,11 +250,11 @@ class _Claim:
     def take(self, id: int, delivered_ms: int, times: int) -> None:
         """Assign an existing entry to the consumer."""
         if not self.claimed:
-            see(self._db, self._key, self.group, self._name)
+            touch_consumer(self._db, self._key, self.group, self._name)
         self.group.assign(id, (self._name, delivered_ms, times))
         fields = self._stream.get(id)
         assert fields is not None
-        self.claimed.append(written(id) if self._just_ids else [written(id), fields])
+        self.claimed.append(format_id(id) if self._just_ids else [format_id(id), fields])
 
     def is_gone(self, id: int) -> bool:
         """Return whether the entry was deleted; if so, also remove it from the pending entries."""
@@ -356,11 +356,11 @@ def xautoclaim(db: Keyspace, args: Args) -> Reply:
             break
         start = id + 1
         if claim.is_gone(id):
-            deleted.append(written(id))
+            deleted.append(format_id(id))
         elif not idle_ms or now_ms - delivered_ms >= idle_ms:
             claim.take(id, now_ms, times + (not just_ids))
     following = next(pending.between(start), (0,))[0]
-    return [written(following), claim.claimed, deleted]
+    return [format_id(following), claim.claimed, deleted]
 
 
 # -- XINFO --
@@ -392,7 +392,7 @@ def _lag(stream: Stream, group: ConsumerGroup) -> int | None:
 
 def _progress(stream: Stream, group: ConsumerGroup) -> dict[bytes, Reply]:
     return {
-        b"last-delivered-id": written(group.last),
+        b"last-delivered-id": format_id(group.last),
         b"entries-read": None if group.read == UNKNOWN else _signed(group.read),
         b"lag": _lag(stream, group),
     }
@@ -410,15 +410,15 @@ def xinfo_stream(db: Keyspace, args: Args) -> Reply:
         [b"FULL"],
         [b"FULL", b"COUNT"],
     ):
-        return misused(args)
+        return subcommand_syntax_error(args)
     facts: dict[bytes, Reply] = {
         b"length": len(stream),
         b"radix-tree-keys": stream.rows,
         b"radix-tree-nodes": stream.rows + 1,
-        b"last-generated-id": written(stream.last),
-        b"max-deleted-entry-id": written(stream.deleted),
+        b"last-generated-id": format_id(stream.last),
+        b"max-deleted-entry-id": format_id(stream.deleted),
         b"entries-added": _signed(stream.added),
-        b"recorded-first-entry-id": written(stream.lowest),
+        b"recorded-first-entry-id": format_id(stream.lowest),
     }
     if len(args) == 3:
         ends = (stream.between(0), stream.backwards(0, stream.last))
@@ -442,13 +442,13 @@ def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -
                 b"name": each,
                 b"seen-time": consumer.seen_ms,
                 b"pel-count": len(consumer.pending),
-                b"pending": [[written(id), *group.having(id)[1:]] for id in ids],
+                b"pending": [[format_id(id), *group.delivery_of(id)[1:]] for id in ids],
             }
         )
     pending = islice(group.pending.between(0), most)
     return {b"name": name} | _progress(stream, group) | {
         b"pel-count": len(group.pending),
-        b"pending": [[written(id), *each] for id, each in pending],
+        b"pending": [[format_id(id), *each] for id, each in pending],
         b"consumers": consumers,
     }  # fmt: skip
 

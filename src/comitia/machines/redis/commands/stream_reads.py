@@ -13,10 +13,10 @@ from typing import NamedTuple
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.blocking import BlockingSpec
 from comitia.machines.redis.command_spec import CommandTable, text_of
-from comitia.machines.redis.commands.stream_groups import see
+from comitia.machines.redis.commands.stream_groups import touch_consumer
 from comitia.machines.redis.commands.streams import entries
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.stream_index import HIGHEST, id_of, written
+from comitia.machines.redis.types.stream_index import HIGHEST, format_id, id_of
 from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
 from comitia.machines.reply import NULL_ARRAY, Failure, KeyedReply, Reply
 
@@ -68,7 +68,7 @@ def _milliseconds(data: bytes) -> int:
     return ms
 
 
-def _asked(args: Args) -> ReadOptions:
+def _parse_options(args: Args) -> ReadOptions:
     """Parse the arguments of XREAD or XREADGROUP."""
     grouped = len(args[0]) == len("XREADGROUP")
     most = ms = group = None
@@ -101,7 +101,7 @@ def _asked(args: Args) -> ReadOptions:
 
 def _keys(args: Args) -> Args:
     try:
-        return _asked(args).keys
+        return _parse_options(args).keys
     except CommandError:
         return ()
 
@@ -139,28 +139,28 @@ def _found(db: Keyspace, reading: ReadOptions) -> list[tuple[bytes, Stream, int]
     ]
 
 
-def _settled(db: Keyspace, args: Args) -> Args:
+def _resolve_last_ids(db: Keyspace, args: Args) -> Args:
     """Return the command with each `$` replaced by the stream's current last ID."""
-    after = _after(db, _asked(args))
-    return [*args[: -len(after)], *map(written, after)]
+    after = _after(db, _parse_options(args))
+    return [*args[: -len(after)], *map(format_id, after)]
 
 
 @commands.command(
     "XREAD", -4, "readonly blocking movablekeys", since="5.0.0", group="stream", level=1,
     find=_keys,
     waits=BlockingSpec(
-        ms=lambda args: _asked(args).ms,
+        ms=lambda args: _parse_options(args).ms,
         keys=_keys,
-        served=lambda db, args: MANY if _found(db, _asked(args)) else 0,
-        rivals=lambda args: object(),
-        settled=_settled,
+        servable=lambda db, args: MANY if _found(db, _parse_options(args)) else 0,
+        contention_group=lambda args: object(),
+        resolve_arguments=_resolve_last_ids,
         scripts=False,
     ),
     summary="Returns the entries of streams behind some IDs, or waits for some",
 )  # fmt: skip
 def xread(db: Keyspace, args: Args) -> Reply:
     """XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"""
-    reading = _asked(args)
+    reading = _parse_options(args)
     found = _found(db, reading)
     if not found:
         return NULL_ARRAY
@@ -172,9 +172,9 @@ def xread(db: Keyspace, args: Args) -> Reply:
 # -- with a group --
 
 
-def _served(db: Keyspace, args: Args) -> int:
+def _servable(db: Keyspace, args: Args) -> int:
     """Return how many clients with this XREADGROUP could be served; history reads always can."""
-    reading = _asked(args)
+    reading = _parse_options(args)
     assert reading.group is not None
     served = 0
     for key, id in zip(reading.keys, _after(db, reading), strict=True):
@@ -190,9 +190,9 @@ def _served(db: Keyspace, args: Args) -> int:
     return served
 
 
-def _changed(db: Keyspace, args: Args, failure: Failure) -> Failure:
+def _unblock_error(db: Keyspace, args: Args, failure: Failure) -> Failure:
     """Return the error for a blocked client whose stream or group has been deleted."""
-    there = all(isinstance(db.value(key), Stream) for key in _asked(args).keys)
+    there = all(isinstance(db.value(key), Stream) for key in _parse_options(args).keys)
     return _GROUP_GONE if there else _KEY_GONE
 
 
@@ -218,10 +218,10 @@ def _old(
     assert consumer is not None
     found: list[Reply] = []
     for each, _ in [*islice(consumer.pending.between(id + 1), reading.most)]:
-        fields, times = stream.get(each), group.having(each)[2]
+        fields, times = stream.get(each), group.delivery_of(each)[2]
         if fields is not None:
             group.assign(each, (reading.consumer, db.time_ms, times + 1))
-        found.append([written(each), NULL_ARRAY if fields is None else fields])
+        found.append([format_id(each), NULL_ARRAY if fields is None else fields])
     return found
 
 
@@ -229,18 +229,18 @@ def _old(
     "XREADGROUP", -7, "write blocking movablekeys", since="5.0.0", group="stream", level=1,
     find=_keys,
     waits=BlockingSpec(
-        ms=lambda args: _asked(args).ms,
+        ms=lambda args: _parse_options(args).ms,
         keys=_keys,
-        served=_served,
-        rivals=lambda args: _asked(args).group,
-        changed=_changed,
+        servable=_servable,
+        contention_group=lambda args: _parse_options(args).group,
+        error_while_blocked=_unblock_error,
         scripts=False,
     ),
     summary="Returns entries of streams that nobody else of a group gets, or waits for some",
 )  # fmt: skip
 def xreadgroup(db: Keyspace, args: Args) -> Reply:
     """XREADGROUP GROUP group consumer [COUNT n] [BLOCK ms] [NOACK] STREAMS key ... id ..."""
-    reading = _asked(args)
+    reading = _parse_options(args)
     assert reading.group is not None
     found: list[Reply] = []
     for key, id in zip(reading.keys, _after(db, reading), strict=True):
@@ -250,7 +250,7 @@ def xreadgroup(db: Keyspace, args: Args) -> Reply:
             continue
         stream = db.writable(key, Stream)
         group = stream.groups[reading.group]
-        see(db, key, group, reading.consumer)
+        touch_consumer(db, key, group, reading.consumer)
         if id == NEW:
             found.append((key, _new(db, stream, group, reading)))
         else:

@@ -9,7 +9,13 @@ from typing import NamedTuple
 from comitia.machines.redis.arguments import NO_SUCH_KEY, SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.stream_index import HIGHEST, id_of, lower_end, upper_end, written
+from comitia.machines.redis.types.stream_index import (
+    HIGHEST,
+    format_id,
+    id_of,
+    lower_end,
+    upper_end,
+)
 from comitia.machines.redis.types.streams import Fields, Stream
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply
 
@@ -35,7 +41,7 @@ _SEQUENCE = (1 << 64) - 1
 
 def entries(found: Iterable[tuple[int, Fields]]) -> list[Reply]:
     """Format stream entries for a reply."""
-    return [[written(id), fields] for id, fields in found]
+    return [[format_id(id), fields] for id, fields in found]
 
 
 class TrimOptions(NamedTuple):
@@ -129,7 +135,7 @@ def xadd(db: Keyspace, args: Args) -> Reply:
     db.wrote(args[1], stream)
     if trimmed:
         db.note("xtrim", args[1])
-    return written(id)
+    return format_id(id)
 
 
 @commands.command(

@@ -110,7 +110,7 @@ def get_all(db: Keyspace, several: Sequence[Args]) -> Sequence[Reply]:
 
 _STRINGS = frozenset({bytes, type(None)})
 
-ALIKE: Mapping[bytes, tuple[int, Callable[[Keyspace, Sequence[Args]], Sequence[Reply]]]] = {
+BATCHED: Mapping[bytes, tuple[int, Callable[[Keyspace, Sequence[Args]], Sequence[Reply]]]] = {
     b"SET": (3, set_all),
     b"GET": (2, get_all),
 }
@@ -305,7 +305,7 @@ def setrange(db: Keyspace, args: Args) -> Reply:
     return len(value)
 
 
-LCS_ROOM = 512 << 20
+LCS_MEMORY = 512 << 20
 """Redis' memory limit for LCS, whose table needs 4 bytes for each pair of positions."""
 _NO_STRINGS = Failure("ERR The specified keys must contain string values")
 _LEN_AND_IDX = Failure("ERR If you want both the length and indexes, please just use IDX.")
@@ -337,7 +337,7 @@ def lcs(db: Keyspace, args: Args) -> Reply:
             return SYNTAX_ERROR
     if {b"LEN", b"IDX"} <= flags:
         return _LEN_AND_IDX
-    if 4 * (len(a) + 1) * (len(b) + 1) > LCS_ROOM:
+    if 4 * (len(a) + 1) * (len(b) + 1) > LCS_MEMORY:
         return _TOO_MANY_PAIRS
     if b"LEN" in flags:
         return subsequences.length(a, b)

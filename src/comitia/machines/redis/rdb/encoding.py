@@ -60,13 +60,13 @@ def checksum(data: bytes, before: bytes = b"") -> bytes:
     return crc.to_bytes(8, "little")
 
 
-def sealed(content: bytes, version: int = VERSION) -> bytes:
+def add_trailer(content: bytes, version: int = VERSION) -> bytes:
     """Append the version and checksum of a DUMP payload.  Redis refuses versions above its own."""
     content += version.to_bytes(2, "little")
     return content + checksum(content)
 
 
-def opened(payload: bytes, latest: int | None = None) -> bytes:
+def strip_trailer(payload: bytes, latest: int | None = None) -> bytes:
     """Verify and strip a payload's trailer; raise CommandError if damaged or above `latest`."""
     version = int.from_bytes(payload[-10:-8], "little")
     later = latest is not None and version > latest
@@ -158,10 +158,10 @@ class RdbDecoder:
         self.unpacked += size
         if self.unpacked > self._most:
             raise ValueTooLarge(f"more than {self._most} bytes are packed into it")
-        return _unpacked(self.take(packed), size)
+        return _decompress_lzf(self.take(packed), size)
 
 
-def _unpacked(data: bytes, size: int) -> bytes:
+def _decompress_lzf(data: bytes, size: int) -> bytes:
     """Decompress LZF `data`, which must result in `size` bytes."""
     out, at = bytearray(), 0
     while at < len(data):

@@ -31,10 +31,10 @@ def _entry(element: bytes | int) -> bytes:
         head = (0xE000 | size).to_bytes(2, "big")
     else:
         head = b"\xf0" + size.to_bytes(4, "little")
-    return head + element + _behind(len(head) + size)
+    return head + element + _back_length(len(head) + size)
 
 
-def _behind(size: int) -> bytes:
+def _back_length(size: int) -> bytes:
     """Return the back-length that follows a listpack entry of `size` bytes."""
     rest = [size & 127]
     while size := size >> 7:
@@ -42,7 +42,7 @@ def _behind(size: int) -> bytes:
     return bytes((rest[-1], *(each | 128 for each in rest[-2::-1])))
 
 
-def unpacked(data: bytes) -> Iterator[bytes]:
+def read_listpack(data: bytes) -> Iterator[bytes]:
     """Return the elements of a listpack, integers as text."""
     at = 6
     while (first := data[at]) != 0xFF:
@@ -62,11 +62,11 @@ def unpacked(data: bytes) -> Iterator[bytes]:
             element, at = _integer(data, at + 1, (2, 3, 4, 8)[first - 0xF1])
         else:
             raise ValueError(f"no entry of a listpack begins with {first}")
-        at += len(_behind(at - start))
+        at += len(_back_length(at - start))
         yield element
 
 
-def unzipped(data: bytes) -> Iterator[bytes]:
+def read_ziplist(data: bytes) -> Iterator[bytes]:
     """Return the elements of a ziplist, the format before Redis 7."""
     at = 10
     while data[at] != 0xFF:
@@ -90,7 +90,7 @@ def unzipped(data: bytes) -> Iterator[bytes]:
 _WIDTHS = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
-def integers(data: bytes) -> Iterator[bytes]:
+def read_intset(data: bytes) -> Iterator[bytes]:
     """Return the members of an intset."""
     width, count = (int.from_bytes(data[at : at + 4], "little") for at in (0, 4))
     if width not in (2, 4, 8) or len(data) != 8 + width * count:

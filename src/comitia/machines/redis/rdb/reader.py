@@ -17,7 +17,7 @@ from comitia.machines.redis.rdb.values import (
     UnsupportedValue,
     is_readable,
     longest,
-    pass_module,
+    skip_module,
     value_of,
 )
 from comitia.machines.redis.types.container import Value
@@ -93,7 +93,7 @@ class RdbFile:
 
     def __init__(self, content: ByteSource) -> None:
         """Raises CorruptRdb if `content` does not begin with an RDB header."""
-        if not is_saved(content):
+        if not is_rdb(content):
             raise CorruptRdb(0, "it does not begin as a file of Redis or Valkey does")
         self._content = content
         self._reader = RdbDecoder(content, HEAD, MOST)
@@ -144,11 +144,11 @@ class RdbFile:
                     yield RdbLibrary(reader.string())
                 case Opcode.OF_MODULE:
                     reader.length()
-                    pass_module(reader)
+                    skip_module(reader)
                 case Opcode.OF_KEY:
                     for _ in range(reader.length()):
                         reader.take(4)
-                        pass_module(reader)
+                        skip_module(reader)
                 case _ if mark != ARRAY and not is_readable(mark):
                     raise self._unknown(mark)
                 case _:
@@ -174,7 +174,7 @@ class RdbFile:
     def _value(self, kind: int) -> Value | UnsupportedValue:
         reader = self._reader
         if kind == ARRAY:
-            _pass_array(reader)
+            _skip_array(reader)
             return UnsupportedValue("an array")
         begin, unpacked = reader.at, reader.unpacked
         try:
@@ -190,7 +190,7 @@ class RdbFile:
         return value
 
 
-def _pass_array(reader: RdbDecoder) -> None:
+def _skip_array(reader: RdbDecoder) -> None:
     """Skip an array: its position for insertions, and each index with a tag and an element."""
     count = reader.length()
     if reader.length():
@@ -203,6 +203,6 @@ def _pass_array(reader: RdbDecoder) -> None:
             reader.string()
 
 
-def is_saved(content: ByteSource) -> bool:
+def is_rdb(content: ByteSource) -> bool:
     """Return whether `content` begins with the header of an RDB file."""
     return _is_head(content[:HEAD]) is not None

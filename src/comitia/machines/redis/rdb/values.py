@@ -14,7 +14,7 @@ from math import isnan
 
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.rdb.encoding import VERSION, RdbDecoder, ValueTooLarge, length, string
-from comitia.machines.redis.rdb.listpacks import integers, listpack, unpacked, unzipped
+from comitia.machines.redis.rdb.listpacks import listpack, read_intset, read_listpack, read_ziplist
 from comitia.machines.redis.types.container import Value
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
@@ -25,9 +25,9 @@ from comitia.machines.sliced_work import sorted_in_runs
 
 _DOUBLE = struct.Struct("<d")
 _SEQUENCE = (1 << 64) - 1
-_TOGETHER = 100
+_NODE_ENTRIES = 100
 """The number of stream entries per listpack."""
-_DELETED, _ALIKE = 1, 2
+_DELETED, _SAME_FIELDS = 1, 2
 """Flags of a stream entry: it is deleted; it has the field names of its node's first entry."""
 NOBODY = b"(nobody)"
 """The placeholder consumer for pending entries that XNACK of Redis 8.8 left without an owner."""
@@ -41,11 +41,11 @@ class UnsupportedValue(ValueError):
 
 
 def version_of(content: bytes) -> int:
-    """Return the lowest RDB version that can hold `content`, a result of `dumped`."""
+    """Return the lowest RDB version that can hold `content`, a result of `encode_value`."""
     return {5: 8, 19: VERSION}.get(content[0], 6)
 
 
-def dumped(value: Value) -> bytes:
+def encode_value(value: Value) -> bytes:
     """Encode `value` as DUMP does, without version and checksum."""
     match value:
         case bytes():
@@ -70,7 +70,7 @@ def _strings(count: int, strings: Iterable[bytes]) -> bytes:
     return length(count) + b"".join(map(string, strings))
 
 
-def restored(content: bytes, level: int, most: int) -> Value:
+def decode_value(content: bytes, level: int, most: int) -> Value:
     """Decode a value from the content of a DUMP payload, decompressing at most `most` bytes.
 
     Raises ValueError, LookupError or OverflowError for a damaged value, UnsupportedValue for one
@@ -94,7 +94,7 @@ def is_readable(kind: int) -> bool:
 
 
 def value_of(reader: RdbDecoder, kind: int) -> Value:
-    """Read the next value, of the RDB type `kind`; raises the same errors as `restored`."""
+    """Read the next value, of the RDB type `kind`; raises the same errors as `decode_value`."""
     read = _READERS.get(kind)
     if read is None:
         raise ValueError(f"no value has type {kind}")
@@ -135,7 +135,7 @@ def _quicklist(reader: RdbDecoder) -> List:
     for _ in range(reader.length()):
         packed = reader.length() == 2
         node = reader.string()
-        elements += unpacked(node) if packed else [node]
+        elements += read_listpack(node) if packed else [node]
     return _list(elements)
 
 
@@ -157,7 +157,7 @@ def _sorted_set(members: list[tuple[bytes, float]]) -> SortedSet:
     return SortedSet.of(sorted_in_runs((score, name) for name, score in members))
 
 
-def _scored(reader: RdbDecoder) -> SortedSet:
+def _binary_sorted_set(reader: RdbDecoder) -> SortedSet:
     def score() -> float:
         value: float = _DOUBLE.unpack(reader.take(8))[0]
         return value
@@ -165,7 +165,7 @@ def _scored(reader: RdbDecoder) -> SortedSet:
     return _sorted_set([(reader.string(), score()) for _ in range(reader.length())])
 
 
-def _mortal(reader: RdbDecoder) -> Hash:
+def _expiring_hash(reader: RdbDecoder) -> Hash:
     """Read a hash in the format with field expiry; raise UnsupportedValue if a field expires."""
     reader.take(8)  # the first deadline
     made = Hash()
@@ -173,31 +173,31 @@ def _mortal(reader: RdbDecoder) -> Hash:
     for _ in range(reader.length()):
         expiring |= reader.length() > 0
         made.put(reader.string(), reader.string())
-    return _lasting(made, expiring)
+    return _unless_expiring(made, expiring)
 
 
-def _mortal_listpack(reader: RdbDecoder) -> Hash:
+def _expiring_listpack_hash(reader: RdbDecoder) -> Hash:
     reader.take(8)
-    words = unpacked(reader.string())
+    words = read_listpack(reader.string())
     made = Hash()
     expiring = False
     for name, value, moment in zip(words, words, words, strict=True):
         expiring |= moment != b"0"
         made.put(name, value)
-    return _lasting(made, expiring)
+    return _unless_expiring(made, expiring)
 
 
-def _mortal_by_field(reader: RdbDecoder) -> Hash:
+def _expiring_valkey_hash(reader: RdbDecoder) -> Hash:
     """Read a hash in Valkey's format with field expiry; raise UnsupportedValue if one expires."""
     made = Hash()
     expiring = False
     for _ in range(reader.length()):
         made.put(reader.string(), reader.string())
         expiring |= reader.take(8) != b"\xff" * 8
-    return _lasting(made, expiring)
+    return _unless_expiring(made, expiring)
 
 
-def _lasting(made: Hash, expiring: bool) -> Hash:
+def _unless_expiring(made: Hash, expiring: bool) -> Hash:
     if expiring:
         raise UnsupportedValue(EXPIRING_FIELDS)
     return made
@@ -206,7 +206,7 @@ def _lasting(made: Hash, expiring: bool) -> Hash:
 _MODULE_STRING, _MODULE_SIZES = 5, {3: 4, 4: 8}
 
 
-def pass_module(reader: RdbDecoder) -> None:
+def skip_module(reader: RdbDecoder) -> None:
     """Skip the data that a module has written."""
     while part := reader.length():
         if part in _MODULE_SIZES:
@@ -223,7 +223,7 @@ _LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 def _module(reader: RdbDecoder) -> Value:
     id = reader.length() >> 10  # the module's version follows its name
     name = "".join(_LETTERS[id >> shift & 63] for shift in range(48, -1, -6))
-    pass_module(reader)
+    skip_module(reader)
     raise UnsupportedValue(f"a value of the module type {name}")
 
 
@@ -237,7 +237,7 @@ def _id(id: int) -> bytes:
 def _stream(stream: Stream) -> Iterator[bytes]:
     entries = stream.between(0)
     nodes = []
-    while some := [*islice(entries, _TOGETHER)]:
+    while some := [*islice(entries, _NODE_ENTRIES)]:
         nodes.append(string(some[0][0].to_bytes(16, "big")) + string(listpack(_node(some))))
     yield length(len(nodes))
     yield from nodes
@@ -268,7 +268,7 @@ def _node(entries: list[tuple[int, tuple[bytes, ...]]]) -> Iterator[bytes | int]
     yield 0
     for id, each in entries:
         alike = each[::2] == names
-        yield _ALIKE if alike else 0
+        yield _SAME_FIELDS if alike else 0
         yield _signed((id >> 64) - (first >> 64))
         yield _signed((id & _SEQUENCE) - (first & _SEQUENCE))
         if alike:
@@ -287,7 +287,7 @@ def _signed(number: int) -> int:
 
 def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
     """Yield the ID and the fields of each live entry in a stream node whose base ID is `first`."""
-    words = unpacked(node)
+    words = read_listpack(node)
 
     def number() -> int:
         return int(next(words, b""))
@@ -298,7 +298,7 @@ def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
     for _ in range(count):
         flags = number()
         ms, sequence = ((first >> 64) + number()) & _SEQUENCE, (first + number()) & _SEQUENCE
-        if flags & _ALIKE:
+        if flags & _SAME_FIELDS:
             fields = [each for name in names for each in (name, next(words, b""))]
         else:
             fields = [*islice(words, 2 * number())]
@@ -307,7 +307,7 @@ def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
             yield ms << 64 | sequence, fields
 
 
-def _grown(number: int) -> int:
+def _checked_counter(number: int) -> int:
     """Return a count or time; raise ValueError if it is large enough to overflow later."""
     if number >= 1 << 62:
         raise ValueError(f"{number} is no count and no time")
@@ -322,7 +322,7 @@ _STREAMS = {15: 1, 19: 2, 21: 3, 26: 4, 27: 5}
 """The versions of the stream format, by type."""
 
 
-def _streamed(version: int) -> Callable[[RdbDecoder], Stream]:
+def _stream_reader(version: int) -> Callable[[RdbDecoder], Stream]:
     return lambda reader: _read_stream(reader, version)
 
 
@@ -340,16 +340,18 @@ def _read_stream(reader: RdbDecoder, version: int) -> Stream:
     made.last, made.added = last, count
     if version > 1:
         _read_id(reader)
-        made.deleted, made.added = _read_id(reader), _grown(reader.length())
+        made.deleted, made.added = _read_id(reader), _checked_counter(reader.length())
     for _ in range(reader.length()):
         name, last = reader.string(), _read_id(reader)
         read = reader.length() if version > 1 else _SEQUENCE
         if name in made.groups:
             raise ValueError("a group is there twice")
-        made.groups[name] = ConsumerGroup(last, UNKNOWN if read == _SEQUENCE else _grown(read))
+        made.groups[name] = ConsumerGroup(
+            last, UNKNOWN if read == _SEQUENCE else _checked_counter(read)
+        )
         _read_pending(reader, made.groups[name], version)
     if version > 3:
-        _pass_producers(reader)
+        _skip_producers(reader)
     return made
 
 
@@ -360,24 +362,24 @@ def _read_pending(reader: RdbDecoder, group: ConsumerGroup, version: int) -> Non
         return int.from_bytes(reader.take(16), "big")
 
     def ms() -> int:
-        return _grown(int.from_bytes(reader.take(8), "little"))
+        return _checked_counter(int.from_bytes(reader.take(8), "little"))
 
-    delivered = {id(): (ms(), _grown(reader.length())) for _ in range(reader.length())}
+    delivered = {id(): (ms(), _checked_counter(reader.length())) for _ in range(reader.length())}
     for _ in range(reader.length()):
         name = reader.string()
-        group.see(name, ms())
+        group.touch(name, ms())
         if version > 2:
             reader.take(8)  # the time of its last delivery
         for _ in range(reader.length()):
             group.assign(each := id(), (name, *delivered.pop(each)))
     for _ in range(reader.length() if version > 4 else 0):
-        group.see(NOBODY, 0)
+        group.touch(NOBODY, 0)
         group.assign(each := id(), (NOBODY, *delivered.pop(each)))
     if delivered:
         raise ValueError("nobody has an entry that was delivered")
 
 
-def _pass_producers(reader: RdbDecoder) -> None:
+def _skip_producers(reader: RdbDecoder) -> None:
     """Skip the producer IDs with which Redis 8.6 deduplicates stream entries."""
     reader.length(), reader.length()
     for _ in range(reader.length()):
@@ -393,20 +395,20 @@ _READERS: dict[int, Callable[[RdbDecoder], Value]] = {
     1: lambda reader: _list(_counted(reader)),
     2: lambda reader: Set.of(_counted(reader)),
     4: lambda reader: _hash(_counted(reader, 2)),
-    5: _scored,
-    10: lambda reader: _list(unzipped(reader.string())),
-    11: lambda reader: Set.of(integers(reader.string())),
-    12: lambda reader: _sorted(unzipped(reader.string())),
-    13: lambda reader: _hash(unzipped(reader.string())),
-    14: lambda reader: _list([each for node in _counted(reader) for each in unzipped(node)]),
-    16: lambda reader: _hash(unpacked(reader.string())),
-    17: lambda reader: _sorted(unpacked(reader.string())),
+    5: _binary_sorted_set,
+    10: lambda reader: _list(read_ziplist(reader.string())),
+    11: lambda reader: Set.of(read_intset(reader.string())),
+    12: lambda reader: _sorted(read_ziplist(reader.string())),
+    13: lambda reader: _hash(read_ziplist(reader.string())),
+    14: lambda reader: _list([each for node in _counted(reader) for each in read_ziplist(node)]),
+    16: lambda reader: _hash(read_listpack(reader.string())),
+    17: lambda reader: _sorted(read_listpack(reader.string())),
     18: _quicklist,
     7: _module,
-    22: _mortal_by_field,
-    20: lambda reader: Set.of(unpacked(reader.string())),
-    24: _mortal,
-    25: _mortal_listpack,
-    **{kind: _streamed(version) for kind, version in _STREAMS.items()},
+    22: _expiring_valkey_hash,
+    20: lambda reader: Set.of(read_listpack(reader.string())),
+    24: _expiring_hash,
+    25: _expiring_listpack_hash,
+    **{kind: _stream_reader(version) for kind, version in _STREAMS.items()},
 }
 """The decoding function for each RDB type number."""

@@ -47,7 +47,7 @@ class ScriptCallStats:
         return self._runs.popleft() if self._runs else []
 
 
-def noted(command: Command) -> Function:
+def with_call_stats(command: Command) -> Function:
     """Wrap the function of `command`, if it runs a script, so that it starts a new record."""
     function = command.function
     if command.group != "scripting" or command.find is None:

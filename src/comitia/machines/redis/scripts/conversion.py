@@ -24,7 +24,7 @@ STATUS, FAILED, REFUSED, STOPPED = 1, 2, 3, 4
 the abort of the script.
 """
 
-Shown = Any
+LuaValue = Any
 """A value that lupa passes on unchanged (bytes, a number, False or a Lua table), or a pair with one
 of the codes above.
 """
@@ -37,7 +37,7 @@ class ReplyConverter:
         """`table` converts a list or a dictionary into a Lua table."""
         self._table = table
 
-    def show(self, reply: Reply, version: int) -> Shown:
+    def to_lua(self, reply: Reply, version: int) -> LuaValue:
         """Return the value that `redis.call` returns, or would raise, for `reply`."""
         if isinstance(reply, Failure):
             return reply.text.encode("utf-8", "surrogateescape"), FAILED

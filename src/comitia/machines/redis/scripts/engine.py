@@ -15,9 +15,15 @@ from collections.abc import Callable, Sequence
 from pkgutil import get_data
 from typing import Any, NamedTuple
 
-from comitia.machines.redis.acl import AclUser, denied
+from comitia.machines.redis.acl import AclUser, check_permission
 from comitia.machines.redis.arguments import CommandError, database
-from comitia.machines.redis.command_spec import TOO_MUCH, TOO_NEW, Command, CommandTable, text_of
+from comitia.machines.redis.command_spec import (
+    OUT_OF_MEMORY,
+    TOO_NEW,
+    Command,
+    CommandTable,
+    text_of,
+)
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.keyspace_events import KeyspaceNotifier
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
@@ -38,23 +44,23 @@ from comitia.machines.redis.scripts.struct_library import (
     from_float,
     numbers,
     pack,
+    returning_errors,
     size_of,
-    told,
     unpack,
 )
-from comitia.machines.redis.scripts.tail_calls import framed
+from comitia.machines.redis.scripts.tail_calls import without_tail_calls
 from comitia.machines.reply import OK, Failure, Reply, TypedReply
 
 STEPS = 100_000_000
 """The most instructions that a script may execute: an empty loop ends after 0.3 s."""
-WAYS = 10**10
+MATCH_BUDGET = 10**10
 """A script's budget for pattern matching in C, in worst-case steps: see `patterns.lua`."""
 CALLS = 200_000
 """A script's budget for commands: each costs 1, plus 1 for every eight arguments or results."""
 MEMORY = 128 << 20
 """The most memory that a script may use, in bytes."""
-FUSE = 4 * MEMORY
-"""The interpreter's hard memory limit.  Converting a reply must never reach it: see `_large`."""
+HARD_MEMORY_LIMIT = 4 * MEMORY
+"""The interpreter's hard memory limit.  `_convert_reply` must never reach it."""
 LONGEST = 64 << 20
 """The greatest length of a string that one call may create, in bytes."""
 DEEPEST = 100
@@ -85,7 +91,7 @@ class CompiledScript(NamedTuple):
     function: Any
     reads: bool | None
     """Whether its shebang line has the flag `no-writes`; None if there is no such line."""
-    greedy: bool
+    allow_oom: bool
     """Whether its shebang line has the flag `allow-oom`."""
 
 
@@ -117,32 +123,34 @@ class LuaEngine:
             register_builtins=False,
             attribute_filter=_deny,
             unpack_returned_tuples=True,
-            max_memory=FUSE,
+            max_memory=HARD_MEMORY_LIMIT,
         )
-        self._show = ReplyConverter(lua.table_from)
+        self._converter = ReplyConverter(lua.table_from)
         self._db: Any = None  # the keyspace, while a script runs
         self._only_reads = False
-        self._left = self._level = 0
-        self._notices: KeyspaceNotifier | None = None
+        self._budget = self._level = 0
+        self._notifier: KeyspaceNotifier | None = None
         self._calls: ScriptCallStats | None = None
         self._caller: AclUser | None = None
-        self._tight = False
+        self._memory_full = False
         self._version = 2
         self._random: int | None = None
         self._scripts: dict[bytes, CompiledScript] = {}
-        self._told: list[Any] = []
-        self._broken: BaseException | None = None
+        self._emitted: list[Any] = []
+        self._host_error: BaseException | None = None
         functions = {
-            "invoke": self._invoke, "invoke_many": self._invoke_many, "emit": self._tell,
+            "invoke": self._invoke, "invoke_many": self._invoke_many, "emit": self._emit,
             "setresp": self._set_version, "knows": self._knows, "allows": self._allows, "log": _log,
-            "random": self._draw, "randomseed": self._seed, "sha1hex": name_of, "framed": framed,
-            "pack": told(pack), "unpack": told(unpack), "size": told(size_of),
-            "as_float": as_float, "from_float": from_float, "numbers": numbers, "bit": told(bits),
+            "random": self._draw, "randomseed": self._seed, "sha1hex": name_of,
+            "framed": without_tail_calls, "pack": returning_errors(pack),
+            "unpack": returning_errors(unpack), "size": returning_errors(size_of),
+            "as_float": as_float, "from_float": from_float, "numbers": numbers,
+            "bit": returning_errors(bits),
             "kilobytes": self._kilobytes,
             "bits": lua.table_from([name.encode() for name in BITS]),
         }  # fmt: skip
         limits = {
-            "steps": STEPS, "ways": WAYS, "kilobytes": MEMORY >> 10, "longest": LONGEST,
+            "steps": STEPS, "ways": MATCH_BUDGET, "kilobytes": MEMORY >> 10, "longest": LONGEST,
             "deepest": DEEPEST, "elements": ELEMENTS,
             "too_long": TOO_LONG, "too_large": TOO_LARGE,
             "version": VERSION.encode(), "version_number": VERSION_NUMBER,
@@ -162,8 +170,8 @@ class LuaEngine:
         self._run, self._run_quick = engine[b"run"], engine[b"quick"]
         self._compile, self._compile_library = engine[b"compiled"], engine[b"library"]
         self._find_functions, self._call = engine[b"functions"], engine[b"call"]
-        self._raise, self._raised = engine[b"raised"], False
-        self.alias: Callable[[], None] = engine[b"alias"]
+        self._enable_level_2, self._at_level_2 = engine[b"raised"], False
+        self.enable_level_3: Callable[[], None] = engine[b"alias"]
         """Defines the global `server`, Valkey's alias of `redis`."""
 
     def _kilobytes(self, _: bytes) -> float:
@@ -222,7 +230,7 @@ class LuaEngine:
 
         If `reads`, the script may not call commands that write.
         """
-        self._begin(db, reads, script.greedy)
+        self._begin(db, reads, script.allow_oom)
         if len(args) <= FEW:
             returned = self._run_quick(script.function, script.name, keys, *args)
         else:
@@ -230,27 +238,27 @@ class LuaEngine:
             returned = self._run(script.function, script.name, keys, given)
         return self._finish(returned)
 
-    def _begin(self, db: Keyspace | None, reads: bool, greedy: bool = False) -> None:
-        self._db, self._only_reads, self._left, self._version = db, reads, CALLS, 2
+    def _begin(self, db: Keyspace | None, reads: bool, allow_oom: bool = False) -> None:
+        self._db, self._only_reads, self._budget, self._version = db, reads, CALLS, 2
         self._level = 0 if db is None else db.databases.cluster.level
-        if self._level > 1 and not self._raised:
-            self._raise()
-            self._raised = True
-        self._notices = None if db is None else db.databases.notices
+        if self._level > 1 and not self._at_level_2:
+            self._enable_level_2()
+            self._at_level_2 = True
+        self._notifier = None if db is None else db.databases.notifier
         self._calls = None if db is None else db.databases.calls
         self._caller = None if db is None else db.databases.caller
-        self._tight = db is not None and db.databases.tight and not greedy
+        self._memory_full = db is not None and db.databases.memory_full and not allow_oom
 
     def _finish(self, returned: Any) -> Reply:
         """Return the reply for the value that a script has `returned`."""
         self._db = self._random = None
-        if self._broken is not None:
-            broken, self._broken = self._broken, None
+        if self._host_error is not None:
+            broken, self._host_error = self._host_error, None
             raise broken
         if type(returned) is int or type(returned) is bytes:
             return returned
-        told, self._told = self._told, []
-        values = iter((*told, *(returned if type(returned) is tuple else (returned,))))
+        parts, self._emitted = self._emitted, []
+        values = iter((*parts, *(returned if type(returned) is tuple else (returned,))))
         return result(next(values), values)
 
     # -- libraries of functions --
@@ -262,12 +270,12 @@ class LuaEngine:
             raise CommandError(Failure(f"ERR Error compiling function: {text_of(run[1])}"))
         self._begin(None, True)
         returned = self._find_functions(run)
-        found, *told = returned if isinstance(returned, tuple) else (returned,)
+        found, *parts = returned if isinstance(returned, tuple) else (returned,)
         if found is None:
-            raise CommandError(Failure(f"ERR Error registering functions: {text_of(told[0])}"))
+            raise CommandError(Failure(f"ERR Error registering functions: {text_of(parts[0])}"))
         functions = [
             LibraryFunction(name, description or None, frozenset(flags.decode().split(",")))
-            for name, description, flags in zip(*[iter(told)] * 3, strict=True)
+            for name, description, flags in zip(*[iter(parts)] * 3, strict=True)
         ]
         return Library(text, run, {each.name: each for each in functions})
 
@@ -299,8 +307,8 @@ class LuaEngine:
             count = len(args)
             if not count:
                 return NO_ARGUMENTS
-            self._left -= 1 if count < 8 else 1 + (count >> 3)
-            if self._left < 0:
+            self._budget -= 1 if count < 8 else 1 + (count >> 3)
+            if self._budget < 0:
                 return TOO_LONG, STOPPED
             found = self._quick.get(args[0])
             if found is None:
@@ -308,46 +316,46 @@ class LuaEngine:
             else:
                 function, least, most, writes, level = found
                 if not least <= count <= most:
-                    reply = _MISCALLED
+                    reply = _WRONG_ARITY
                 elif writes and self._only_reads:
                     reply = _ONLY_READS
                 elif level > self._level:
                     reply = TOO_NEW
                 elif self._caller is not None and (denial := self._denies(self._caller, args)):
                     reply = denial
-                elif writes and self._tight and self._lacks_room(args):
-                    reply = TOO_MUCH
+                elif writes and self._memory_full and self._exceeds_maxmemory(args):
+                    reply = OUT_OF_MEMORY
                 else:
                     if self._calls is not None:
                         self._calls.note(self._db.number, args)
                     reply = function(self._db, args)
-                    if self._notices is not None:
-                        self._notices.done(args)
+                    if self._notifier is not None:
+                        self._notifier.done(args)
         except CommandError as refusal:
             reply = refusal.failure
         except BaseException as error:  # keep it for `_finish`: the script could catch it
-            self._broken = error
+            self._host_error = error
             raise
         if type(reply) is int or (type(reply) is bytes and len(reply) < SMALL):
             return reply
         if reply is None:
             return False if self._version == 2 else None
-        return (b"OK", STATUS) if reply is OK else self._large(reply)
+        return (b"OK", STATUS) if reply is OK else self._convert_reply(reply)
 
     def _invoke_many(self, args: Any) -> Any:
         return self._invoke(*args.values())
 
-    def _large(self, reply: Reply) -> Any:
+    def _convert_reply(self, reply: Reply) -> Any:
         """Convert a reply for Lua; abort the script if that exceeds its budget or its memory."""
         elements, size = _measure(reply)
-        self._left -= elements >> 3
-        if self._left < 0:
+        self._budget -= elements >> 3
+        if self._budget < 0:
             return TOO_LONG, STOPPED
         if self._lua.get_memory_used() + size > MEMORY:
             self._lua.gccollect()
             if self._lua.get_memory_used() + size > MEMORY:
                 return TOO_LARGE, STOPPED
-        return self._show.show(reply, self._version)
+        return self._converter.to_lua(reply, self._version)
 
     def _execute_other(self, args: tuple[bytes, ...]) -> Reply:
         """Execute a command without a fast path: a subcommand, odd spelling, or an invalid one."""
@@ -356,17 +364,17 @@ class LuaEngine:
         if command is not None and command.subcommands and len(args) > 1:
             command = command.subcommands.get(args[1].upper())
         if command is None:
-            return self._answer_for_door(db, name, args)
+            return self._run_frontend_command(db, name, args)
         if not command.fits(len(args)):
-            return _MISCALLED
+            return _WRONG_ARITY
         if "noscript" in command.flags:
             return _NOT_ALLOWED
         if command.writes and self._only_reads:
             return _ONLY_READS
         if self._caller is not None and (denial := self._denies(self._caller, args)):
             return denial
-        if command.writes and self._tight and self._lacks_room(args):
-            return TOO_MUCH
+        if command.writes and self._memory_full and self._exceeds_maxmemory(args):
+            return OUT_OF_MEMORY
         if self._calls is not None:
             self._calls.note(db.number, args)
         return self._execute_any(db, args)
@@ -375,26 +383,26 @@ class LuaEngine:
         """Return the error if the ACL forbids `caller` this command; otherwise None."""
         command = self._commands.find(args)
         assert isinstance(command, Command), "looked at before"
-        why = denied(caller, command, args)
+        why = check_permission(caller, command, args)
         return None if why is None else _DENIED[why.reason]
 
-    def _lacks_room(self, args: Sequence[bytes]) -> bool:
+    def _exceeds_maxmemory(self, args: Sequence[bytes]) -> bool:
         """Return whether this write must be refused because maxmemory is reached.
 
         Once one write is allowed, all later ones are: half a script would be worse.
         """
         command = self._commands.find(args)
-        self._tight = isinstance(command, Command) and "denyoom" in command.flags
-        return self._tight
+        self._memory_full = isinstance(command, Command) and "denyoom" in command.flags
+        return self._memory_full
 
-    def _answer_for_door(self, db: Keyspace, name: bytes, args: tuple[bytes, ...]) -> Reply:
+    def _run_frontend_command(self, db: Keyspace, name: bytes, args: tuple[bytes, ...]) -> Reply:
         """Answer a script's call of a command that belongs to the front end, such as TIME."""
-        if name in _DOORS:
+        if name in _NOT_FOR_SCRIPTS:
             return _NOT_ALLOWED
         if name not in _ARITIES:
             return _UNKNOWN
         if len(args) not in _ARITIES[name]:
-            return _MISCALLED
+            return _WRONG_ARITY
         if name == b"TIME":  # the time stands still during a script, as do the deadlines of keys
             seconds, ms = divmod(db.now_ms, 1000)
             return [b"%d" % seconds, b"%d" % (ms * 1000)]
@@ -406,7 +414,7 @@ class LuaEngine:
     def _knows(self, name: bytes) -> bool:
         """Return whether a command of this name exists."""
         name = name.upper()
-        return self._commands.get(name) is not None or name in _ARITIES or name in _DOORS
+        return self._commands.get(name) is not None or name in _ARITIES or name in _NOT_FOR_SCRIPTS
 
     def _allows(self, *args: Any) -> bool:
         """Implement `redis.acl_check_cmd` for a known command, whose arguments may be invalid."""
@@ -418,24 +426,26 @@ class LuaEngine:
         if command is not None and command.subcommands and len(words) > 1:
             command = command.subcommands.get(words[1].upper(), command)
         if command is None:  # a command of the front end
-            categories = next((each for each, names in _OTHERS.items() if name in names), ())
+            categories = next(
+                (each for each, names in _FRONTEND_CATEGORIES.items() if name in names), ()
+            )
             return any(rules.permits(name.decode("latin-1"), categories) for rules in caller.each)
         if command.fits(len(words)):
-            return denied(caller, command, words) is None
+            return check_permission(caller, command, words) is None
         return any(rules.runs(command) and rules.keys == (b"*",) for rules in caller.each)
 
     def _set_version(self, version: int) -> None:
         """Implement `redis.setresp`: choose the RESP version of the replies that follow."""
         self._version = version
 
-    def _tell(self, *values: Any) -> None:
+    def _emit(self, *values: Any) -> None:
         """Collect a part of a result that is too large for one return from Lua."""
-        self._told += values
+        self._emitted += values
 
     def _draw(self) -> int:
         """Return the next number for `math.random`; after `randomseed`, the same as in Redis."""
         if self._random is None:
-            self._random = self._db.databases.dice.below(1 << 48)
+            self._random = self._db.databases.rng.below(1 << 48)
         self._random = (self._random * 0x5DEECE66D + 0xB) & 0xFFFFFFFFFFFF
         return (self._random >> 17) % 0x7FFFFFFF
 
@@ -451,13 +461,13 @@ _DENIED = {
     ),
     "channel": Failure("ERR The user executing the script can't publish to the channel mentioned"),
 }
-_MISCALLED = Failure("ERR Wrong number of args calling Redis command from script")
+_WRONG_ARITY = Failure("ERR Wrong number of args calling Redis command from script")
 _NOT_ALLOWED = Failure("ERR This Redis command is not allowed from script")
 _NO_BLOCK = "is not allowed with BLOCK option from scripts"
 _ONLY_READS = Failure("ERR Write commands are not allowed from read-only scripts.")
 _UNKNOWN = Failure("ERR Unknown Redis command called from script")
 _ARITIES = {b"TIME": (1,), b"SELECT": (2,), b"ECHO": (2,), b"PING": (1, 2)}
-_DOORS = frozenset(
+_NOT_FOR_SCRIPTS = frozenset(
     b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN "  # these commands wait
     b"ACL AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DEBUG DISCARD EXEC FAILOVER HELLO "
     b"INFO LATENCY MODULE MONITOR MULTI PSUBSCRIBE PSYNC PUNSUBSCRIBE QUIT READONLY READWRITE "
@@ -465,7 +475,7 @@ _DOORS = frozenset(
     b"UNSUBSCRIBE UNWATCH WAIT WATCH".split()
 )
 
-_OTHERS = {
+_FRONTEND_CATEGORIES = {
     ("connection", "fast"): frozenset(b"AUTH ECHO HELLO PING QUIT RESET SELECT".split()),
     ("connection", "slow"): frozenset(b"CLIENT COMMAND READONLY READWRITE WAIT".split()),
     ("transaction", "fast"): frozenset(b"DISCARD MULTI UNWATCH WATCH".split()),
@@ -475,7 +485,7 @@ _OTHERS = {
     ),
     ("dangerous", "slow"): frozenset((b"INFO",)),
     ("fast",): frozenset((b"TIME",)),
-    ("admin", "dangerous", "slow"): _DOORS,
+    ("admin", "dangerous", "slow"): _NOT_FOR_SCRIPTS,
 }
 """The ACL categories of the front end's commands; the last entry is the default."""
 

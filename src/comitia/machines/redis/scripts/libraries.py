@@ -44,9 +44,8 @@ class LibraryRegistry:
     def __init__(self) -> None:
         self.texts: dict[bytes, bytes] = {}
         self._loaded: dict[bytes, Library] = {}
-        self._owners: (
-            dict[bytes, tuple[Library, LibraryFunction]] | None
-        ) = {}  # by lower-case names
+        # by lower-case names
+        self._owners: dict[bytes, tuple[Library, LibraryFunction]] | None = {}
 
     def load(self, text: bytes, replace: bool, read: Callable[[bytes], Library]) -> bytes:
         """Add the library in `text`, which `read` loads; return its name.  Raises CommandError."""

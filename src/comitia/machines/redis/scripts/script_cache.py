@@ -66,7 +66,7 @@ class ScriptCache:
         return (
             chunk
             for place, shelf in enumerate(shelves, number)
-            for chunk in snapshot_chunks.cut(shelf, {}, place)  # type: ignore[arg-type]
+            for chunk in snapshot_chunks.encode_shard(shelf, {}, place)  # type: ignore[arg-type]
         )
 
     def restore(self, place: int, values: Mapping[bytes, Any]) -> None:

@@ -23,7 +23,7 @@ class BadArgument(Exception):
     """A library function rejects its arguments; the text is the error message for Lua."""
 
 
-def told(function: Callable[..., Any]) -> Callable[..., Any]:
+def returning_errors(function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap `function` so that BadArgument is returned as (None, message), which Lua raises."""
 
     def call(*args: Any) -> Any:
@@ -264,24 +264,24 @@ def _bits(values: Sequence[Any], place: int, name: str) -> int:
     return int.from_bytes(struct.pack("<d", number)[:4], "little")
 
 
-def _turned(bits: int, by: int) -> int:
+def _rotate_left(bits: int, by: int) -> int:
     return bits << by | bits >> (32 - by)
 
 
-_TOGETHER: dict[str, Callable[[int, int], int]] = {"band": and_, "bor": or_, "bxor": xor}
-_BY: dict[str, Callable[[int, int], int]] = {
+_VARIADIC: dict[str, Callable[[int, int], int]] = {"band": and_, "bor": or_, "bxor": xor}
+_SHIFTS: dict[str, Callable[[int, int], int]] = {
     "lshift": lambda bits, by: bits << by,
     "rshift": lambda bits, by: bits >> by,
     "arshift": lambda bits, by: (bits - (bits >> 31 << 32)) >> by,
-    "rol": _turned,
-    "ror": lambda bits, by: _turned(bits, 32 - by),
+    "rol": _rotate_left,
+    "ror": lambda bits, by: _rotate_left(bits, 32 - by),
 }
-_ALONE: dict[str, Callable[[int], int]] = {
+_UNARY: dict[str, Callable[[int], int]] = {
     "tobit": lambda bits: bits,
     "bnot": lambda bits: ~bits,
     "bswap": lambda bits: int.from_bytes(bits.to_bytes(4, "little"), "big"),
 }
-BITS = (*_TOGETHER, *_BY, *_ALONE, "tohex")
+BITS = (*_VARIADIC, *_SHIFTS, *_UNARY, "tohex")
 """The names of the functions in the library `bit`."""
 
 
@@ -293,12 +293,12 @@ def bits(name: bytes, *values: Any) -> Any:
         digits = _signed(_bits(values, 1, operation)) if len(values) > 1 else 8
         text = f"{first:08x}"[8 - min(abs(digits), 8) :]
         return (text.upper() if digits < 0 else text).encode()
-    if operation in _TOGETHER:
+    if operation in _VARIADIC:
         rest = [_bits(values, place, operation) for place in range(1, len(values))]
-        return _signed(reduce(_TOGETHER[operation], rest, first))
-    if operation in _BY:
-        return _signed(_BY[operation](first, _bits(values, 1, operation) & 31))
-    return _signed(_ALONE[operation](first))
+        return _signed(reduce(_VARIADIC[operation], rest, first))
+    if operation in _SHIFTS:
+        return _signed(_SHIFTS[operation](first, _bits(values, 1, operation) & 31))
+    return _signed(_UNARY[operation](first))
 
 
 def _signed(bits: int) -> int:

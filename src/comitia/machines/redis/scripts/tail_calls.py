@@ -14,7 +14,7 @@ _FORMAT = bytes((0x1B, *b"Lua", 0x51, 0, 1, 4, 8, 4, 8, 0))
 """The bytecode header of Lua 5.1 on a 64-bit little-endian processor."""
 
 
-def framed(bytecode: bytes) -> bytes:
+def without_tail_calls(bytecode: bytes) -> bytes:
     """Return `bytecode`, from `string.dump`, with each tail call turned into an ordinary call."""
     if bytecode[:_HEADER] != _FORMAT:
         return bytecode  # another architecture: errors may lack line numbers

@@ -3,26 +3,26 @@
 from __future__ import annotations
 
 
-def cut(data: bytes, first: int, last: int) -> tuple[int, int]:
+def bit_range(data: bytes, first: int, last: int) -> tuple[int, int]:
     """Return the bits from `first` to `last`, both included, as a number, and their count."""
     count = last - first + 1
     number = int.from_bytes(data[first >> 3 : (last >> 3) + 1])
     return number >> (7 - last % 8) & (1 << count) - 1, count
 
 
-def counted(data: bytes, first: int, last: int) -> int:
+def count_ones(data: bytes, first: int, last: int) -> int:
     """Count the ones from bit `first` to bit `last`, both included."""
-    return cut(data, first, last)[0].bit_count() if first <= last else 0
+    return bit_range(data, first, last)[0].bit_count() if first <= last else 0
 
 
-def found(data: bytes, bit: int, first: int, last: int) -> int:
+def find_bit(data: bytes, bit: int, first: int, last: int) -> int:
     """Return the position of the first bit equal to `bit` in [`first`, `last`], or -1."""
     whole = (first + 7) >> 3
     between = data[whole : last >> 3]
     start = 8 * (whole + len(between) - len(between.lstrip(b"\0" if bit else b"\xff")))
     for one, other in ((first, min(last, 8 * whole - 1)), (start, min(last, start + 7))):
         if one <= other:
-            number, count = cut(data, one, other)
+            number, count = bit_range(data, one, other)
             if not bit:
                 number ^= (1 << count) - 1
             if number:

@@ -72,16 +72,16 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         """Return the rows; Python code runs between them, which a signal handler can interrupt."""
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
-    def pick(self, dice: DeterministicRng) -> tuple[bytes, V]:
+    def pick(self, rng: DeterministicRng) -> tuple[bytes, V]:
         """Return a random element, each with the same probability."""
         rows = self._rows
         for _ in range(TRIES if len(rows) > 1 else 0):
-            row = rows[dice.below(len(rows))]
+            row = rows[rng.below(len(rows))]
             # treats all rows as full, or elements of short rows would be more likely
-            position = dice.below(ROW)
+            position = rng.below(ROW)
             if position < len(row):
                 return next(islice(row.items(), position, None))
-        return self.at([dice.below(self._count)])[0]
+        return self.at([rng.below(self._count)])[0]
 
     def at(self, positions: Sequence[int]) -> list[tuple[bytes, V]]:
         """Return the elements at these indexes of the iteration order."""

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, chain, count
 from typing import Any, Generic, Self, TypeVar
 
-from comitia.machines.redis.lazy_free import LazilyFreed, bury
+from comitia.machines.redis.lazy_free import LazilyFreed, free_later
 
 ROW = 512
 
@@ -127,7 +127,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
                 first += 1
             gone = self._rows[first:last]
             del self._rows[first:last]
-            bury(gone)
+            free_later(gone)
         self._count -= stop - start
 
     # -- rows --

@@ -43,7 +43,7 @@ def decimal(
     raise CommandError(infinite if _INFINITE.fullmatch(data) else invalid)
 
 
-def both(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
+def parse_operands(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
     """Parse two numbers; as in Redis, an invalid one is reported before an infinite one."""
     for data in (one, other):
         if not _INFINITE.fullmatch(data):
@@ -51,15 +51,15 @@ def both(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
     return decimal(one), decimal(other)
 
 
-def added(one: Fraction, other: Fraction) -> bytes:
+def add_decimals(one: Fraction, other: Fraction) -> bytes:
     """Return the sum as text; refuse one that is too large."""
     total = _rounded(one + other)
     if abs(total) >= 10**_DIGITS:
         raise CommandError(NOT_FINITE)
-    return written(total)
+    return format_decimal(total)
 
 
-def written(number: Fraction) -> bytes:
+def format_decimal(number: Fraction) -> bytes:
     """Return a number as text, with up to 17 decimals and without trailing zeros."""
     units = round(number * 10**17)
     whole, decimals = divmod(abs(units), 10**17)

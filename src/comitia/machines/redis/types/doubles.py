@@ -37,7 +37,7 @@ def double(data: bytes, failure: Failure = NOT_A_FLOAT) -> float:
     return number
 
 
-def loose(data: bytes) -> float:
+def lenient_double(data: bytes) -> float:
     """Parse a bound of a score range, for which Redis is more lenient; NaN if it is invalid."""
     text = data.partition(b"\0")[0]
     return _number(text.lstrip(_SPACES)) if text else 0.0

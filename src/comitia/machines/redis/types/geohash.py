@@ -70,11 +70,11 @@ def area(bits: int, step: int) -> CellBounds:
     )
 
 
-Place = tuple[float, float]
+Coordinates = tuple[float, float]
 """Longitude and latitude, in degrees."""
 
 
-def place(score: float) -> Place:
+def decode_score(score: float) -> Coordinates:
     """Decode a score into the coordinates of its cell's center; any score is accepted."""
     if -(2.0**63) <= score < 2.0**64:
         bits = int(score) & (1 << 64) - 1
@@ -88,7 +88,7 @@ def place(score: float) -> Place:
     return min(max((west + east) / 2, -EAST), EAST), min(max((south + north) / 2, -NORTH), NORTH)
 
 
-def distance(one: Place, other: Place) -> float:
+def distance(one: Coordinates, other: Coordinates) -> float:
     """Return the great-circle distance between two locations, in meters."""
     across = sin((other[0] * _DEGREE - one[0] * _DEGREE) / 2)
     low, high = one[1] * _DEGREE, other[1] * _DEGREE
@@ -103,13 +103,13 @@ def distance(one: Place, other: Place) -> float:
 class SearchShape:
     """The area of a geo search: a circle, or a `box` whose `radius` reaches its corners."""
 
-    center: Place
+    center: Coordinates
     radius: float
     """In meters, like all lengths here."""
     box: tuple[float, float] | None = None
     """Width and height."""
 
-    def distance(self, other: Place) -> float | None:
+    def distance(self, other: Coordinates) -> float | None:
         """Return the distance of `other` from the center, or None if it is outside the shape."""
         if self.box is None:
             far = distance(self.center, other)

@@ -40,7 +40,7 @@ def murmur(data: bytes, seed: int = 0xADC83B19) -> int:
     return mixed ^ mixed >> 47
 
 
-def place(element: bytes) -> tuple[int, int]:
+def register_of(element: bytes) -> tuple[int, int]:
     """Hash an element; return its register's index, and the value to raise that register to."""
     hashed = murmur(element)
     rest = hashed >> 14 | 1 << HASHED
@@ -57,7 +57,7 @@ class DenseRegisters:
     def __init__(self, data: bytes | bytearray) -> None:
         self._data = bytearray(data)
 
-    def raised(self, register: int, value: int) -> bool:
+    def raise_to(self, register: int, value: int) -> bool:
         """Raise a register to `value`, if it is lower; return whether it was."""
         byte, shift = divmod(register * 6, 8)
         pair = int.from_bytes(self._data[byte : byte + 2], "little")
@@ -107,7 +107,7 @@ class SparseRegisters:
         if self._ends[-1:] != [REGISTERS]:
             raise CorruptSketch
 
-    def raised(self, register: int, value: int) -> bool | None:
+    def raise_to(self, register: int, value: int) -> bool | None:
         """Raise a register to `value`, if it is lower; return whether it was.
 
         Return None if a sparse sketch cannot hold it, and must become dense.
@@ -198,25 +198,25 @@ def is_sketch(data: bytes) -> bool:
     return data[4] == 1 or len(data) == DENSE
 
 
-def opened(data: bytes | None) -> DenseRegisters | SparseRegisters:
+def decode_sketch(data: bytes | None) -> DenseRegisters | SparseRegisters:
     """Decode the sketch in `data`; None gives an empty one.  Raises CorruptSketch."""
     if data is None:
         return SparseRegisters()
     return SparseRegisters(data[16:]) if data[4] else DenseRegisters(data[16:])
 
 
-def raised(
+def raise_register(
     sketch: DenseRegisters | SparseRegisters, register: int, value: int
 ) -> tuple[DenseRegisters | SparseRegisters, bool]:
     """Raise a register; return the sketch, converted to dense if needed, and whether it changed."""
-    done = sketch.raised(register, value)
+    done = sketch.raise_to(register, value)
     if done is not None:
         return sketch, done
-    dense = filled(sketch.registers())
-    return dense, dense.raised(register, value)
+    dense = dense_from(sketch.registers())
+    return dense, dense.raise_to(register, value)
 
 
-def filled(registers: bytes) -> DenseRegisters:
+def dense_from(registers: bytes) -> DenseRegisters:
     """Return a dense sketch with these registers."""
     one, two, three, four = (registers[start::4] for start in range(4))
     data = bytearray(REGISTERS * 6 // 8)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf, isnan, nextafter
 
-from comitia.machines.redis.arguments import CommandError, integer, places
-from comitia.machines.redis.types.doubles import loose
+from comitia.machines.redis.arguments import CommandError, index_range, integer
+from comitia.machines.redis.types.doubles import lenient_double
 from comitia.machines.redis.types.score_index import ScoreIndex
 from comitia.machines.reply import Failure
 
@@ -20,7 +20,7 @@ _NO_NAMES = Failure("ERR min or max not valid string range item")
 def by_rank(low: bytes, high: bytes) -> Range:
     """Parse an inclusive range of ranks; negative ones count from the end."""
     start, end = integer(low), integer(high)
-    return lambda order: places(start, end, order.count)
+    return lambda order: index_range(start, end, order.count)
 
 
 def backwards(range_: Range) -> Range:
@@ -51,7 +51,7 @@ def _score(data: bytes, *, above: bool) -> float | None:
     `above` is set for the upper end.
     """
     open_ = data[:1] == b"("
-    score = loose(data[open_:])
+    score = lenient_double(data[open_:])
     if isnan(score):
         raise CommandError(_NO_SCORES)
     if above == open_:
@@ -85,7 +85,9 @@ def _name(data: bytes, *, above: bool) -> bytes | None:
     raise CommandError(_NO_NAMES)
 
 
-def limited(start: int, stop: int, offset: int, count: int, *, reverse: bool) -> tuple[int, int]:
+def apply_limit(
+    start: int, stop: int, offset: int, count: int, *, reverse: bool
+) -> tuple[int, int]:
     """Apply `LIMIT offset count` to a range of ranks; a negative count keeps all the rest."""
     if offset < 0:
         return start, start

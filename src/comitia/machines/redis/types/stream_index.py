@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Generic, Self, TypeVar
 
 from comitia.machines.redis.arguments import CommandError
-from comitia.machines.redis.lazy_free import LazilyFreed, bury
+from comitia.machines.redis.lazy_free import LazilyFreed, free_later
 from comitia.machines.reply import Failure
 
 ROW = 512
@@ -26,7 +26,7 @@ _ID = re.compile(rb"[\t-\r ]*\+?(\d+)(?:-[\t-\r ]*\+?(\d+))?")
 V = TypeVar("V")
 
 
-def written(id: int) -> bytes:
+def format_id(id: int) -> bytes:
     """Format a stream ID as `milliseconds-sequence`."""
     return b"%d-%d" % (id >> 64, id & _LOW)
 
@@ -188,4 +188,4 @@ class StreamIndex(LazilyFreed, Generic[V]):
         del self._rows[part], self._starts[part]
         if self._shared is not None:
             del self._shared[part]
-        bury(gone)
+        free_later(gone)

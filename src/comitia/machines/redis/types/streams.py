@@ -40,7 +40,7 @@ class PendingEntries(StreamIndex[Pending]):
 
     __slots__ = ()
 
-    def take_from(self, consumer: bytes) -> None:
+    def remove_consumer(self, consumer: bytes) -> None:
         """Remove all entries of one consumer, row by row."""
         for index in reversed(range(len(self._rows))):
             row = self._rows[index]
@@ -83,13 +83,13 @@ class ConsumerGroup:
         """Return one consumer, for reading only."""
         return self._consumers.get(name)
 
-    def having(self, id: int) -> Pending:
+    def delivery_of(self, id: int) -> Pending:
         """Return the consumer, delivery time and delivery count of a pending entry."""
         pending = self.pending.get(id)
         assert pending is not None
         return pending
 
-    def see(self, name: bytes, now_ms: int) -> None:
+    def touch(self, name: bytes, now_ms: int) -> None:
         """Record that a consumer is active at `now_ms`; create it if it is new."""
         if name in self._consumers:
             self._own(name).seen_ms = now_ms
@@ -122,7 +122,7 @@ class ConsumerGroup:
         self._own(pending[0]).pending.discard(id)
         return True
 
-    def dismiss(self, name: bytes) -> int:
+    def remove_consumer(self, name: bytes) -> int:
         """Remove a consumer and its pending entries; return how many it had."""
         consumer = self._consumers.pop(name, None)
         if consumer is None:
@@ -131,7 +131,7 @@ class ConsumerGroup:
         if count == len(self.pending):
             self.pending = PendingEntries()
         elif 8 * count > len(self.pending):
-            self.pending.take_from(name)
+            self.pending.remove_consumer(name)
         else:
             for id, _ in consumer.pending.between(0):
                 self.pending.discard(id)
@@ -290,7 +290,7 @@ class Stream(StreamIndex[Fields], Container):
                 case "group", [name, last, read]:
                     self.groups[name] = ConsumerGroup(_unpacked(last), read)
                 case "consumer", [name, seen_ms]:
-                    self._newest().see(name, seen_ms)
+                    self._newest().touch(name, seen_ms)
                 case "pending", [id, [name, delivered_ms, times]]:
                     self._newest().assign(_unpacked(id), (name, delivered_ms, times))
                 case _:

@@ -155,7 +155,7 @@ class AofReplay:
     def items(self) -> Iterator[Item]:
         """Yield the resulting items."""
         yield from self._apart
-        yield from map(RdbLibrary, self._databases.texts.libraries.texts.values())
+        yield from map(RdbLibrary, self._databases.scripts.libraries.texts.values())
         for db in self._databases:
             for index in range(SHARDS):
                 for key in db.visible(index):

@@ -22,7 +22,7 @@ from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
-from comitia.machines.redis.types.stream_index import written
+from comitia.machines.redis.types.stream_index import format_id
 from comitia.machines.redis.types.streams import Stream
 from comitia.ops.migrate.differences import Differences, key_name
 from comitia.ops.migrate.redis.aof_replay import Item
@@ -269,16 +269,18 @@ def _of_stream(key: bytes, stream: Stream) -> Iterator[Probe]:
         return [(id, consumer, times) for id, consumer, _, times in reply]
 
     yield Probe(
-        "its value", [b"XINFO", b"STREAM", key], (len(stream), written(stream.last)), 0, ends
+        "its value", [b"XINFO", b"STREAM", key], (len(stream), format_id(stream.last)), 0, ends
     )
     for page, size in _pages(stream.between(0), lambda entry: sum(map(len, entry[1]))):
-        entries = [[written(id), [*fields]] for id, fields in page]
-        span = written(page[0][0]), written(page[-1][0]), b"COUNT", b"%d" % len(page)
+        entries = [[format_id(id), [*fields]] for id, fields in page]
+        span = format_id(page[0][0]), format_id(page[-1][0]), b"COUNT", b"%d" % len(page)
         yield Probe("its value", [b"XRANGE", key, *span], entries, size)
-    groups = {name: (written(each.last), len(each.pending)) for name, each in stream.groups.items()}
+    groups = {
+        name: (format_id(each.last), len(each.pending)) for name, each in stream.groups.items()
+    }
     yield Probe("its groups", [b"XINFO", b"GROUPS", key], groups, 0, progress)
     for name, group in sorted(stream.groups.items()):
         for some, size in _pages(group.pending.between(0), lambda _: 50):
-            pending = [(written(id), consumer, times) for id, (consumer, _, times) in some]
+            pending = [(format_id(id), consumer, times) for id, (consumer, _, times) in some]
             command = [b"XPENDING", key, name, pending[0][0], pending[-1][0], b"%d" % len(some)]
             yield Probe("its groups", command, pending, size, deliveries)

@@ -18,7 +18,7 @@ from typing import Final
 
 from comitia.machines.redis.commands import DATA
 from comitia.machines.redis.rdb.encoding import ByteSource
-from comitia.machines.redis.rdb.reader import CorruptRdb, RdbFile, UnsupportedRdb, is_saved
+from comitia.machines.redis.rdb.reader import CorruptRdb, RdbFile, UnsupportedRdb, is_rdb
 from comitia.ops.migrate.redis.aof_replay import AofReplay, Item
 from comitia.ops.migrate.redis.aof_rewrites import REWRITES
 from comitia.ops.migrate.report import MigrationError
@@ -69,7 +69,7 @@ class RedisFiles:
             yield from self._replay.items()
             return
         first = self._mapped(self.files[0])
-        if len(self.files) == 1 and is_saved(first) and not _has_aof_marker(first[:_HEADER_BYTES]):
+        if len(self.files) == 1 and is_rdb(first) and not _has_aof_marker(first[:_HEADER_BYTES]):
             saved = RdbFile(first)
             try:
                 for item in saved:
@@ -139,7 +139,7 @@ def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
     """Execute one file; yield the progress now and then.  Raises Damaged."""
     at = 0
     commands = None
-    if is_saved(content):
+    if is_rdb(content):
         saved = RdbFile(content)
         for number, item in enumerate(saved):
             replay.keep(item)

@@ -17,10 +17,10 @@ import hiredis
 from comitia.clients.redis import RedisConnection
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.databases import COUNT
-from comitia.machines.redis.large_values import counting, last_step, steps
-from comitia.machines.redis.rdb.encoding import sealed
+from comitia.machines.redis.large_values import count_command, last_step, steps
+from comitia.machines.redis.rdb.encoding import add_trailer
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
-from comitia.machines.redis.rdb.values import UnsupportedValue, dumped, version_of
+from comitia.machines.redis.rdb.values import UnsupportedValue, encode_value, version_of
 from comitia.machines.redis.types.container import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
@@ -178,10 +178,11 @@ class RedisImporter:
             lives = [] if deadline_ms is None else [b"PXAT", b"%d" % deadline_ms]
             return [b"SET", item.key, value, *lives, *([] if self._replace else [b"NX"])]
         assert not isinstance(value, UnsupportedValue)
-        content = dumped(value)
+        content = encode_value(value)
         return [
-            b"RESTORE", item.key, b"%d" % (deadline_ms or 0), sealed(content, version_of(content)),
-            b"ABSTTL", *([b"REPLACE"] if self._replace else []),
+            b"RESTORE", item.key, b"%d" % (deadline_ms or 0),
+            add_trailer(content, version_of(content)), b"ABSTTL",
+            *([b"REPLACE"] if self._replace else []),
         ]  # fmt: skip
 
     async def _build(self, client: RedisConnection, entry: Item) -> Any:
@@ -197,7 +198,7 @@ class RedisImporter:
             built = await self._execute(client, some)
             if isinstance(built, hiredis.ReplyError):
                 return built
-        (count,) = await client.execute(counting(name, entry.value))
+        (count,) = await client.execute(count_command(name, entry.value))
         if count != len(entry.value):
             raise MigrationError(
                 "the cluster removes keys to make room: it needs a higher `maxmemory`"
