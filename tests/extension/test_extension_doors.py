@@ -34,8 +34,8 @@ from comitia.wire.http2 import connection as http2
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
-USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.records"
-MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "serve.etcd.http2")]
+USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.key_value"
+MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "frontends.etcd.http2")]
 GRPC = [(b":method", b"POST"), (b"content-type", b"application/grpc")]
 ENABLING = [
     [b"USERADD", b"", encode({"name": "root"})],
